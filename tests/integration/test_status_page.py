@@ -137,11 +137,13 @@ def test_a_paused_node_is_shown_as_unavailable(watched: Watched, page: Page) -> 
         page.wait_for("document.querySelector('#verdict').className === 'verdict warn'")
         assert "check b" in page.value("document.querySelector('#verdict').innerText")
         assert cards(page) == ["a", "c", "b"]
+        assert "b: " in page.value("document.querySelector('#problems').innerText")
         page.wait_for("document.querySelectorAll('#links .bad').length >= 1")
     finally:
         watched.cluster["b"].resume()
     page.wait_for(READY)
     assert cards(page) == ["a", "b", "c"]
+    assert page.value("document.querySelector('#problems').hidden")
 
 
 def test_a_client_that_does_not_read_is_shown(watched: Watched, page: Page) -> None:
@@ -275,6 +277,8 @@ def test_names_and_reasons_are_never_rendered_as_markup(watched: Watched, page: 
             "voters": [HOSTILE],
             "missing": [HOSTILE],
             "undecided": HOSTILE,
+            "problems": [{"node": HOSTILE, "message": HOSTILE}],
+            "dead": [{"name": HOSTILE, "died_ms": 1}],
             "nodes": nodes,
         }
 

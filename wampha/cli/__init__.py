@@ -53,6 +53,8 @@ COMMANDS: Final = {
     "schema": ("check", "Print the JSON Schema for configuration files."),
     "convert": ("convert", "Convert another router's configuration to wampha's format."),
     "status": ("status", "Show the cluster's nodes and current problems."),
+    "problems": ("problems", "List the problems and dead nodes of the last 24 hours."),
+    "forget": ("problems", "Remove a dead node from the dashboard."),
     "sessions": ("lists", "List the sessions in the cluster."),
     "topics": ("lists", "List topics and their subscribers."),
     "procedures": ("lists", "List procedures and their callees."),

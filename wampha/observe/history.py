@@ -1,109 +1,219 @@
-"""Keeps the last ten minutes of the dashboard's plots, so that they are not empty when the dashboard opens."""
+"""Records the last 24 hours of the cluster's status for the dashboard's charts and its list of past problems.
+
+Each node records the whole cluster, so the figures of a dead node remain. A node that starts copies the history of the
+node that has run longest. With `node.data_dir`, it also keeps the history on disk.
+"""
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 from typing import Any, Final
 
 import attrs
-import msgspec
 
+from wampha.errors import Unavailable
 from wampha.names.workers import node_of
-from wampha.observe.http import HttpRequest, Respond, Routes
-from wampha.observe.shared_answers import SharedAnswers
-from wampha.observe.status import StatusSource
+from wampha.observe.cluster_status import ClusterStatus
+from wampha.observe.health import Status, cluster_problems
+from wampha.observe.history_file import HistoryFile
+from wampha.observe.http import HttpRequest, Respond, Routes, json, text
+from wampha.observe.recent_events import RecentEvents
+from wampha.observe.timeline import DAY_MS, Sample, Timeline
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Cancellable, Clock
+from wampha.routing.ports import Cancellable, Clock, Ledger
 
 _INTERVAL_S: Final = 10
-_SAMPLES_MAX: Final = 61  # ten minutes, about 10 kB
-_COUNTERS: Final = ("events_delivered", "publications", "calls")
+_SMALL_CLUSTER: Final = 12  # members; a larger cluster records once a minute, because each node queries all others
+_LARGE_INTERVAL_S: Final = 60
+_EVENT_DELAY_S: Final = 1.0  # an election or a death is recorded this much later, so that failover goes first
+_SAVE_INTERVAL_MS: Final = 300_000
+_DEFAULT_MINUTES: Final = 10
+_MINUTE_MS: Final = 60_000
 
 
 class HistoryOf(Question, frozen=True, tag="HistoryOf"):
-    """Asks a node for the recent values that the dashboard plots."""
+    """Asks a node for its own samples of the last ten minutes. Only older releases ask this."""
 
 
-class Sample(msgspec.Struct, frozen=True, array_like=True):
-    """A node's plotted values at one time. Counters are running totals, from which the dashboard computes rates."""
-
-    at_ms: int  # Unix time, rounded so that the samples of all nodes line up
-    sessions: int
-    behind: int  # log entries that not all nodes have applied yet
-    busy_s: float  # total time that the event loop has been busy
-    counters: tuple[int, int, int]  # totals of `_COUNTERS`
+class TimelineOf(Question, frozen=True, tag="TimelineOf"):
+    """Asks a node for all of its history."""
 
 
-@attrs.define(eq=False, repr=False)
+class ForgetNode(Question, frozen=True, tag="ForgetNode"):
+    """Tells a node to remove the dead node `name` from its history."""
+
+    name: str
+
+
+@attrs.define(eq=False, repr=False, kw_only=True)
 class History:
-    """Samples this node's status, and serves the samples of all nodes at `/history`."""
+    """Records the cluster's status, and serves `/history`, `/problems` and `/forget`."""
 
-    _node: StatusSource
+    _ledger: Ledger
+    _cluster_status: ClusterStatus
     _cluster_queries: ClusterQueries
-    _shared_answers: SharedAnswers
+    _recent_events: RecentEvents
     _clock: Clock
-    _samples: deque[Sample] = attrs.field(factory=lambda: deque(maxlen=_SAMPLES_MAX), init=False)
-    _timer: Cancellable | None = attrs.field(default=None, init=False)
+    _file: HistoryFile | None = None
+    _timeline: Timeline = attrs.field(factory=Timeline, init=False)
+    _timer: Cancellable | None = attrs.field(default=None, init=False)  # None unless started
+    _event_timer: Cancellable | None = attrs.field(default=None, init=False)
+    _copied: bool = attrs.field(default=False, init=False)  # this node has merged another node's history
+    _saved_ms: int = attrs.field(default=0, init=False)  # 0 until the first save
 
     def __attrs_post_init__(self) -> None:
-        self._cluster_queries.answer(HistoryOf, lambda _: list(self._samples), answers=list[Sample])
+        queries = self._cluster_queries
+        queries.answer(HistoryOf, self._own_samples, answers=list[Sample])
+        queries.answer(TimelineOf, lambda _: self._timeline, answers=Timeline)
+        queries.answer(ForgetNode, self._on_forget_node, answers=None)
 
     def start(self) -> None:
-        """Start sampling every ten seconds, at the same wall-clock times as the other nodes."""
-        wait_s = _INTERVAL_S - self._clock.wall_ms() / 1000 % _INTERVAL_S
-        if wait_s < 1:  # the timer may fire slightly early by the wall clock; avoid a second sample for this time
-            wait_s += _INTERVAL_S
-        self._timer = self._clock.call_later(wait_s, self._sample)
+        """Read the stored history, and start recording. Of a node's workers, only the first one does this."""
+        if self._file is not None:
+            self._timeline.merge(self._file.read())
+        self._recent_events.watch(self._on_event)
+        self._schedule()
 
     def stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in (self._timer, self._event_timer):
+            if timer is not None:
+                timer.cancel()
+        self._timer = None
+        if self._file is not None and self._saved_ms:
+            self._file.write(self._timeline)
+            self._file.wait()
+
+    # ---- recording
+
+    def _schedule(self) -> None:
+        """Schedule the next sample, for the same wall-clock time as on the other nodes."""
+        interval_s = _INTERVAL_S if len(self._ledger.tables.up) <= _SMALL_CLUSTER else _LARGE_INTERVAL_S
+        now_s = self._clock.wall_ms() / 1000
+        due_s = int((now_s + 1) // interval_s + 1) * interval_s  # the timer may fire slightly early by the wall clock
+        self._timer = self._clock.call_later(due_s - now_s, self._on_due, due_s * 1000)
+
+    def _on_due(self, at_ms: int) -> None:
+        self._schedule()
+        self._cluster_status.ask(partial(self._record, at_ms))
+
+    def _on_event(self, event: Mapping[str, Any]) -> None:
+        """Note a death, and record the problems soon after any event. Some problems end before the next sample."""
+        if event["kind"] == "gone" and event["reason"] == "down":
+            self._timeline.node(node_of(event["name"])).died_ms = event["at_ms"]
+        if self._timer is not None and self._event_timer is None:
+            self._event_timer = self._clock.call_later(_EVENT_DELAY_S, self._after_event)
+
+    def _after_event(self) -> None:
+        self._event_timer = None
+        self._cluster_status.ask(partial(self._record, None))
+
+    def _record(self, sample_ms: int | None, status: Status) -> None:
+        """Add the status to the history: always its problems, and its figures if `sample_ms` gives their time."""
+        timeline, now_ms = self._timeline, self._clock.wall_ms()
+        for node in status["nodes"]:
+            record = timeline.node(node["name"])
+            record.seen_ms = status["at_ms"]
+            if sample_ms is not None and not (record.samples and record.samples[-1].at_ms >= sample_ms):
+                record.samples.append(_sample(node, sample_ms))
+        changed = timeline.set_problems(map(_key_and_text, cluster_problems(status)), now_ms)
+        timeline.trim(now_ms)
+        if not self._copied:
+            self._copy_from_oldest(status)
+        if self._file is not None and (changed or abs(now_ms - self._saved_ms) >= _SAVE_INTERVAL_MS):
+            self._saved_ms = now_ms
+            self._file.write(timeline)
+
+    def _copy_from_oldest(self, status: Status) -> None:
+        """Ask the other node with the longest uptime for its history, if there is one."""
+        uptimes = {node["name"]: node["uptime_s"] for node in status["nodes"] if node["name"] != status["node"]}
+        if others := [owner for owner in self._ledger.tables.up if owner.name in uptimes]:
+            oldest = max(others, key=lambda owner: uptimes[owner.name])
+            with suppress(Unavailable):  # the next record tries again
+                self._cluster_queries.ask(TimelineOf(), self._on_timeline, nodes=[oldest])
+
+    def _on_timeline(self, result: QueryResult) -> None:
+        self._copied = bool(result.answers or result.unable)
+        for timeline in result.answers.values():
+            self._timeline.merge(timeline)
+        self._timeline.trim(self._clock.wall_ms())
+
+    # ---- reading
 
     def routes(self) -> Routes:
-        return {"/history": {"GET": self._on_request}}
+        return {"/history": {"GET": self._on_history}, "/problems": {"GET": self._on_problems}}
 
-    def _sample(self) -> None:
-        status = self._node.status()
-        counters = status["counters"]
-        events, publications, calls = (counters.get(name, 0) for name in _COUNTERS)
-        self._samples.append(
-            Sample(
-                at_ms=round(self._clock.wall_ms() / 1000 / _INTERVAL_S) * _INTERVAL_S * 1000,
-                sessions=status["sessions"],
-                behind=status["lag"] + status["barrier_lag"],
-                busy_s=status["turns"]["total_s"],
-                counters=(events, publications, calls),
-            )
-        )
-        self.start()
+    def dead_nodes(self) -> list[dict[str, Any]]:
+        """List the nodes that died within the last day, unless they have returned or an operator removed them."""
+        members = {node_of(owner.name) for owner in self._ledger.tables.up}
+        records = sorted(self._timeline.nodes.items(), key=lambda item: item[0])
+        return [{"name": name, "died_ms": each.died_ms} for name, each in records if each.dead and name not in members]
 
-    def _on_request(self, _: HttpRequest, respond: Respond) -> None:
-        self._shared_answers.ask("/history", self._query, respond)
+    def _samples(self, minutes: int) -> dict[str, list[Sample]]:
+        since_ms = self._clock.wall_ms() - minutes * _MINUTE_MS
+        return {
+            name: [sample for sample in record.samples if sample.at_ms >= since_ms]
+            for name, record in self._timeline.nodes.items()
+            if record.seen_ms > max(since_ms, record.forgotten_ms)
+        }
 
-    def _query(self, callback: Callable[[dict[str, Any]], None]) -> None:
-        self._cluster_queries.ask(HistoryOf(), partial(_on_result, callback))
+    def _own_samples(self, _: HistoryOf) -> list[Sample]:
+        return self._samples(_DEFAULT_MINUTES).get(self._ledger.owner.name, [])
+
+    def _on_history(self, request: HttpRequest, respond: Respond) -> None:
+        given, most = request.query.get("minutes", str(_DEFAULT_MINUTES)), DAY_MS // _MINUTE_MS
+        if given.isdecimal() and len(given) <= len(str(most)) and 1 <= int(given) <= most:
+            respond(json({"nodes": self._samples(int(given))}))
+        else:
+            respond(text(f"The parameter `minutes` must be a number from 1 to {most}.", HTTPStatus.BAD_REQUEST))
+
+    def _on_problems(self, _: HttpRequest, respond: Respond) -> None:
+        if self._timer is None:
+            respond(text("This node records no history, because it has no monitoring port.", HTTPStatus.CONFLICT))
+            return
+        problems = [
+            {"start_ms": each.start_ms, "end_ms": None if each.ongoing else each.end_ms, "message": each.text}
+            for each in reversed(self._timeline.problems)
+        ]
+        respond(json({"problems": problems, "dead": self.dead_nodes()}))
+
+    # ---- removing a dead node
+
+    def admin_routes(self) -> Routes:
+        return {"/forget": {"POST": self._on_forget}}
+
+    def _on_forget(self, request: HttpRequest, respond: Respond) -> None:
+        name = request.query.get("node", "")
+        if name not in {node["name"] for node in self.dead_nodes()}:
+            respond(text("No dead node has this name. `wampha problems` lists the dead nodes.", HTTPStatus.NOT_FOUND))
+            return
+        try:
+            self._cluster_queries.ask(ForgetNode(name), lambda _: None)
+        except Unavailable as error:
+            respond(text(str(error), HTTPStatus.SERVICE_UNAVAILABLE))
+        else:
+            self._on_forget_node(ForgetNode(name))  # the query skips this node while it is not a member
+            respond(text(f"Removed the dead node {name} from the dashboard."))
+
+    def _on_forget_node(self, question: ForgetNode) -> None:
+        if (record := self._timeline.nodes.get(question.name)) is not None:
+            record.forgotten_ms = max(record.changed_ms, self._clock.wall_ms())
+            record.samples = []
 
 
-def _on_result(callback: Callable[[dict[str, Any]], None], result: QueryResult) -> None:
-    by_node: dict[str, dict[int, list[Sample]]] = {}  # node -> time -> one sample per worker
-    for owner, samples in result.answers.items():
-        by_time = by_node.setdefault(node_of(owner.name), {})
-        for sample in samples:
-            by_time.setdefault(sample.at_ms, []).append(sample)
-    callback({"nodes": {node: [_merge(by_time[at]) for at in sorted(by_time)] for node, by_time in by_node.items()}})
-
-
-def _merge(samples: Sequence[Sample]) -> Sample:
-    """Merge a node's workers' samples of one time: sum the counts, average `busy_s`, take the largest `behind`."""
-    if len(samples) == 1:
-        return samples[0]
-    events, publications, calls = (sum(sample.counters[index] for sample in samples) for index in range(3))
+def _sample(node: Status, at_ms: int) -> Sample:
+    count = node["counters"].get
     return Sample(
-        at_ms=samples[0].at_ms,
-        sessions=sum(sample.sessions for sample in samples),
-        behind=max(sample.behind for sample in samples),
-        busy_s=sum(sample.busy_s for sample in samples) / len(samples),
-        counters=(events, publications, calls),
+        at_ms=at_ms,
+        sessions=node["sessions"],
+        behind=node["lag"] + node["barrier_lag"],
+        busy_s=node["turns"]["total_s"],
+        counters=(count("events_delivered", 0), count("publications", 0), count("calls", 0)),
     )
+
+
+def _key_and_text(problem: Mapping[str, Any]) -> tuple[str, str]:
+    node, message = problem["node"], problem["message"]
+    return f"{node} {problem['kind']} {problem['subject']}", message if node is None else f"{node}: {message}"

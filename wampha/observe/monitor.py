@@ -3,7 +3,7 @@
 /livez /startupz /readyz /healthz [?verbose]
 /metrics                                        prometheus.py
 /status                                         cluster_status.py, JSON
-/history                                        history.py, JSON
+/history /problems                              history.py, JSON
 /sessions /topics /procedures                   lists.py, JSON; only with `monitoring.show_clients`
 /                                               page/
 """
@@ -27,6 +27,7 @@ from wampha.metrics import Counters, Distribution
 from wampha.observe.cluster_status import ClusterStatus
 from wampha.observe.health import Check, checks, cluster_problems, with_problems
 from wampha.observe.history import History
+from wampha.observe.history_file import HistoryFile
 from wampha.observe.http import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
 from wampha.observe.kills import Kills
 from wampha.observe.lists import Lists
@@ -103,6 +104,7 @@ class Monitor:
         static_fields: Mapping[str, Any],
         page: str | None,
         show_clients: bool,
+        data_dir: str | None = None,
         router: Router,
         ledger: Ledger,
         links: RoundTrips | None,
@@ -131,7 +133,14 @@ class Monitor:
         )
         shared_answers = SharedAnswers(clock)
         self._lists: Final = Lists(ledger=ledger, router=router, shared_answers=shared_answers, clock=clock)
-        self._history: Final = History(node, router.cluster_queries, shared_answers, clock)
+        self._history: Final = History(
+            ledger=ledger,
+            cluster_status=self._cluster_status,
+            cluster_queries=router.cluster_queries,
+            recent_events=recent_events,
+            clock=clock,
+            file=HistoryFile(Path(data_dir)) if data_dir else None,
+        )
         self._kill: Final = Kills(
             ledger=ledger, session_updates=router.session_manager.session_registry.session_updates, clock=clock
         )
@@ -160,7 +169,7 @@ class Monitor:
     def cluster_fields(self) -> Mapping[str, Any]:
         status = self._node.status()
         leadership = {"leader": status.get("leader"), "term": status.get("term")}
-        return {**self._static, **leadership, "at_ms": self._clock.wall_ms()}
+        return {**self._static, **leadership, "dead": self._history.dead_nodes(), "at_ms": self._clock.wall_ms()}
 
     def routes(self) -> Routes:
         """Return the routes that both the monitoring port and the admin socket always serve."""
@@ -176,7 +185,7 @@ class Monitor:
 
     def admin_routes(self) -> Routes:
         """Return the admin socket's additional routes, which reveal client identities and end sessions."""
-        return {**self._lists.routes(), **self._kill.routes()}
+        return {**self._lists.routes(), **self._kill.routes(), **self._history.admin_routes()}
 
     def listen(self, endpoint_string: str, reactor: Any, hosts: Collection[str]) -> None:
         """Open the monitoring port and start the history. Raises StartError for an invalid or unavailable endpoint."""
@@ -192,10 +201,6 @@ class Monitor:
             why = cannot_listen(endpoint_string, results[0].value)
             raise StartError(f"monitoring.endpoint: {why}, or disable monitoring with `monitoring: null`")
         self._server, self._port = server, results[0]
-        self.start_history()
-
-    def start_history(self) -> None:
-        """Start sampling the values for the dashboard's plots."""
         self._history.start()
 
     def stop(self) -> defer.Deferred[Any]:

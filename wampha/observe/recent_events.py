@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from wampha.routing.ports import Clock
@@ -16,10 +17,17 @@ class RecentEvents:
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock
         self._events: Final[deque[dict[str, Any]]] = deque(maxlen=EVENTS_MAX)
+        self._watchers: Final[list[Callable[[Mapping[str, Any]], None]]] = []
+
+    def watch(self, callback: Callable[[Mapping[str, Any]], None]) -> None:
+        """Call `callback` with each later event."""
+        self._watchers.append(callback)
 
     def add(self, kind: str, **fields: Any) -> None:
         """Record an event with the current wall-clock time."""
         self._events.append({"at_ms": self._clock.wall_ms(), "kind": kind, **fields})
+        for callback in self._watchers:
+            callback(self._events[-1])
 
     def events(self) -> list[dict[str, Any]]:
         return list(self._events)

@@ -1,57 +1,150 @@
-"""The samples for the dashboard's plots."""
+"""Recording the cluster's status for the dashboard's charts, its dead nodes and its past problems."""
 
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
-from tests.support.core import Cluster, Node
-from wampha.observe import history
-from wampha.observe.history import History
+import pytest
+
+from tests.support.core import Cluster
+from wampha.observe.cluster_status import ClusterStatus
+from wampha.observe.history import History, HistoryOf
+from wampha.observe.history_file import HistoryFile
 from wampha.observe.http import HttpRequest, HttpResponse
-from wampha.observe.shared_answers import SharedAnswers
+from wampha.observe.recent_events import RecentEvents
 
 
-class SampledNode:
-    """A node whose values grow with each call of `status`."""
+class RecordingNode:
+    """A node with a history. It reports its clock as its number of calls."""
 
-    def __init__(self, node: Node) -> None:
-        self.node = node
-        self.asked = 0
-        node.clock.epoch_ms = 0
+    def __init__(self, cluster: Cluster, name: str, directory: Path | None = None) -> None:
+        self.name, self.node, self.reasons = name, cluster[name], list[str]()
+        clock, self.queries = self.node.clock, self.node.router.cluster_queries
+        clock.epoch_ms = 0
+        self.events = RecentEvents(clock)
         self.history = History(
-            node=self,
-            cluster_queries=node.router.cluster_queries,
-            shared_answers=SharedAnswers(node.clock),
-            clock=node.clock,
+            ledger=self.node.ledger,
+            cluster_status=ClusterStatus(
+                ledger=self.node.ledger, cluster_queries=self.queries, clock=clock, reporter=self
+            ),
+            cluster_queries=self.queries,
+            recent_events=self.events,
+            clock=clock,
+            file=HistoryFile(directory) if directory else None,
         )
 
-    def status(self) -> dict[str, Any]:
-        self.asked += 1
-        counters = {"events_delivered": self.asked * 10, "calls": self.asked}
-        return {"counters": counters, "sessions": self.asked, "lag": 2, "barrier_lag": 3, "turns": {"total_s": 0.5}}
+    def report(self) -> dict[str, Any]:
+        now = int(self.node.clock.now())
+        figures = {"sessions": 7, "lag": 2, "barrier_lag": 3, "turns": {"total_s": 0.5}, "counters": {"calls": now}}
+        return {"name": self.name, "uptime_s": now, "ready": True, "serving": True, "reasons": self.reasons, **figures}
+
+    def cluster_fields(self) -> dict[str, Any]:
+        return {"node": self.name, "voters": [], "at_ms": self.node.clock.wall_ms()}
+
+    def request(self, path: str, **query: str) -> HttpResponse:
+        responses: list[HttpResponse] = []
+        (handler,) = {**self.history.routes(), **self.history.admin_routes()}[path].values()
+        handler(HttpRequest(query, ""), responses.append)
+        return responses[0]
+
+    def get(self, path: str, **query: str) -> Any:
+        return json.loads(self.request(path, **query).body)
 
 
-def test_all_nodes_sample_at_the_same_times() -> None:
-    cluster = Cluster("a", "b", "c")
-    nodes = [SampledNode(cluster[name]) for name in "ab"]  # c runs an older version
-    cluster["b"].clock.advance(3.3)
-    for sampled in nodes:
-        sampled.history.start()
-        sampled.node.clock.advance(1020.1 - sampled.node.clock.now())
-    responses: list[HttpResponse] = []
-    nodes[0].history.routes()["/history"]["GET"](HttpRequest({}, ""), responses.append)
+def recording(names: str, started: str, directory: Path | None = None) -> tuple[Cluster, dict[str, RecordingNode]]:
+    cluster = Cluster(*names)
+    nodes = {name: RecordingNode(cluster, name, directory) for name in names}
+    for name in started:
+        nodes[name].history.start()
+    return cluster, nodes
+
+
+def run(cluster: Cluster, seconds: int) -> None:
+    for _ in range(seconds * 2):
+        for node in cluster.nodes.values():
+            node.clock.advance(0.5)
+        cluster.settle()
+
+
+def test_a_node_records_the_figures_of_all_nodes() -> None:
+    cluster, nodes = recording("ab", "a")
+    run(cluster, 21)
+    samples = [[1010000, 7, 5, 0.5, [0, 0, 1010]], [1020000, 7, 5, 0.5, [0, 0, 1020]]]
+    assert nodes["a"].get("/history")["nodes"] == {"a": samples, "b": samples}
+    nodes["a"].history.stop()
+    run(cluster, 21)
+    assert nodes["a"].get("/history")["nodes"]["a"] == samples
+
+
+def test_an_older_release_gets_only_the_own_samples_of_a_node() -> None:
+    cluster, nodes = recording("ab", "a")
+    run(cluster, 11)
+    results: list[Any] = []
+    nodes["b"].queries.ask(HistoryOf(), results.append)
     cluster.settle()
-    found = json.loads(responses[0].body)["nodes"]
-    assert found["a"] == [[1010000, 1, 5, 0.5, [10, 0, 1]], [1020000, 2, 5, 0.5, [20, 0, 2]]]
-    assert [sample[0] for sample in found["b"]] == [1010000, 1020000] and "c" not in found
-    nodes[0].history.stop()
-    cluster["a"].clock.advance(60)
-    assert nodes[0].asked == 2
+    assert {owner.name: len(samples) for owner, samples in results[0].answers.items()} == {"a": 1, "b": 0}
 
 
-def test_the_number_of_samples_is_limited() -> None:
-    sampled = SampledNode(Node())
-    sampled.history.start()
-    sampled.node.clock.advance(3600)
-    assert sampled.asked >= 359 and len(sampled.history._samples) == history._SAMPLES_MAX
+def test_the_range_of_the_history_can_be_chosen() -> None:
+    cluster, nodes = recording("a", "a")
+    cluster["a"].clock.advance(7200)
+    counts = [len(nodes["a"].get("/history", **query)["nodes"]["a"]) for query in ({}, {"minutes": "1440"})]
+    assert counts == [61, 61 + 50 + 12]
+
+
+@pytest.mark.parametrize("minutes", ["0", "1441", "-1", "x", "", "9" * 5000])
+def test_an_invalid_range_is_refused(minutes: str) -> None:
+    response = recording("a", "a")[1]["a"].request("/history", minutes=minutes)
+    assert response.status == 400 and b"from 1 to 1440" in response.body
+
+
+def test_a_problem_between_two_samples_is_recorded_after_an_event() -> None:
+    cluster, nodes = recording("ab", "a")
+    nodes["b"].reasons = ["the disk is full"]
+    nodes["a"].events.add("leader", name="b", term=2)
+    run(cluster, 2)
+    assert nodes["a"].get("/problems")["problems"] == [
+        {"start_ms": 1001000, "end_ms": None, "message": "b: the disk is full"}
+    ]
+    nodes["b"].reasons = []
+    run(cluster, 9)
+    assert nodes["a"].get("/problems")["problems"][0]["end_ms"] == 1010000
+
+
+def test_a_dead_node_stays_until_the_operator_removes_it() -> None:
+    cluster, nodes = recording("abc", "ab")
+    run(cluster, 12)
+    cluster.die("c")
+    cluster.settle()
+    for name in "ab":
+        nodes[name].events.add("gone", name="c", reason="down")
+    run(cluster, 20)
+    assert nodes["b"].get("/problems")["dead"] == [{"name": "c", "died_ms": 1012000}]
+    assert len(nodes["b"].get("/history")["nodes"]["c"]) == 1
+    assert nodes["a"].request("/forget", node="b").status == 404, "b is alive"
+    assert nodes["a"].request("/forget", node="c").status == 200
+    cluster.settle()
+    for name in "ab":
+        assert not nodes[name].get("/problems")["dead"] and "c" not in nodes[name].get("/history")["nodes"]
+
+
+def test_a_node_that_starts_late_copies_the_history() -> None:
+    cluster, nodes = recording("ab", "a")
+    run(cluster, 31)
+    nodes["b"].history.start()
+    run(cluster, 10)
+    assert nodes["b"].get("/history") == nodes["a"].get("/history")
+    assert len(nodes["b"].get("/history")["nodes"]["a"]) == 4
+
+
+def test_the_history_survives_a_restart_with_a_data_directory(tmp_path: Path) -> None:
+    cluster, nodes = recording("a", "a", tmp_path)
+    nodes["a"].reasons = ["the disk is slow"]
+    run(cluster, 11)
+    nodes["a"].history.stop()
+    cluster, restarted = recording("a", "a", tmp_path)
+    assert restarted["a"].get("/history") == nodes["a"].get("/history")
+    (problem,) = restarted["a"].get("/problems")["problems"]
+    assert (problem["message"], problem["end_ms"]) == ("a: the disk is slow", 1010000)

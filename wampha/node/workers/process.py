@@ -123,8 +123,6 @@ class WorkerProcess:
         if self.is_first:
             monitor.gather = metrics.gather
             metrics.watch()
-        else:  # only the first worker has a monitoring port, which starts the history
-            monitor.start_history()
 
     def notify_variables(self, logs: Logs) -> Mapping[str, Callable[[], str]]:
         """Return the extra sd_notify field that makes the parent adopt this worker's log levels."""

@@ -3,9 +3,12 @@ import { get } from "./api.js";
 import { $, count, rate, timeOfDay } from "./format.js";
 import { rateOfAll } from "./rates.js";
 
-const SPAN_S = 600; // time range of the plots
+const LIVE_MINUTES = 10; // this range gets a point with each status; longer ranges show only the recorded history
+const RELOAD_S = 60; // between two loads of a longer range
+const GAP_S = 660; // the line breaks if no node recorded anything for this long
 const STEPS = [1, 2, 5].flatMap((step) => Array.from({ length: 9 }, (_, power) => step * 10 ** power)).sort((a, b) => a - b);
 const PALETTE = ["#6366f1", "#14b8a6", "#f59e0b", "#ec4899", "#3b82f6", "#84cc16", "#a855f7", "#ef4444"];
+const COUNTERS = { events: "events_delivered", publications: "publications", calls: "calls" }; // in the order of a sample
 
 const palette = new Map(); // node -> colour
 export function colourOf(name) {
@@ -13,84 +16,56 @@ export function colourOf(name) {
   return palette.get(name);
 }
 
+const minutes = () => Number($("range").value);
+
+// One chart. `valuesOf(nodes)` returns the [label, value, colour] of each line at one time.
 class Plot {
-  constructor(id, format) {
+  constructor(id, format, valuesOf) {
     this.container = $(id);
     this.format = format;
-    this.times = [];
-    this.series = new Map(); // label -> { colour, values }
+    this.valuesOf = valuesOf;
     this.plot = null;
-    this.description = ""; // the latest values, for screen readers
+    this.labels = "";
     this.container.setAttribute("role", "img");
-    new ResizeObserver(() => this.plot && this.plot.setSize(this.size())).observe(this.container);
+    new ResizeObserver(() => this.plot?.setSize(this.size())).observe(this.container);
   }
 
   size() {
     return { width: Math.max(200, this.container.clientWidth), height: 160 };
   }
 
-  add(time, values) {
-    let seriesChanged = false;
-    for (const [label, colour] of values.map(([name, , paint]) => [name, paint])) {
-      if (!this.series.has(label)) {
-        this.series.set(label, { colour, values: this.times.map(() => null) });
-        seriesChanged = true;
+  // Show `moments`, a list of [time, nodes]. With `repaint`, also read the page's colours again.
+  show(moments, repaint) {
+    const lines = new Map(); // label -> { colour, values }
+    moments.forEach(([, nodes], index) => {
+      for (const [label, value, colour] of this.valuesOf(nodes)) {
+        if (!lines.has(label)) lines.set(label, { colour, values: moments.map(() => null) });
+        lines.get(label).values[index] = value;
       }
-    }
-    this.times.push(time);
-    const now = new Map(values.map(([label, value]) => [label, value]));
-    for (const [label, line] of this.series) line.values.push(now.has(label) ? now.get(label) : null);
-    while (this.times[0] < time - SPAN_S) {
-      this.times.shift();
-      for (const line of this.series.values()) line.values.shift();
-    }
-    for (const [label, line] of [...this.series]) {
-      if (!now.has(label) && line.values.every((value) => value === null)) {
-        this.series.delete(label);
-        seriesChanged = true;
-      }
-    }
-    this.description = values.map(([label, value]) => `${label}: ${this.format(value)}`).join(", ");
-    this.updateAriaLabel();
-    if (seriesChanged || !this.plot) this.draw();
-    else this.plot.setData(this.data());
+    });
+    const data = [moments.map(([time]) => time), ...[...lines.values()].map((line) => line.values)];
+    const labels = JSON.stringify([...lines.keys()]);
+    if (repaint || labels !== this.labels) this.create([...lines], data);
+    else this.plot.setData(data);
+    this.labels = labels;
+    const latest = [...lines].map(([label, { values }]) => `${label}: ${this.format(values.at(-1))}`).join(", ");
+    this.container.setAttribute("aria-label", `${latest}; plotted since ${timeOfDay(data[0][0] * 1000)}`);
     this.updateLegend();
-  }
-
-  // Insert [time, values] pairs before the existing data.
-  prepend(points) {
-    const earlier = points.filter(([time]) => !this.times.length || time < this.times[0]);
-    for (const [label, , colour] of earlier.flatMap(([, values]) => values)) {
-      if (!this.series.has(label)) this.series.set(label, { colour, values: this.times.map(() => null) });
-    }
-    const values = earlier.map(([, each]) => new Map(each.map(([label, value]) => [label, value])));
-    this.times.unshift(...earlier.map(([time]) => time));
-    for (const [label, line] of this.series) line.values.unshift(...values.map((each) => each.get(label) ?? null));
-    if (earlier.length) this.draw();
-    this.updateAriaLabel();
-  }
-
-  // Describe the plot for screen readers.
-  updateAriaLabel() {
-    this.container.setAttribute("aria-label", `${this.description}; plotted since ${timeOfDay(this.times[0] * 1000)}`);
   }
 
   // Show the latest values in the legend, unless the pointer is over the plot.
   updateLegend() {
-    if (this.plot.cursor.left === undefined || this.plot.cursor.left < 0) this.plot.setLegend({ idx: this.times.length - 1 });
+    if (!(this.plot.cursor.left >= 0)) this.plot.setLegend({ idx: this.plot.data[0].length - 1 });
   }
 
-  data() {
-    return [this.times, ...[...this.series.values()].map((line) => line.values)];
-  }
-
-  draw() {
-    if (this.plot) this.plot.destroy();
+  create(lines, data) {
+    this.plot?.destroy();
+    this.plot = null;
     const style = getComputedStyle(document.documentElement);
     const soft = style.getPropertyValue("--soft").trim();
     const line = style.getPropertyValue("--line").trim();
     const axis = { stroke: soft, grid: { stroke: line, width: 1 }, ticks: { show: false }, font: "12px system-ui, sans-serif" };
-    const lines = [...this.series];
+    const timeLabel = (time, step) => timeOfDay(time * 1000).slice(0, step < 60 ? 8 : 5);
     this.plot = new uPlot(
       {
         ...this.size(),
@@ -100,7 +75,7 @@ class Plot {
         legend: { live: true, markers: { fill: (_, index) => (index ? lines[index - 1][1].colour : "") } },
         scales: { y: { range: (_, __, most) => [0, Math.max(4, (most || 0) * 1.15)] } },
         axes: [
-          { ...axis, size: 26, space: 70, values: (_, times) => times.map((time) => timeOfDay(time * 1000)) },
+          { ...axis, size: 26, space: 70, values: (_, times, __, ___, step) => times.map((time) => timeLabel(time, step)) },
           { ...axis, size: 52, incrs: STEPS, values: (_, values) => values.map((value) => this.format(value)) },
         ],
         series: [
@@ -115,64 +90,80 @@ class Plot {
           })),
         ],
       },
-      this.data(),
+      data,
       this.container,
     );
   }
 }
 
-const plots = {
-  messages: new Plot("plot-messages", rate),
-  sessions: new Plot("plot-sessions", count),
-  lag: new Plot("plot-lag", count),
-  busy: new Plot("plot-busy", (value) => (value === null || value === undefined ? "–" : `${Math.round(value)} %`)),
-};
-matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
-  for (const plot of Object.values(plots)) if (plot.plot) plot.draw();
-});
+const byNode = (value) => (nodes) => nodes.map((node) => [node.name, value(node), colourOf(node.name)]);
+const percent = (value) => (value === null || value === undefined ? "–" : `${Math.round(value)} %`);
+const plots = [
+  new Plot("plot-messages", rate, (nodes) => Object.entries(COUNTERS).map(([label, name], index) => [label, rateOfAll(nodes, name), PALETTE[index]])),
+  new Plot("plot-sessions", count, byNode((node) => node.sessions)),
+  new Plot("plot-lag", count, byNode((node) => node.behind)),
+  new Plot("plot-busy", percent, byNode((node) => (node.rates ? Math.max(0, Math.min(100, node.rates.busy * 100)) : null))),
+];
 
-// Return each plot's [label, value, colour] entries for one point in time.
-function pointsOf(nodes) {
-  const each = (value) => nodes.map((node) => [node.name, value(node), colourOf(node.name)]);
-  return {
-    messages: [
-      ["events", rateOfAll(nodes, "events_delivered"), PALETTE[0]],
-      ["publications", rateOfAll(nodes, "publications"), PALETTE[1]],
-      ["calls", rateOfAll(nodes, "calls"), PALETTE[2]],
-    ],
-    sessions: each((node) => node.sessions),
-    lag: each((node) => node.lag + node.barrier_lag),
-    busy: each((node) => (node.rates ? Math.max(0, Math.min(100, node.rates.busy * 100)) : null)),
-  };
+let recorded = []; // [time, nodes] from /history, oldest first
+let live = []; // [time, nodes] from the statuses of the last ten minutes
+let loadedAt = null; // the status time at which /history was last requested
+
+function draw(repaint = false) {
+  if (!live.length) return;
+  const current = minutes() === LIVE_MINUTES ? live : live.slice(-1);
+  const since = live.at(-1)[0] - minutes() * 60;
+  const moments = [...recorded.filter(([time]) => time >= since && time < current[0][0]), ...current];
+  const withGaps = moments.flatMap((moment, index) => (index && moment[0] - moments[index - 1][0] > GAP_S ? [[moment[0] - 1, []], moment] : [moment]));
+  for (const plot of plots) plot.show(withGaps, repaint);
 }
 
-// Add the nodes' current values to the charts. The first call also loads the history.
-export function renderCharts(nodes, atMs) {
-  if (!plots.sessions.times.length) plotHistory().catch((error) => console.warn("no history:", error));
-  for (const [name, values] of Object.entries(pointsOf(nodes))) plots[name].add(atMs / 1000, values);
-}
-
-// ---- history from before the dashboard was opened
-
+// Convert a sample of /history. Rates need the sample before it, from the same run of the node.
 function nodeFromSample(name, [atMs, sessions, behind, busy, counters], before) {
-  const node = { name, sessions, lag: behind, barrier_lag: 0, rates: null };
-  if (before && busy >= before[3]) { // otherwise the node has restarted
+  const node = { name, sessions, behind, rates: null };
+  if (before && busy >= before[3] && counters.every((total, index) => total >= before[4][index])) {
     const seconds = (atMs - before[0]) / 1000;
-    const rates = ["events_delivered", "publications", "calls"].map((each, index) => [each, (counters[index] - before[4][index]) / seconds]);
+    const rates = Object.values(COUNTERS).map((each, index) => [each, (counters[index] - before[4][index]) / seconds]);
     node.rates = { busy: (busy - before[3]) / seconds, ...Object.fromEntries(rates) };
   }
   return node;
 }
 
-async function plotHistory() {
+async function loadHistory() {
+  const range = minutes();
+  const { nodes } = await get("history", range === LIVE_MINUTES ? {} : { minutes: range });
+  if (range !== minutes()) return; // the operator has chosen another range meanwhile
   const moments = new Map(); // time -> nodes
-  for (const [name, samples] of Object.entries((await get("history")).nodes)) {
+  for (const [name, samples] of Object.entries(nodes)) {
     samples.forEach((sample, index) => {
       const time = sample[0] / 1000;
-      if (!moments.has(time)) moments.set(time, []);
-      moments.get(time).push(nodeFromSample(name, sample, samples[index - 1]));
+      moments.set(time, [...(moments.get(time) ?? []), nodeFromSample(name, sample, samples[index - 1])]);
     });
   }
-  const points = [...moments].sort(([one], [other]) => one - other).map(([time, nodes]) => [time, pointsOf(nodes)]);
-  for (const name of Object.keys(plots)) plots[name].prepend(points.map(([time, values]) => [time, values[name]]));
+  recorded = [...moments].sort(([one], [other]) => one - other);
+  draw();
 }
+
+const reload = () => loadHistory().catch((error) => console.warn("no history:", error));
+
+// Add the nodes' current values to the charts, and load the history if that is due.
+export function renderCharts(nodes, atMs) {
+  const time = atMs / 1000;
+  const figures = nodes.map(({ name, sessions, lag, barrier_lag, rates }) => ({ name, sessions, behind: lag + barrier_lag, rates }));
+  live = [...live.filter(([at]) => at > time - LIVE_MINUTES * 60 && at < time), [time, figures]];
+  if (loadedAt === null || (minutes() !== LIVE_MINUTES && time - loadedAt > RELOAD_S)) {
+    loadedAt = time;
+    reload();
+  }
+  draw();
+}
+
+// Remove the lines of a node that the operator has removed.
+export function removeFromCharts(name) {
+  const without = (moments) => moments.map(([time, nodes]) => [time, nodes.filter((node) => node.name !== name)]);
+  [recorded, live] = [without(recorded), without(live)];
+  draw();
+}
+
+$("range").addEventListener("change", reload);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => draw(true));

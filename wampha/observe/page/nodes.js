@@ -1,6 +1,6 @@
 // Shows a card for each node, and the links between the nodes.
 import { colourOf } from "./charts.js";
-import { $, badge, bytes, count, duration, element, fact, milliseconds, rate } from "./format.js";
+import { $, badge, bytes, count, duration, element, fact, milliseconds, rate, timeOfDay } from "./format.js";
 import { rateOf } from "./rates.js";
 
 // List the components that run on the node, or should. Older nodes report no components.
@@ -57,12 +57,14 @@ function card(node, overview) {
 }
 
 function absentCard(name, overview) {
-  const known = overview.missing.includes(name);
-  const text = known ? "did not respond in time" : "currently not a member of the cluster";
+  const dead = overview.dead.find((node) => node.name === name);
+  let [state, text] = ["absent", "currently not a member of the cluster"];
+  if (dead) [state, text] = ["dead", `was declared dead at ${timeOfDay(dead.died_ms)}, ${duration((overview.at_ms - dead.died_ms) / 1000)} ago`];
+  else if (overview.missing.includes(name)) [state, text] = ["unresponsive", "did not respond in time"];
   return element(
     "article",
     { class: "node", "data-node": name },
-    element("h3", {}, name, badge(known ? "unresponsive" : "absent", "bad")),
+    element("h3", {}, name, badge(state, "bad")),
     element("p", { class: "reason bad" }, text),
   );
 }
@@ -101,6 +103,7 @@ function link(node, name) {
 }
 
 export function renderNodes(overview, nodes, absent) {
-  $("nodes").replaceChildren(...nodes.map((node) => card(node, overview)), ...absent.map((name) => absentCard(name, overview)));
+  const gone = [...new Set([...absent, ...overview.dead.map((node) => node.name)])];
+  $("nodes").replaceChildren(...nodes.map((node) => card(node, overview)), ...gone.map((name) => absentCard(name, overview)));
   renderLinks(nodes);
 }

@@ -1,5 +1,8 @@
-// Shows the cluster's problems: the verdict in the header, and the warning about a missing quorum.
-import { $, joinNames } from "./format.js";
+// Shows the cluster's problems: the verdict in the header, the current problems, and those of the last 24 hours.
+import { get } from "./api.js";
+import { $, duration, element, joinNames, timeOfDay } from "./format.js";
+
+const RELOAD_MS = 10000; // between two loads of the past problems
 
 function renderSummary(overview, nodes, absent) {
   const ready = nodes.filter((node) => node.ready);
@@ -12,6 +15,9 @@ function renderSummary(overview, nodes, absent) {
   if (notReady.length) {
     kind = voting.length * 2 > votes.length ? "warn" : "bad";
     text = `${ready.length} of ${all} nodes are ready: check ${joinNames(notReady)}`;
+  } else if (overview.problems.length) {
+    kind = "warn";
+    text += `, but there ${overview.problems.length === 1 ? "is 1 problem" : `are ${overview.problems.length} problems`}`;
   } else if (overview.leader && nodes.length > 1) {
     text += ` · ${overview.leader} is leader in term ${overview.term}`;
   }
@@ -22,18 +28,38 @@ function renderSummary(overview, nodes, absent) {
   document.title = `${kind === "good" ? "" : "⚠ "}${overview.cluster || overview.node} – wampha`;
 }
 
-// Show why the cluster has no quorum, as `wampha status` does.
-function renderQuorumWarning(overview, absent) {
-  const runs = (name) => overview.nodes.some((node) => node.links[name]?.up);
-  const voters = absent.filter((name) => overview.voters.includes(name) && !runs(name));
-  const advice = voters.length ? `. Start ${joinNames(voters)}, or fix the network between the nodes.` : ".";
-  const text = overview.undecided ? `${overview.undecided[0].toUpperCase()}${overview.undecided.slice(1)}${advice}` : "";
-  const container = $("undecided");
-  if (container.textContent !== text) container.textContent = text; // screen readers announce every assignment
-  container.hidden = !text;
+// Replace a container's children, unless the text stays the same. This preserves a selection and the scroll position.
+function update(container, children) {
+  if (children.map((child) => child.textContent).join("") !== container.textContent) container.replaceChildren(...children);
 }
+
+// List the same problems as `wampha status`.
+function renderCurrent({ problems, undecided }) {
+  const container = $("problems");
+  update(container, problems.map(({ node, message }) => element("li", {}, node ? `${node}: ${message}` : message)));
+  container.classList.toggle("warn", !undecided);
+  container.hidden = !problems.length;
+}
+
+function pastProblem({ start_ms: start, end_ms: end, message }) {
+  const day = new Date(start).toDateString() === new Date().toDateString() ? "" : `${new Date(start).toLocaleDateString("en-GB", { weekday: "short" })} `;
+  const period = end === null ? `since ${day}${timeOfDay(start)}` : `${day}${timeOfDay(start)} to ${timeOfDay(end)} (${duration((end - start) / 1000)})`;
+  return element("li", {}, element("time", { datetime: new Date(start).toISOString() }, period), element("span", { class: end === null ? "warn" : undefined }, message));
+}
+
+async function renderPast() {
+  const { problems } = await get("problems");
+  const list = element("ol", { class: "log", tabindex: "0", "aria-label": "Problems, newest first" }, ...problems.map(pastProblem));
+  update($("past"), [problems.length ? list : element("p", { class: "none" }, "None.")]);
+}
+
+let loadedAt = -Infinity;
 
 export function renderProblems(overview, nodes, absent) {
   renderSummary(overview, nodes, absent);
-  renderQuorumWarning(overview, absent);
+  renderCurrent(overview);
+  if (performance.now() - loadedAt > RELOAD_MS) {
+    loadedAt = performance.now();
+    renderPast().catch((error) => console.warn("no past problems:", error));
+  }
 }

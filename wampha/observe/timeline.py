@@ -1,0 +1,121 @@
+"""One day of the cluster's past: the figures of each node, the nodes that died, and the problems."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+DAY_MS: Final = 86_400_000
+NODES_MAX: Final = 150  # each takes about 100 kB; beyond this, the nodes that were seen longest ago are dropped
+PROBLEMS_MAX: Final = 500  # beyond this, the problems that ended first are dropped
+# (age, time between samples): older samples are thinned, so a day of one node has fewer than 400
+_RESOLUTIONS_MS: Final = ((600_000, 10_000), (3_600_000, 60_000), (DAY_MS, 300_000))
+
+
+class Sample(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A node's plotted values at one time. Counters are running totals, from which the dashboard computes rates."""
+
+    at_ms: int  # Unix time, rounded so that the samples of all nodes line up
+    sessions: int
+    behind: int  # log entries that not all nodes have applied yet
+    busy_s: float  # total time that the event loop has been busy
+    counters: tuple[int, int, int]  # delivered events, publications and calls
+
+
+class NodeRecord(msgspec.Struct):
+    """The past of one node. Each time is a Unix time, or 0 for never."""
+
+    samples: list[Sample] = []  # oldest first
+    seen_ms: int = 0  # the node last reported its status
+    died_ms: int = 0  # the cluster last declared the node dead
+    forgotten_ms: int = 0  # an operator last removed the node from the dashboard
+
+    @property
+    def dead(self) -> bool:
+        return self.died_ms > max(self.seen_ms, self.forgotten_ms)
+
+    @property
+    def changed_ms(self) -> int:
+        return max(self.seen_ms, self.died_ms, self.forgotten_ms)
+
+    def merge(self, other: NodeRecord) -> None:
+        by_time = {sample.at_ms: sample for sample in (*other.samples, *self.samples)}
+        self.samples = [by_time[at_ms] for at_ms in sorted(by_time)]
+        self.seen_ms = max(self.seen_ms, other.seen_ms)
+        self.died_ms = max(self.died_ms, other.died_ms)
+        self.forgotten_ms = max(self.forgotten_ms, other.forgotten_ms)
+
+
+class PastProblem(msgspec.Struct):
+    """A problem of `wampha status`, with the times at which it was first and last seen."""
+
+    key: str  # stays the same while the figures in the text change
+    text: str
+    start_ms: int
+    end_ms: int
+    ongoing: bool = False
+
+
+class Timeline(msgspec.Struct):
+    """The cluster's past as one node saw it. Nodes exchange and store it, so new fields need defaults."""
+
+    nodes: dict[str, NodeRecord] = {}
+    problems: list[PastProblem] = []  # by start
+
+    def node(self, name: str) -> NodeRecord:
+        """Return the record of the node `name`, and create it if necessary."""
+        return self.nodes.setdefault(name, NodeRecord())
+
+    def set_problems(self, current: Iterable[tuple[str, str]], now_ms: int) -> bool:
+        """Record the `current` problems as (key, text), and end all others. Return True if one started or ended."""
+        texts = dict(current)
+        ended = False
+        for problem in self.problems:
+            if problem.ongoing:
+                problem.end_ms = max(problem.end_ms, now_ms)
+                problem.ongoing = problem.key in texts
+                problem.text = texts.pop(problem.key, problem.text)
+                ended |= not problem.ongoing
+        self.problems += [PastProblem(key, text, now_ms, now_ms, ongoing=True) for key, text in texts.items()]
+        return ended or bool(texts)
+
+    def merge(self, other: Timeline) -> None:
+        """Add the records of another node or an earlier run. Equal problems whose times overlap become one."""
+        for name, record in other.nodes.items():
+            self.node(name).merge(record)
+        theirs = [msgspec.structs.replace(problem, ongoing=False) for problem in other.problems]
+        ours, self.problems = self.problems, []
+        latest: dict[str, PastProblem] = {}  # by key
+        for problem in sorted((*ours, *theirs), key=lambda each: each.start_ms):
+            before = latest.get(problem.key)
+            if before is not None and (before.ongoing or problem.start_ms <= before.end_ms):
+                before.end_ms = max(before.end_ms, problem.end_ms)
+                before.ongoing |= problem.ongoing
+            else:
+                latest[problem.key] = problem
+                self.problems.append(problem)
+
+    def trim(self, now_ms: int) -> None:
+        """Thin old samples, and drop everything that is older than a day or beyond the limits."""
+        nodes = sorted(self.nodes.items(), key=lambda item: item[1].changed_ms)[-NODES_MAX:]
+        self.nodes = {name: record for name, record in nodes if now_ms - record.changed_ms < DAY_MS}
+        for record in self.nodes.values():
+            record.samples = [
+                sample
+                for sample in record.samples
+                if sample.at_ms > record.forgotten_ms and _is_kept(sample.at_ms, now_ms)
+            ]
+        recent = [problem for problem in self.problems if now_ms - problem.end_ms < DAY_MS]
+        recent.sort(key=lambda problem: (problem.ongoing, problem.end_ms))
+        self.problems = sorted(recent[-PROBLEMS_MAX:], key=lambda problem: problem.start_ms)
+
+
+def _is_kept(at_ms: int, now_ms: int) -> bool:
+    """Return True if a sample fits the resolution for its age. A sample from the future had a wrong clock."""
+    age_ms = now_ms - at_ms
+    for age_max_ms, step_ms in _RESOLUTIONS_MS:
+        if age_ms <= age_max_ms:
+            return age_ms > -step_ms and at_ms % step_ms == 0
+    return False

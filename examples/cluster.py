@@ -1,4 +1,4 @@
-"""Run a three-node cluster for your own clients until Ctrl-C: `make cluster`."""
+"""Run a three-node cluster for the chat example and your own clients until Ctrl-C: `make cluster`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import signal
 import sys
 import threading
 
-from examples.nodes import CLIENT_PORTS, REALM, Nodes, NotStartedError, PortTakenError, dashboard_url
+from examples.nodes import CLIENT_PORTS, REALM, Nodes, NotStartedError, PortTakenError, chat_url, dashboard_url
 
 WATCH_S = 0.2  # interval for checking the node processes
 
@@ -21,7 +21,7 @@ def main() -> int:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: stop.set())
     try:
-        with Nodes() as nodes:
+        with Nodes(chat=True) as nodes:
             print("wampha: starting three nodes", flush=True)
             nodes.wait_until_serving()
             print_overview(nodes)
@@ -37,6 +37,7 @@ def print_overview(nodes: Nodes) -> None:
     for name, port in CLIENT_PORTS.items():
         print(f"  {name}   ws://127.0.0.1:{port}/ws   and RawSocket on 127.0.0.1:{port}   pid {nodes.pid(name)}")
     print(f"\n  realm `{REALM}`, all clients have all permissions; logs and configurations in {nodes.directory}")
+    print(f"  chat: {chat_url('node1')}  (log in as alice / wonderland, and in a second window as bob / builder)")
     print(f"  dashboard: {dashboard_url('node1')}  (metrics for Prometheus: {dashboard_url('node1')}metrics)")
     print(f"  try: .venv/bin/wampha status --url {dashboard_url('node1')}")
     if (nodes.directory / "node1.run").exists():

@@ -16,10 +16,13 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
+import yaml
+
 CLIENT_PORTS: Final = {"node1": 8081, "node2": 8082, "node3": 8083}
 MONITORING_PORTS: Final = {"node1": 9181, "node2": 9182, "node3": 9183}
 PEER_PORTS: Final = {"node1": 8071, "node2": 8072, "node3": 8073}
 REALM: Final = "realm1"
+CHAT: Final = Path(__file__).resolve().parent / "chat"
 START_S: Final = 60.0  # timeout; a start takes a second on an idle machine
 POLL_S: Final = 0.05
 FREE_S: Final = 3.0  # wait this long for ports, which nodes that have just stopped may still hold
@@ -39,9 +42,10 @@ class NotStartedError(Exception):
 class Nodes:
     """A context manager that starts the three node processes and always stops them."""
 
-    def __init__(self) -> None:
-        """Raises PortTakenError."""
+    def __init__(self, *, chat: bool = False) -> None:
+        """With `chat`, the nodes also serve the chat example. Raises PortTakenError."""
         check_ports()
+        self._chat: Final = chat
         self.directory: Final = Path(tempfile.mkdtemp(prefix="wampha-"))
         self._processes: Final[dict[str, subprocess.Popen[bytes]]] = {}
 
@@ -101,7 +105,10 @@ class Nodes:
 
     def _start(self, name: str, secret: str) -> None:
         config = self.directory / f"{name}.yaml"
-        config.write_text(json.dumps(settings(name, secret, self.directory), indent=2))  # JSON is YAML
+        content = settings(name, secret, self.directory)
+        if self._chat:
+            add_chat(content, name)
+        config.write_text(json.dumps(content, indent=2))  # JSON is YAML
         config.chmod(0o600)
         twistd = Path(sys.executable).with_name("twistd")
         with (self.directory / f"{name}.log").open("ab") as log:
@@ -139,6 +146,25 @@ def settings(name: str, secret: str, directory: Path) -> dict[str, Any]:
         ],
         "monitoring": {"endpoint": f"tcp:{MONITORING_PORTS[name]}:interface=127.0.0.1"},
     }
+
+
+def add_chat(config: dict[str, Any], name: str) -> None:
+    """Add the chat's realm and backend to a node's configuration. Its page and its logins stay below /chat."""
+    chat = yaml.safe_load((CHAT / "config.yaml").read_text())
+    others = [f"ws://127.0.0.1:{port}/chat/ws" for other, port in CLIENT_PORTS.items() if other != name]
+    config["realms"] += chat["realms"]
+    config["components"] = [{**component, "directory": str(CHAT)} for component in chat["components"]]
+    config["listeners"][0]["paths"] = [
+        {"path": "/", "type": "websocket"},
+        {"path": "/ws", "type": "websocket"},
+        {"path": "/chat", "type": "static", "directory": str(CHAT / "www")},
+        {"path": "/chat/ws", "type": "websocket", "auth": chat["listeners"][0]["auth"]},
+        {"path": "/chat/nodes.json", "type": "json", "value": ["ws", *others]},
+    ]
+
+
+def chat_url(name: str) -> str:
+    return f"http://127.0.0.1:{CLIENT_PORTS[name]}/chat/"
 
 
 def dashboard_url(name: str) -> str:

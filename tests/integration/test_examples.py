@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import signal
 import socket
 import subprocess
 import sys
+import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -16,6 +18,7 @@ from typing import Final
 import pytest
 
 from examples import nodes
+from tests.support.commands import commands
 from tests.support.nodes import Cluster, error_lines, eventually
 from tests.support.ports import fixed_ports, free_ports
 from tests.support.wampclient import Session
@@ -129,8 +132,22 @@ def gone(pid: int) -> bool:
     return False
 
 
+def check_chat(url: str, directory: Path) -> None:
+    """Check that `make cluster` serves the chat's page, and its backend at each node that the page would use."""
+    with urllib.request.urlopen(url) as page, urllib.request.urlopen(url + "nodes.json") as listed:
+        assert "Wampha chat" in page.read().decode()
+        own, *others = json.load(listed)
+    assert len(others) == 2
+    login = ("--realm", "chat", "--authid", "alice", "--ticket", "wonderland")
+    with commands(directory) as run:
+        say = ("call", "--url", url.replace("http", "ws") + own, *login, "chat.say", "key", "hello")
+        eventually(lambda: run(*say).code == 0, LIMIT_S, "the backend accepts a message")
+        assert '"author": "alice"' in run("call", "--url", others[1], *login, "chat.history").out
+        assert run("pub", "--url", "ws://127.0.0.1:8081/", "test.topic").code == 0, "the page replaced WebSocket at /"
+
+
 def test_cluster_example_serves_on_three_ports_and_a_second_run_reports_them_in_use(
-    module: Callable[..., tuple[subprocess.Popen[bytes], Path]],
+    module: Callable[..., tuple[subprocess.Popen[bytes], Path]], tmp_path: Path
 ) -> None:
     process, output = module("cluster")
     pids = processes_of(wait_for(output, "Ctrl-C stops all nodes"))
@@ -140,6 +157,7 @@ def test_cluster_example_serves_on_three_ports_and_a_second_run_reports_them_in_
         sessions[2].subscribe("test.topic")
         sessions[0].publish("test.topic", ["hello"])
         assert sessions[2].next(36)[4] == ["hello"]
+    check_chat(*re.findall(r"chat: (\S+)", output.read_text()), tmp_path)
     second = [sys.executable, "-m", "examples.cluster"]
     done = subprocess.run(second, cwd=ROOT, capture_output=True, text=True, timeout=LIMIT_S, check=False)
     assert done.returncode == 1

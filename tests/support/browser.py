@@ -167,5 +167,5 @@ def _tab(port: int) -> Iterator[Page]:
     request = urllib.request.Request(f"http://127.0.0.1:{port}/json/new?about:blank", method="PUT")
     with urllib.request.urlopen(request, timeout=ANSWER_S) as answer:
         where = json.load(answer)["webSocketDebuggerUrl"]
-    with connect(where, max_size=None, open_timeout=ANSWER_S, ping_interval=None) as connection:
+    with connect(where, max_size=None, max_queue=None, open_timeout=ANSWER_S, ping_interval=None) as connection:
         yield Page(connection)

@@ -1,0 +1,104 @@
+"""The chat example in a real browser, run from a copy of its directory."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from examples.nodes import CHAT
+from tests.support.browser import HOW, browser, program
+from tests.support.chat import Chat, User
+from tests.support.commands import LIMIT_S
+
+MARKUP: Final = "<img src=x onerror=alert(1)> & <b>bold</b> 😀"
+ERROR: Final = "document.getElementById('error').textContent"
+
+
+@pytest.fixture
+def users(tmp_path: Path) -> Iterator[list[User]]:
+    if program() is None:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(HOW)
+    with ExitStack() as stack:
+        tab = stack.enter_context(browser(tmp_path))
+        yield [User(stack.enter_context(tab())) for _ in range(3)]
+
+
+def test_the_client_library_is_the_unchanged_npm_package() -> None:
+    (directory,) = CHAT.glob("www/autobahn-browser-*")
+    package = Path(__file__).parent / "js/node_modules/autobahn-browser"
+    assert f'"version": "{directory.name.rpartition("-")[2]}"' in (package / "package.json").read_text()
+    for name in ("autobahn.min.js", "LICENSE"):
+        assert (directory / name).read_bytes() == (package / name).read_bytes()
+
+
+def test_one_node_checks_passwords_and_roles_and_shows_text_as_text(tmp_path: Path, users: list[User]) -> None:
+    chat, (alice, guest, _) = Chat(tmp_path), users
+    url = f"http://127.0.0.1:{chat.ports['8080']}/"
+    with chat.running("wampha", "run", "config.yaml"):
+        alice.page.show(url)
+        alice.log_in("alice", "wrong")
+        alice.page.wait_for(f"{ERROR}.includes('Login failed')", LIMIT_S)
+        alice.log_in("alice")
+        assert alice.node() == "wampha"
+        alice.say(MARKUP)
+        assert alice.messages(MARKUP) == [f"alice: {MARKUP}"]
+
+        guest.page.show(url)
+        guest.log_in("guest")
+        assert guest.messages(MARKUP) == [f"alice: {MARKUP}"]
+        assert refusal(guest, "'key', 'text'") == "wamp.error.not_authorized"
+        for arguments in ("'key', 'x'.repeat(501)", "'key', {}", "[], 'text'"):
+            assert refusal(alice, arguments) == "chat.error.invalid"
+
+        for _ in range(2):  # as after a call whose result was lost
+            assert refusal(alice, "'key', 'retried'") is None
+        alice.say("last")
+        assert guest.messages("last") == [f"alice: {MARKUP}", "alice: retried", "alice: last"]
+    assert [request for request in alice.page.requests if not request.startswith((url, "data:"))] == []
+    assert [complaint for complaint in alice.page.complaints if "WebSocket connection" not in complaint] == []
+
+
+def refusal(user: User, arguments: str) -> str | None:
+    """Call `chat.say` without the page's form, and return the error's URI."""
+    call = f"import('./failover.js').then(module => module.call('chat.say', {arguments}))"
+    return user.page.value(f"{call}.then(() => null, error => error.cause.error)")
+
+
+@pytest.mark.parametrize("fault", [signal.SIGKILL, *([signal.SIGSTOP] if os.environ.get("FREEZE") else [])])
+def test_no_message_is_lost_or_doubled_when_the_node_of_two_users_and_the_backend_dies(
+    tmp_path: Path, users: list[User], fault: signal.Signals
+) -> None:
+    """With FREEZE=1, the test also freezes the node, which closes no connection, like a power failure."""
+    chat, (alice, bob, guest) = Chat(tmp_path), users
+    with chat.running("python", "cluster.py"):
+        victim = chat.backend_node()
+        survivor = min({"node1", "node2", "node3"} - {victim})
+        for user, name, node in ((alice, "alice", victim), (bob, "bob", victim), (guest, "guest", survivor)):
+            user.page.show(chat.url(node))
+            user.log_in(name)
+            assert user.node() == node
+
+        for number in range(30):
+            alice.say(f"a{number}")
+            bob.say(f"b{number}")
+            if number == 10:
+                guest.messages("a5")
+                chat.signal(victim, fault)
+        for user in (alice, bob):
+            user.node(other_than=victim)
+        for user in users:
+            user.messages("a29")
+        for user in users:
+            shown = user.messages("b29")
+            for author in ("alice", "bob"):
+                sent = [f"{author}: {author[0]}{number}" for number in range(30)]
+                assert [line for line in shown if line.startswith(author)] == sent
+        assert chat.backend_node() != victim
+        if fault == signal.SIGSTOP:
+            chat.signal(victim, signal.SIGKILL)

@@ -23,7 +23,7 @@ help: ## list the targets
 run: $(ROUTER) ## run a failover demo: three nodes, four clients, and one node is killed; Ctrl-C stops it
 	@$(BIN)/python -m examples.demo
 
-cluster: $(ROUTER) ## start three nodes for your clients on 127.0.0.1:8081, 8082 and 8083; Ctrl-C stops them
+cluster: $(ROUTER) ## start three nodes for the example chat and your clients on 127.0.0.1:8081, 8082 and 8083; Ctrl-C stops them
 	@$(BIN)/python -m examples.cluster
 
 # PURE tests start no processes. They run with low priority, and their output comes last. The other tests mostly wait, so
@@ -259,8 +259,9 @@ browser:
 		echo "tests of the dashboard will be skipped; on Debian, as root: apt-get install chromium-headless-shell"; \
 	fi
 
-screenshot: $(READY) browser ## take the screenshot of the dashboard for the manual
+screenshot: $(READY) browser ## take the screenshots of the dashboard and the chat for the manual
 	$(BIN)/python -m docs.screenshot
+	$(BIN)/python -m docs.chat_screenshot
 
 # The JavaScript clients of the integration tests.
 .PHONY: js

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 import subprocess
@@ -12,17 +11,17 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-import pytest
 import yaml
 
+from examples.nodes import CHAT
 from tests.integration.test_authentication import Browser, Door, by_cookie, prove, ticket
-from tests.support.browser import HOW, browser, program
+from tests.support.chat import Chat
 from tests.support.commands import LIMIT_S, commands, environment
 from tests.support.nodes import Cluster, NodeProcess, eventually, free_ports
 from tests.support.wampclient import WELCOME, AnsweredError, Session, connect
-from wampha.cli.exit_status import Exit
 
 ROOT: Final = Path(__file__).parents[2]
+QUICKSTART: Final = "docs/guide/quickstart.md"
 JS: Final = ROOT / "tests" / "integration" / "js"
 
 
@@ -70,28 +69,29 @@ def commands_of(document: str, name: str) -> list[str]:
     return re.findall(rf"^\$ wampha ({name} .*)$", (ROOT / document).read_text(), flags=re.MULTILINE)
 
 
-def test_the_quickstart_configuration_lets_the_backend_register_and_guests_call(tmp_path: Path) -> None:
-    (port,) = free_ports(1)
-    ticket = "0123456789abcdef"
-    text = blocks("docs/guide/quickstart.md", "yaml")[0].replace("{env: BACKEND_TICKET}", ticket)
-    node = NodeProcess(tmp_path, "node", port, yaml.safe_load(text.replace("tcp:8080", f"tcp:{port}")))
-    (register,), (call,) = (commands_of("docs/guide/quickstart.md", name) for name in ("register", "call"))
-    try:
-        node.launch().wait_until_serving()
-        with commands(tmp_path, WAMPHA_URL=f"ws://127.0.0.1:{port}/ws") as run:
-            words = shlex.split(register.removesuffix(" &").replace("$BACKEND_TICKET", ticket))
-            run.start(*words).wait_for("registered")
-            assert run(*call.split()).code == 0
-            refused = run(*words[:4])
-            assert refused.code == Exit.REFUSED
-        node.check_log()
-    finally:
-        node.end()
+def test_the_quickstart_builds_the_chat_example(tmp_path: Path) -> None:
+    """tests/integration/test_chat.py runs that example in a browser."""
+    text = (ROOT / QUICKSTART).read_text()
+    (tmp_path / "checkout").mkdir()
+    (tmp_path / "checkout/examples").symlink_to(ROOT / "examples")
+    copying = re.findall(r"^\$ ((?:mkdir|cp) .*)$", text, flags=re.MULTILINE)
+    subprocess.run(["sh", "-ec", "\n".join(copying)], cwd=tmp_path / "checkout", check=True)
+    for name, content in re.findall(r"Save this as `(\S+)`:\n\n```\w+\n(.*?)^```$", text, re.MULTILINE | re.DOTALL):
+        (tmp_path / "myapp" / name).write_text(content)
+    ignored = [f"--exclude={name}" for name in ("README.md", ".gitignore", "__pycache__", "node?.*")]
+    subprocess.run(["diff", "-ru", *ignored, CHAT, tmp_path / "myapp"], check=True)
 
 
-def test_the_clients_of_the_quickstart_fail_over(fresh_cluster, tmp_path: Path) -> None:
-    if program() is None:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(HOW)
+def test_the_commands_of_the_quickstart_send_and_read_a_message(tmp_path: Path) -> None:
+    chat = Chat(tmp_path)
+    (start,), (say, history) = (commands_of(QUICKSTART, name) for name in ("run", "call"))
+    url = f"ws://127.0.0.1:{chat.ports['8080']}/ws"
+    with chat.running("wampha", *start.split()), commands(tmp_path, WAMPHA_URL=url) as run:
+        eventually(lambda: run(*say.split()).code == 0, LIMIT_S, "the backend accepts a message", chat.log)
+        assert '"author": "alice", "text": "Hello"' in run(*history.split()).out
+
+
+def test_the_python_and_javascript_clients_of_the_guide_fail_over(fresh_cluster, tmp_path: Path) -> None:
     cluster = fresh_cluster().start()
     ports = {shown: str(node.port) for shown, node in zip(("8081", "8082", "8083"), cluster, strict=True)}
 
@@ -104,20 +104,13 @@ def test_the_clients_of_the_quickstart_fail_over(fresh_cluster, tmp_path: Path) 
         (directory / name).write_text(with_real_ports(*blocks(document, language)))
         return directory
 
-    site = save("index.html", "docs/guide/quickstart.md", "html")
-    (site / "node_modules").symlink_to(JS / "node_modules")
-    (web_port,) = free_ports(1)
     with ExitStack() as stack:
         enter = stack.enter_context
         session = enter(cluster["c"].session())
         backend = enter(running([sys.executable, "hello.py"], save("hello.py", "README.md", "python")))
-        enter(running([sys.executable, "-m", "http.server", "--bind", "127.0.0.1", str(web_port)], site))
         eventually(lambda: offered(session), LIMIT_S, "the procedure is registered", backend.read_text)
-        caller = enter(running([sys.executable, "caller.py"], save("caller.py", "docs/guide/quickstart.md", "python")))
-        javascript = enter(running(["node", "hello.js"], save("hello.js", "docs/guide/quickstart.md", "javascript")))
-        page = enter(enter(browser(tmp_path))())
-        page.show(f"http://127.0.0.1:{web_port}/")
-        page.wait_for(f"document.body.innerText.includes('connected to {cluster['a'].url}')")
+        caller = enter(running([sys.executable, "caller.py"], save("caller.py", "docs/guide/clients.md", "python")))
+        javascript = enter(running(["node", "hello.js"], save("hello.js", "docs/guide/clients.md", "javascript")))
         says(javascript, "2 + 3 = 5")
         says(backend, "event: hello from JavaScript")
         says(caller, "total: 1")
@@ -129,7 +122,7 @@ def test_the_clients_of_the_quickstart_fail_over(fresh_cluster, tmp_path: Path) 
 
         def all_clients_get_an_event() -> bool:
             session.publish("com.example.hello", ["after the kill"])
-            outputs = backend.read_text(), javascript.read_text(), page.value("document.body.innerText")
+            outputs = backend.read_text(), javascript.read_text()
             return all("event: after the kill" in output for output in outputs)
 
         next_total = caller.read_text().count("total:") + 2  # one result may have been in flight

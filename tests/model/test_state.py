@@ -189,6 +189,13 @@ def test_the_tables_keep_their_promises(log: list[Command]) -> None:
                 assert route.owners
                 key = (realm, route.match, route.topic)
                 assert ids.setdefault(("route", route.id), key) == key, "two rows have the same id"
+        for owner in tables.nodes.keys() | tables._owned_routes.keys() | tables._owned_callees.keys():
+            routes = [route for each in tables.routes.values() for route in each if owner in route.owners]
+            assert tables.routes_of(owner) == sorted(routes, key=lambda route: route.id)
+            rows = [row for each in tables.registrations.values() for row in each]
+            owned = [row.id for row in rows if any(callee.owner == owner for callee in row.callees)]
+            assert [row.id for _, row in tables.registrations_of(owner)] == sorted(owned)
+            assert owner in tables.up
         assert tables.kept.handled.keys() <= tables.up.keys()
         for registrations in tables.registrations.values():
             for registration in registrations:

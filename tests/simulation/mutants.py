@@ -398,7 +398,7 @@ def _who_comes_last_stands_first(original: Any, self: RegistrationRules, index: 
     original(self, index, standing, add)
     row = self._apply_context.tables.registration(add.realm, add.match, add.procedure)
     turned = msgspec.structs.replace(row, callees=(row.callees[-1], *row.callees[:-1]))
-    self._apply_context.tables.replace_registration(add.realm, turned)
+    self._apply_context.tables.registrations[add.realm].replace(add.match, add.procedure, turned)
 
 
 @_wrapped("35-policy", RegistrationRules, "_refusal")

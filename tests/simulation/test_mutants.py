@@ -107,7 +107,7 @@ NOTICED: dict[str, Scene] = {
     "21-falls": witnesses.the_former_leader_returns_without_what_was_claimed,
     "21-sent": lambda: cluster.TestProposals().test_a_command_of_a_follower_is_applied_everywhere_and_acknowledged(3),
     "22-claim": seed(0),
-    "22-flight": seed(0),
+    "22-flight": lambda: rows.test_rule_22_a_row_is_not_confirmed_while_its_removal_is_in_flight(rows.Bench()),
     "22-lease": seed(1),
     "24-due": witnesses.a_node_that_applies_nothing,
     "25-forgotten": witnesses.an_up_of_a_dead_incarnation_surfaces,
@@ -124,7 +124,7 @@ NOTICED: dict[str, Scene] = {
     "30-numbers": witnesses.an_old_removal_surfaces,
     "30-dead": witnesses.a_command_of_the_dead_surfaces,
     "31-one-flight": seed(0),
-    "32-dirty": seed(6),
+    "32-dirty": lambda: rows.test_rule_32_a_stale_removal_that_is_applied_late_has_no_effect(rows.Bench()),
     "32-installed": lambda: rows.test_rule_32_after_a_snapshot_every_row_is_proposed_again(rows.Bench()),
     "33-applied": lambda: rows.test_rule_33_an_own_row_that_nobody_wants_is_removed(rows.Bench()),
     "33-tick": seed(1),
@@ -142,7 +142,7 @@ NOTICED: dict[str, Scene] = {
     "38-once": lambda: shared.test_random_tries_every_other_callee_before_it_gives_up(shared.Place("bca")),
     "38-lost": lambda: shared.test_a_call_that_is_not_repeatable_ends_with_outcome_unknown(shared.Place("bca")),
     "40-votes": seed(8),
-    "40-match": seed(0),
+    "40-match": seed(8),
     "41-answers": lambda: restarts.TestOpening().test_h1_answers_of_a_recovering_voter_let_an_old_leader_commit_nothing(
         True
     ),

@@ -512,7 +512,7 @@ def a_deposed_leader_with_a_long_log_of_its_own() -> None:
     reached = leader.engine.applied
     world.network.drop_all_of(former)
     world.network.heal()
-    world.run(0.4)
+    world.run(1.0)  # one end may notice the broken link 0.6 s late
     assert former.engine.applied >= reached, "it is still looking for what both have"
 
 

@@ -398,8 +398,8 @@ class World:
         for host in self.alive:
             owner, tables = host.ledger.owner, host.ledger.tables
             assert _owners(tables) <= set(tables.up), f"{host.name} has rows of the dead"
-            have = {route(row.topic) for _, row in tables.routes_of(owner)}
-            have |= {registration(row.procedure) for _, row, _ in tables.registrations_of(owner)}
+            have = {route(row.topic) for row in tables.routes_of(owner)}
+            have |= {registration(row.procedure) for _, row in tables.registrations_of(owner)}
             assert have == set(host.wants), f"{host.name} wants {sorted(host.wants)} and has {sorted(have)}"
             assert all(want.acknowledged for want in host.wants.values()), f"{host.name} waits for an acknowledgement"
 

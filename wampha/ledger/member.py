@@ -64,11 +64,23 @@ class Proposals:
         """True if any proposal awaits its outcome, or has not been removed by `expire` yet."""
         return bool(self._open)
 
-    def expire(self, now: float) -> None:
-        """Give overdue proposals the outcome UNKNOWN, and remove settled ones."""
+    def expire(self, now: float, engine: Engine | None) -> None:
+        """Give overdue proposals the outcome UNKNOWN, and remove settled ones.
+
+        A proposal that is in a live leader's log gets a new deadline instead. It is only slow, and proposing it again
+        would make the log slower still (protocol rule 32).
+        """
+        overdue = []
         while self._open and (self._open[0].settled or self._open[0].deadline <= now):
             proposal = self._open.popleft()
             if not proposal.settled:
+                overdue.append(proposal)
+        in_log = engine.uncommitted() if overdue and engine else ()
+        for proposal in overdue:
+            if proposal in in_log:
+                proposal.deadline = now + self._deadline_s
+                self._open.append(proposal)
+            else:
                 self.decide(proposal, Outcome.UNKNOWN)
 
     def abandon(self) -> None:

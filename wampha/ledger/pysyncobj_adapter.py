@@ -79,6 +79,7 @@ pysyncobj.journal.loads = loads
 LIBRARY_VERSION: Final = "0.3.17"
 SENDING_MAX_S: Final = 0.01  # time per tick for sending to a lagging peer; later ticks send the rest
 APPLIED_PER_TICK_MAX: Final = 2000  # entries; a lagging node applies the rest in later ticks
+APPLIED_BYTES_MAX: Final = 1 << 19  # the same limit in bytes, for large entries such as batches of events
 QUEUED_MAX: Final = 10_000  # commands that wait for a leader
 GROUP_BYTES_MAX: Final = 1 << 16  # per `Forwarded` message: a few hundred commands, or a millisecond of work
 NEVER_S: Final = 1e9
@@ -176,6 +177,12 @@ class Driver(Protocol):
 
     def apply(self, index: int, entry: bytes) -> Any:
         """Apply a log entry and return its result. Errors are logged, never raised (defect D6)."""
+
+    def may_apply(self) -> bool:
+        """Return False if committed entries must wait, so that the event loop can do other work first."""
+
+    def has_many_changes(self) -> bool:
+        """Return True if the entries that were just applied are enough work for one event-loop iteration."""
 
     def seconds(self) -> float:
         """Read the clock that is used for metrics."""
@@ -321,9 +328,10 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def _SyncObj__applyLogEntries(self) -> bool:  # noqa: N802  # the library's name
         applied = self._SyncObj__raftLastApplied
         count = min(self._SyncObj__raftCommitIndex - applied, APPLIED_PER_TICK_MAX)
-        if count <= 0:
+        if count <= 0 or not self._engine.may_apply():
             return False
         apply, waiting = self._engine.apply, self._SyncObj__commandsWaitingCommit
+        has_many_changes = self._engine.has_many_changes
         began, size = self._engine.seconds(), 0
         for command, index, term in self._SyncObj__getEntries(applied + 1, count):
             result = apply(index, command)
@@ -335,7 +343,9 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
                         on_result(result, FAIL_REASON.SUCCESS)
                     else:
                         on_result(None, FAIL_REASON.DISCARDED)
-        self._engine.on_batch_applied(count, size, began)
+            if size >= APPLIED_BYTES_MAX or has_many_changes():
+                break
+        self._engine.on_batch_applied(self._SyncObj__raftLastApplied - applied, size, began)
         return False
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802  # the library's name

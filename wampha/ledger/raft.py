@@ -168,7 +168,7 @@ class RaftLedger:
         )
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        """Propose a command. `outcome` is called once, never synchronously, and with UNKNOWN after a timeout."""
+        """Propose a command. `outcome` is called once, never synchronously, and with UNKNOWN if it may be lost."""
         settled = self._proposals.add(outcome, self._clock.now())
         member = self._cluster_identity.member
         if member is not None:
@@ -333,7 +333,7 @@ class RaftLedger:
                 self._membership.propose_down(dying, member.book.term)
             if not self._cluster_identity.leaving:
                 self._membership.propose_up(self.owner, self._cluster_identity.predecessors, member.tables)
-        self._proposals.expire(now)
+        self._proposals.expire(now, member.engine if member else None)
         self._process()
         self._fence_if_suspended_for_long(min(passed_s, 2 * self._timing.tick_s))
         self._answers.clear()
@@ -407,9 +407,7 @@ class RaftLedger:
         if member.engine.installed != self._installed:
             self._installed = member.engine.installed
             self._guarded(self._events.installed)
-        changes = member.machine.take_changes()
-        if changes:
-            self._guarded(self._events.applied, changes)
+        self._report_changes(member)
         if self.owner.incarnation in member.tables.dead and not self._cluster_identity.leaving:
             self._cluster_identity.fence("the cluster declared this node dead")
         self._supervise(member)
@@ -418,6 +416,14 @@ class RaftLedger:
         self._report_serving()
         if member.engine.busy:
             self._schedule_processing()
+
+    def _report_changes(self, member: RaftMember) -> None:
+        many = member.machine.has_many_changes()
+        changes = member.machine.take_changes()
+        if changes:
+            self._guarded(self._events.applied, changes)
+        if many:
+            member.engine.pause_applying()
 
     def _reset_if_broken(self, member: RaftMember, *, serving: bool) -> bool:
         """Discard this node's state and rejoin if a protocol invariant is violated. Return True if one was."""

@@ -230,6 +230,11 @@ class Replica:
             else:
                 awaiting_commit[index].append((placed.term, on_result))
 
+    def uncommitted(self) -> set[ResultCallback]:
+        """Return the callbacks of this node's commands that got a log position in this term and are not applied yet."""
+        waiting, current = self._lib._SyncObj__commandsWaitingCommit, self.term
+        return {on_result for callbacks in waiting.values() for term, on_result in callbacks if term == current}
+
     def fail_pending_up_to(self, index: int, code: int) -> None:
         """Report the error `code` to all proposals that wait for the result of an entry up to `index`."""
         waiting = self._lib._SyncObj__commandsWaitingCommit

@@ -46,6 +46,9 @@ class StateMachine(Protocol):
     def apply(self, index: int, data: bytes, /) -> Any:
         """Apply a command. Called once for each command, in log order."""
 
+    def has_many_changes(self) -> bool:
+        """Return True if the commands that were just applied are enough work for one event-loop iteration."""
+
     def begin_snapshot(self) -> Source: ...
 
     def begin_restore(self) -> Sink: ...

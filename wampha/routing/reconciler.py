@@ -21,10 +21,11 @@ import msgspec
 
 from wampha.metrics import Counters
 from wampha.routing.ports import NO_NODE, Clock, Ledger, LocalNode
+from wampha.routing.proposal_window import ProposalWindow
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.changes import RegistrationAdded, RegistrationRemoved, RouteAdded, RouteRemoved
 from wampha.state.commands import AddRegistration, AddRoute, Command, Outcome, Owner, RemoveRegistration, RemoveRoute
-from wampha.state.tables import Callee, Registration, Route, Tables
+from wampha.state.tables import Registration, Route, Tables
 
 ROUTES: Final = "routes"
 REGISTRATIONS: Final = "registrations"
@@ -139,9 +140,6 @@ def offer_key(realm: str, row: Registration | RegistrationAdded | RegistrationRe
 
 _NEVER: Final = -1  # `_Row.generation` after a proposal with an unknown outcome (rule 32)
 _RETRIES_PER_TICK: Final = 500  # rows proposed again per tick; keeps the event-loop iteration short
-# A proposal counts as lost after one second. If more were in flight than the cluster decides in that time, all would be
-# repeated forever and none acknowledged.
-_FLIGHTS_MAX: Final = 2000
 _OK: Final = Outcome.OK
 _REFUSALS: Final = (Outcome.TAKEN, Outcome.CONFLICT, Outcome.FULL)
 _DEFAULT_REVOKE_REASON: Final = "wampha.revoked"  # the reason if a snapshot skipped the entry that removed the row
@@ -197,6 +195,7 @@ class Rows:
         self._unclaimed: list[tuple[int, int, _Row]] = []  # heap of (index, tie-break, row) that wait for `safe`
         self._number = 0  # this incarnation's last proposal number (rule 30)
         self._flights = 0  # proposals in flight
+        self._window = ProposalWindow()  # limits them
         self._tie_break = 0
         # Pending removals: keys that the table may still show, and other tokens from `expect_removal`.
         self._removals: Final[dict[Hashable, None]] = {}
@@ -305,16 +304,16 @@ class Rows:
         self._generation += 1
         self._doubted = chain(
             [row.key for row in self._rows.values()],
-            self._strays(list(tables.routes_of(owner)), list(tables.registrations_of(owner)), self._generation),
+            self._strays(owner, tables.routes_of(owner), list(tables.registrations_of(owner)), self._generation),
         )
 
     def _strays(
-        self, routes: list[tuple[str, Route]], offers: list[tuple[str, Registration, Callee]], generation: int
+        self, owner: Owner, routes: list[Route], offers: list[tuple[str, Registration]], generation: int
     ) -> Iterator[RowKey]:
         """Start tracking this incarnation's routes and callees that no session wants, and yield their keys."""
         keys = chain(
-            (RowKey(ROUTES, realm, row.match, row.topic) for realm, row in routes),
-            (offer_key(realm, row, callee.session) for realm, row, callee in offers),
+            (RowKey(ROUTES, route.realm, route.match, route.topic) for route in routes),
+            (offer_key(realm, row, one.session) for realm, row in offers for one in row.callees if one.owner == owner),
         )
         for key in keys:
             if key not in self._rows:
@@ -325,14 +324,17 @@ class Rows:
         """Send a limited number of postponed or possibly lost proposals, and notify the watchers of confirmed rows."""
         for owner in [owner for owner in self._blocked if not self._may_be_dead(owner)]:
             self._due.update(self._blocked.pop(owner))
-        self._reconcile_due(min(_RETRIES_PER_TICK, _FLIGHTS_MAX - self._flights))
+        self._window.adjust(self._clock.now(), len(self._ledger.tables.up), self._number, self._flights)
+        self._due.update(dict.fromkeys(islice(self._doubted, max(0, _RETRIES_PER_TICK - len(self._due)))))
+        self._reconcile_due()
         self.notify_confirmed()
 
-    def _reconcile_due(self, count: int) -> None:
-        if count > len(self._due):
-            self._due.update(dict.fromkeys(islice(self._doubted, count - len(self._due))))
-        for key in list(islice(self._due, max(0, count))):
-            del self._due[key]
+    def _reconcile_due(self) -> None:
+        """Check a limited number of postponed rows, oldest first, until no further proposal may be in flight."""
+        for _ in range(min(_RETRIES_PER_TICK, len(self._due))):
+            if not self._due or self._flights >= self._window.size:
+                return
+            key, _ = self._due.popitem(last=False)
             row = self._rows.get(key)
             if row is not None:
                 self._reconcile(row)
@@ -362,6 +364,7 @@ class Rows:
         self._unclaimed = []
         self._number = 0
         self._flights = 0
+        self._window = ProposalWindow()
         self._removals.clear()
         self._awaiting = []
 
@@ -429,7 +432,7 @@ class Rows:
     def _propose(self, row: _Row, have: Want) -> None:
         if self._stopped:
             return
-        if self._flights >= _FLIGHTS_MAX:
+        if self._flights >= self._window.size:
             self._due[row.key] = None
             return
         self._flights += 1
@@ -447,7 +450,7 @@ class Rows:
         if row.flight != number:
             return  # a dead incarnation proposed it
         row.flight = 0
-        at_limit = self._flights >= _FLIGHTS_MAX
+        at_limit = self._flights >= self._window.size
         self._flights -= 1
         if outcome is not _OK and outcome not in _REFUSALS:
             self._counters.add("rows_doubted")
@@ -466,7 +469,7 @@ class Rows:
             self._refused(row, outcome)
         self._reconcile(row)
         if at_limit:
-            self._reconcile_due(1)
+            self._reconcile_due()
 
     def _blocked_by_removals(self, key: RowKey) -> bool:
         """Return True if all conflicting callees are local sessions whose registrations are being removed."""

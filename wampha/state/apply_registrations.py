@@ -44,20 +44,17 @@ class RegistrationRules:
     def remove_node(self, owner: Owner) -> None:
         """Remove the incarnation's callees. Empty registrations are dropped in bulk, because there can be many."""
         tables = self._apply_context.tables
-        for realm, rows in list(tables.registrations.items()):
-            gone = []
-            for row in list(rows):
-                removed = [callee for callee in row.callees if callee.owner == owner]
-                if not removed:
-                    continue
-                remaining = tuple(callee for callee in row.callees if callee.owner != owner)
-                self._report_removed(realm, row, removed, all_gone=not remaining)
-                if remaining:
-                    tables.replace_registration(realm, msgspec.structs.replace(row, callees=remaining))
-                else:
-                    gone.append(row)
-            if gone:
-                tables.drop_registrations(realm, gone)
+        gone: dict[str, list[Registration]] = {}  # by realm
+        for realm, row in list(tables.registrations_of(owner)):
+            removed = [callee for callee in row.callees if callee.owner == owner]
+            all_gone = len(removed) == len(row.callees)
+            self._report_removed(realm, row, removed, all_gone=all_gone)
+            if all_gone:
+                gone.setdefault(realm, []).append(row)
+            else:
+                tables.change_callees(realm, row, removed=removed)
+        for realm, rows in gone.items():
+            tables.drop_registrations(realm, rows)
 
     def _report_removed(
         self, realm: str, row: Registration, removed: list[Callee], *, all_gone: bool, reason: str = ""
@@ -116,10 +113,8 @@ class RegistrationRules:
         moved = existing.callee(former, add.session)
         if moved is None:
             return Outcome.TAKEN
-        tables = self._apply_context.tables
-        others = tuple(callee for callee in existing.callees if callee is not moved)
         here = msgspec.structs.replace(moved, owner=add.owner, index=index)
-        tables.replace_registration(add.realm, msgspec.structs.replace(existing, callees=(*others, here)))
+        self._apply_context.tables.change_callees(add.realm, existing, removed=[moved], added=here)
         self._report_removed(add.realm, existing, [moved], all_gone=False, reason=MOVED)
         self._report_added(index, existing, add, None)
         return Outcome.OK
@@ -132,8 +127,8 @@ class RegistrationRules:
             row = Registration(registration_id, add.match, add.procedure, add.policy, (callee,), add.created)
             tables.add_registration(add.realm, row)
         else:
-            row = msgspec.structs.replace(existing, callees=(*existing.callees, callee))
-            tables.replace_registration(add.realm, row)
+            row = existing
+            tables.change_callees(add.realm, row, added=callee)
         self._report_added(index, row, add, add.created if existing is None else None)
 
     def _report_added(self, index: int, row: Registration, add: AddRegistration, created: int | None) -> None:
@@ -155,8 +150,7 @@ class RegistrationRules:
         if len(existing.callees) == 1:
             self._drop(remove.realm, existing)
         else:
-            remaining = tuple(callee for callee in existing.callees if callee is not own)
-            context.tables.replace_registration(remove.realm, msgspec.structs.replace(existing, callees=remaining))
+            context.tables.change_callees(remove.realm, existing, removed=[own])
             self._report_removed(remove.realm, existing, [own], all_gone=False)
         return Outcome.OK
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from wampha.names.uri import MATCHES
@@ -20,16 +20,7 @@ class RouteRules:
         self.handlers: Final[Mapping[type[Command], Handler]] = {AddRoute: self._add, RemoveRoute: self._remove}
 
     def remove_node(self, owner: Owner) -> None:
-        """Remove the incarnation from all routes. Empty routes are dropped in bulk, because there can be many."""
-        context = self._apply_context
-        encoders = tuple(context.encoders.values())
-        for realm, routes in list(context.tables.routes.items()):
-            gone = [route for route in routes if owner in route.owners]
-            for route in gone:
-                for encoder in encoders:
-                    encoder.before_change(route)
-            context.changes += [_removed(realm, route, owner, 0) for route in gone]
-            context.tables.drop_routes(realm, (route for route in gone if not route.owners))
+        self._remove_owner(owner, self._apply_context.tables.routes_of(owner), 0)
 
     def _add(self, index: int, add: AddRoute) -> Outcome:
         context, owner = self._apply_context, add.owner
@@ -42,13 +33,13 @@ class RouteRules:
         route = tables.route(realm, match, topic)
         if route is None:
             created = add.created
-            route = Route(context.id_offset + index, match, topic, created)
-            tables.add_route(realm, route)
+            route = Route(context.id_offset + index, realm, match, topic, created, {})
+            tables.add_route(route)
         elif owner in route.owners:
             return _OK  # keep the original index: nodes have known the row since that entry
         else:
             context.before_change(route)
-        route.owners[owner] = index
+        tables.add_route_owner(route, owner, index)
         context.changes.append(RouteAdded(owner, realm, match, topic, route.id, add.session, created))
         return _OK
 
@@ -60,14 +51,17 @@ class RouteRules:
             return Outcome.REFUSED
         route = context.tables.route(remove.realm, remove.match, remove.topic)
         if route is not None and remove.owner in route.owners:
-            context.before_change(route)
-            context.changes.append(_removed(remove.realm, route, remove.owner, remove.session))
-            if not route.owners:
-                context.tables.drop_routes(remove.realm, [route])
+            self._remove_owner(remove.owner, (route,), remove.session)
         return Outcome.OK
 
-
-def _removed(realm: str, route: Route, owner: Owner, session: int) -> RouteRemoved:
-    """Remove `owner` from the route, and return the change that reports it."""
-    added = route.owners.pop(owner)
-    return RouteRemoved(owner, realm, route.match, route.topic, route.id, session, not route.owners, added)
+    def _remove_owner(self, owner: Owner, routes: Sequence[Route], session: int) -> None:
+        """Remove the node `owner` from these routes. `session` was their last subscriber, or 0 if the node died."""
+        context = self._apply_context
+        for route in routes:
+            if context.encoders:
+                context.before_change(route)
+            last, added = len(route.owners) == 1, route.owners[owner]
+            context.changes.append(
+                RouteRemoved(owner, route.realm, route.match, route.topic, route.id, session, last, added)
+            )
+        context.tables.remove_route_owner(owner, routes)

@@ -24,6 +24,8 @@ from wampha.state.commands import VERSION, Command, Outcome, UnreadableError, Un
 from wampha.state.snapshot import Decoder, Encoder
 from wampha.state.tables import Tables
 
+CHANGES_MAX: Final = 5000  # per event-loop iteration, about 20 ms of work; one entry, such as a death, may exceed it
+
 
 class SnapshotRestore:
     """Restores a snapshot piece by piece. The machine keeps its current tables until `install`."""
@@ -99,6 +101,10 @@ class Machine:
     def execute(self, index: int, command: Command) -> Outcome:
         """Apply a command object without encoding it or checking its format version. A standalone node uses this."""
         return self._handlers[type(command)](index, command)
+
+    def has_many_changes(self) -> bool:
+        """Return True if so many changes wait for `take_changes` that one event-loop iteration should add no more."""
+        return len(self._apply_context.changes) >= CHANGES_MAX
 
     def take_changes(self) -> list[Change]:
         """Return and clear the changes since the previous call, in log order."""

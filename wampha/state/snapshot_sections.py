@@ -76,10 +76,10 @@ class RouteSection(Section):
 
     def restore(self, rows: Sequence[_RouteRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
-            route = Route(row.id, row.match, row.topic, row.created)
+            route = Route(row.id, row.realm, row.match, row.topic, row.created, {})
+            tables.add_route(route)
             for position, index in row.owners:
-                route.owners[owners[position]] = index
-            tables.add_route(row.realm, route)
+                tables.add_route_owner(route, owners[position], index)
 
 
 class _RegistrationRow(msgspec.Struct, frozen=True, array_like=True, gc=False):

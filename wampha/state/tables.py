@@ -6,7 +6,8 @@ log have equal tables in the same order, even if they used a snapshot.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, TypeVar
 
 import attrs
@@ -31,17 +32,18 @@ class NodeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     reads: int = 1  # the newest command version that the node can read
 
 
-class Route:
-    """A subscription to (realm, match, topic), with the nodes that have subscribers for it."""
+class Route(msgspec.Struct, eq=False, gc=False):
+    """A subscription to (realm, match, topic), with the nodes that have subscribers for it.
 
-    __slots__ = ("created", "id", "match", "owners", "topic")
+    The garbage collector skips routes, and dictionaries that hold only routes. Walking a million would take 0.3 s.
+    """
 
-    def __init__(self, route_id: int, match: str, topic: str, created: int = 0) -> None:
-        self.id: Final = route_id  # the subscription id, derived from the log index that created the route
-        self.match: Final = match
-        self.topic: Final = topic
-        self.created: Final = created  # ms since 1970 by the proposer's wall clock
-        self.owners: Final[dict[Owner, int]] = {}  # owner -> the log index that added it
+    id: int  # the subscription id, derived from the log index that created the route
+    realm: str
+    match: str
+    topic: str
+    created: int  # ms since 1970 by the proposer's wall clock
+    owners: dict[Owner, int]  # owner -> the log index that added it; only `Tables` changes it
 
 
 class Callee(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -84,7 +86,11 @@ class Tables:
     registrations: dict[str, PatternIndex[Registration]] = attrs.Factory(dict)  # by realm; an empty realm has no entry
     kept: EventTable = attrs.Factory(EventTable)
     cookies: Cookies = attrs.Factory(Cookies)
-    _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # route or registration id -> (realm, match, URI)
+    _routes_by_id: dict[int, Route] = attrs.Factory(dict)
+    _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # registration id -> (realm, match, procedure)
+    # Indexes by incarnation, so that removing a dead node's rows does not scan the rows of all nodes.
+    _owned_routes: dict[Owner, dict[int, Route]] = attrs.Factory(lambda: defaultdict(dict))  # by id
+    _owned_callees: dict[Owner, dict[int, int]] = attrs.Factory(lambda: defaultdict(dict))  # log index -> registration
 
     def readable(self) -> int:
         """Return the newest log format version that all live nodes can read. Newer commands are refused."""
@@ -115,61 +121,97 @@ class Tables:
         return index
 
     def subscription(self, realm: str, subscription: int) -> Route | None:
-        key = self._places.get(subscription)
-        route = self.route(*key) if key is not None and key[0] == realm else None
-        return route if route is not None and route.id == subscription else None
+        route = self._routes_by_id.get(subscription)
+        return route if route is not None and route.realm == realm else None
 
     def registered(self, realm: str, registration: int) -> Registration | None:
         key = self._places.get(registration)
-        row = self.registration(*key) if key is not None and key[0] == realm else None
-        return row if row is not None and row.id == registration else None
+        return self.registration(*key) if key is not None and key[0] == realm else None
 
-    def add_route(self, realm: str, route: Route) -> None:
-        """Add a route. Its id, and its (realm, match, topic), must be unused."""
-        match, topic = route.match, route.topic
-        assert route.id not in self._places, "two rows have the same id"
-        self.routes_in(realm).add(match, topic, route)
-        self._places[route.id] = (realm, match, topic)
+    def routes_of(self, owner: Owner) -> list[Route]:
+        """Return the routes that have subscribers on the node `owner`, oldest first."""
+        routes = self._owned_routes.get(owner, {})
+        return [routes[route_id] for route_id in sorted(routes)]
+
+    def registrations_of(self, owner: Owner) -> Iterator[tuple[str, Registration]]:
+        """Yield (realm, registration) for the registrations that have a callee on the node `owner`, oldest first."""
+        for registration_id in sorted(set(self._owned_callees.get(owner, {}).values())):
+            realm, match, procedure = self._places[registration_id]
+            registration = self.registration(realm, match, procedure)
+            assert registration is not None, "an indexed callee has a registration"
+            yield realm, registration
+
+    # ---- changing routes
+
+    def add_route(self, route: Route) -> None:
+        """Add a route that has no owners yet. Its id, and its (realm, match, topic), must be unused."""
+        assert route.id not in self._routes_by_id, "two rows have the same id"
+        self.routes_in(route.realm).add(route.match, route.topic, route)
+        self._routes_by_id[route.id] = route
+
+    def add_route_owner(self, route: Route, owner: Owner, index: int) -> None:
+        """Record that the log entry at `index` added the node `owner` to the route."""
+        route.owners[owner] = index
+        self._owned_routes[owner][route.id] = route
+
+    def remove_route_owner(self, owner: Owner, routes: Sequence[Route]) -> None:
+        """Remove the node `owner` from these routes, and drop those that no other node has."""
+        owned = self._owned_routes[owner]
+        gone: dict[str, list[tuple[str, str]]] = {}  # realm -> (match, topic)
+        for route in routes:
+            del route.owners[owner], owned[route.id]
+            if not route.owners:
+                del self._routes_by_id[route.id]
+                gone.setdefault(route.realm, []).append((route.match, route.topic))
+        if not owned:
+            del self._owned_routes[owner]
+        for realm, patterns in gone.items():
+            _drop(self.routes, realm, patterns)
+
+    # ---- changing registrations
 
     def add_registration(self, realm: str, row: Registration) -> None:
         """Add a registration. Its id, and its (realm, match, procedure), must be unused."""
         assert row.id not in self._places, "two rows have the same id"
         self.registrations_in(realm).add(row.match, row.procedure, row)
         self._places[row.id] = (realm, row.match, row.procedure)
+        for callee in row.callees:
+            self._owned_callees[callee.owner][callee.index] = row.id
 
-    def replace_registration(self, realm: str, row: Registration) -> None:
-        """Replace the existing registration that has the same id, realm, match policy and procedure."""
-        self.registrations[realm].replace(row.match, row.procedure, row)
+    def change_callees(
+        self, realm: str, row: Registration, *, removed: Sequence[Callee] = (), added: Callee | None = None
+    ) -> None:
+        """Replace a registration with a copy that lacks the callees `removed`, and has `added` as its last callee."""
+        callees = row.callees
+        if removed:
+            indexes = {callee.index for callee in removed}
+            callees = tuple(callee for callee in callees if callee.index not in indexes)
+            self._unindex(removed)
+        if added is not None:
+            callees += (added,)
+            self._owned_callees[added.owner][added.index] = row.id
+        self.registrations[realm].replace(row.match, row.procedure, msgspec.structs.replace(row, callees=callees))
 
-    def drop_routes(self, realm: str, routes: Iterable[Route]) -> None:
-        self._drop(self.routes, realm, ((route.id, route.match, route.topic) for route in routes))
+    def drop_registrations(self, realm: str, rows: Sequence[Registration]) -> None:
+        for row in rows:
+            del self._places[row.id]
+            self._unindex(row.callees)
+        _drop(self.registrations, realm, [(row.match, row.procedure) for row in rows])
 
-    def drop_registrations(self, realm: str, rows: Iterable[Registration]) -> None:
-        self._drop(self.registrations, realm, ((row.id, row.match, row.procedure) for row in rows))
+    def _unindex(self, callees: Iterable[Callee]) -> None:
+        for callee in callees:
+            owned = self._owned_callees[callee.owner]
+            del owned[callee.index]
+            if not owned:
+                del self._owned_callees[callee.owner]
 
-    def _drop(self, by_realm: dict[str, PatternIndex[_Row]], realm: str, rows: Iterable[tuple[int, str, str]]) -> None:
-        gone = list(rows)
-        for row_id, _, _ in gone:
-            del self._places[row_id]
-        index = by_realm[realm]
-        if len(gone) == 1:  # keeps the index's cached matches for other URIs
-            index.remove(*gone[0][1:])
-        else:
-            index.remove_all((match, uri) for _, match, uri in gone)
-        if not index:
-            del by_realm[realm]
 
-    def routes_of(self, owner: Owner) -> Iterator[tuple[str, Route]]:
-        """Yield (realm, route) for each topic that has subscribers on the node `owner`. This scans all routes."""
-        for realm, index in self.routes.items():
-            for route in index:
-                if owner in route.owners:
-                    yield realm, route
-
-    def registrations_of(self, owner: Owner) -> Iterator[tuple[str, Registration, Callee]]:
-        """Yield (realm, registration, callee) for each callee on the node `owner`. This scans all registrations."""
-        for realm, index in self.registrations.items():
-            for registration in index:
-                for callee in registration.callees:
-                    if callee.owner == owner:
-                        yield realm, registration, callee
+def _drop(by_realm: dict[str, PatternIndex[_Row]], realm: str, patterns: Sequence[tuple[str, str]]) -> None:
+    """Remove the rows with these (match, URI) pairs from a realm's index, and the index if it is then empty."""
+    index = by_realm[realm]
+    if len(patterns) == 1:  # keeps the index's cached matches for other URIs
+        index.remove(*patterns[0])
+    else:
+        index.remove_all(patterns)
+    if not index:
+        del by_realm[realm]

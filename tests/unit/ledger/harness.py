@@ -81,6 +81,9 @@ class Bench:
         self.time += self._creep
         return self.time
 
+    def has_many_changes(self) -> bool:
+        return False
+
     def begin_snapshot(self) -> Pieces:
         return Pieces(self.restored)
 

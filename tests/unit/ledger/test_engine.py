@@ -609,6 +609,13 @@ def test_a_tick_applies_a_limited_number_of_entries(monkeypatch: pytest.MonkeyPa
     assert [index for index, _ in bench.applied] == list(range(2, 31))
 
 
+def test_a_tick_applies_a_limited_number_of_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(library_module, "APPLIED_BYTES_MAX", 1)
+    bench = Bench()
+    bench.append(1, (1, 0), (2, 1), (3, 1), commit=3)
+    assert (bench.engine.applied, bench.engine.busy) == (2, True)
+
+
 def test_a_long_log_is_sent_over_several_ticks() -> None:
     bench = Bench(batch_bytes_max=40)
     bench.elect()

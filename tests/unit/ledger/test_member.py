@@ -29,7 +29,7 @@ class TestProposals:
         settled(Outcome.OK, 0)
         assert self.reported == []
         self.proposals.run_callbacks()
-        self.proposals.expire(99.0)
+        self.proposals.expire(99.0, None)
         self.proposals.run_callbacks()
         assert self.reported == [Outcome.TAKEN]
 
@@ -47,10 +47,10 @@ class TestProposals:
 
     def test_a_missing_result_means_unknown_at_the_deadline(self) -> None:
         settled = self.proposals.add(self.reported.append, 10.0)
-        self.proposals.expire(10.99)
+        self.proposals.expire(10.99, None)
         self.proposals.run_callbacks()
         assert self.reported == []
-        self.proposals.expire(11.0)
+        self.proposals.expire(11.0, None)
         settled(Outcome.OK, 0)
         self.proposals.run_callbacks()
         assert self.reported == [Outcome.UNKNOWN]

@@ -42,7 +42,8 @@ class Bench:
         self.log.append(Up(OWNER, (), "", ""))
         self.ledger = FakeLedger(self.log, OWNER, None, self.counters)
         self.ledger.apply()
-        self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=FakeClock())
+        self.clock = FakeClock()
+        self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=self.clock)
         self.ledger.events = Events(self.rows)
         self.ledger.hold = True
         self.watcher = Watcher()
@@ -179,6 +180,26 @@ def test_a_burst_of_rows_is_proposed_once_each_and_confirmed(bench: Bench) -> No
     assert len(bench.ledger.proposed) == 15_000
 
 
+def test_rule_31_members_share_the_limit_of_proposals_and_halve_it_while_the_log_is_slow(bench: Bench) -> None:
+    for number in range(19):
+        bench.log.append(Up(Owner(f"n{number}", number + 2), (), "", ""))
+    bench.ledger.apply()
+    bench.rows.ticked()
+    for number in range(1000):
+        bench.want(RowKey(ROUTES, "r", "exact", f"t{number}"))
+
+    def in_flight_after(seconds: float) -> int:
+        for _ in range(round(seconds / 0.5)):
+            bench.clock.advance(0.5)
+            bench.rows.ticked()
+        bench.ledger.commit(len(bench.ledger.queue))
+        return len(bench.ledger.queue)
+
+    assert [in_flight_after(seconds) for seconds in (0.5, 1.0, 3.0, 0.5, 0.5)] == [100, 50, 16, 29, 42]
+    topics = [command.topic for command in bench.ledger.proposed]
+    assert topics == [f"t{number}" for number in range(len(topics))], "waiting rows keep their order"
+
+
 def test_withdrawing_and_wanting_a_row_again_before_any_proposal_notifies_both(bench: Bench) -> None:
     told = bench.watcher.told
     bench.want(OFFER, RegistrationTerms())
@@ -270,6 +291,15 @@ def test_rule_22_a_row_is_confirmed_when_its_index_is_safe(bench: Bench) -> None
     bench.ledger.claim(2)
     assert bench.watcher.told == [2]
     assert bench.rows.confirmed_id(KEY) == 2
+
+
+def test_rule_22_a_row_is_not_confirmed_while_its_removal_is_in_flight(bench: Bench) -> None:
+    bench.want()
+    bench.ledger.commit()
+    assert bench.rows.confirmed_id(KEY) == 2
+    bench.rows.withdraw(KEY)
+    bench.want()
+    assert bench.rows.confirmed_id(KEY) == 0
 
 
 def test_rule_22_no_row_is_confirmed_while_the_node_does_not_serve(bench: Bench) -> None:

@@ -352,7 +352,7 @@ def test_the_same_topic_in_another_realm_or_policy_is_another_route(log: Log) ->
     log(route(A, 1))
     log(route(A, 2, "t", "prefix"))
     log(AddRoute(A, 3, "realm2", "exact", "t"))
-    assert [row.id for _, row in log.machine.tables.routes_of(A)] == [3, 4, 5]
+    assert [row.id for row in log.machine.tables.routes_of(A)] == [3, 4, 5]
 
 
 # ---- rule 34: registrations

@@ -9,17 +9,17 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import suppress
-from typing import Any, cast
+from typing import Any, Final, cast
 
-from twisted.python import logfile, threadable
+from twisted.python import logfile
 
 from wampha.logger import Logger
+from wampha.observe.log_queue import LogPipe
 
 
 class LogFile(logfile.LogFile):
     """A replacement for Twisted's `LogFile` that tolerates external rotation."""
 
-    synchronized = ["rotate"]  # noqa: RUF012 - declared as in Twisted
     _log = Logger(namespace="wampha.observe")
     _has_failed = False  # the last rotation failed, and the warning was logged
 
@@ -83,9 +83,35 @@ class LogFile(logfile.LogFile):
         os.rename(self.path, f"{self.path}.1")
 
 
-threadable.synchronize(LogFile)  # type: ignore[no-untyped-call]  # untyped in Twisted
+class QueuedLogFile(LogPipe):
+    """A `LogFile` that a thread writes and rotates. It has the methods that `twistd` calls."""
+
+    def __init__(self, file: LogFile) -> None:
+        super().__init__(cast(Any, file))
+        self._file: Final = file
+        self._must_rotate = False
+
+    @classmethod
+    def fromFullPath(cls, path: str) -> QueuedLogFile:  # noqa: N802 - Twisted's name
+        return cls(LogFile.fromFullPath(path))  # type: ignore[no-untyped-call]  # untyped in Twisted
+
+    def rotate(self) -> None:
+        """Have the thread start a new file. It does so even while writes fail, since that may be the remedy."""
+        self._must_rotate = True
+        with suppress(OSError):  # the thread is busy, and rotates before its next attempt
+            self.write(b"")
+
+    def _write(self, item: bytes) -> bytes | None:
+        file = self._file
+        if self._must_rotate or file.shouldRotate():
+            self._must_rotate = False
+            file.rotate()
+            self._descriptor = file.fileno()
+        rest = super()._write(item)
+        file.size += len(item) - len(rest or b"")
+        return rest
 
 
 def install() -> None:
-    """Make `twistd` use this module's `LogFile`. `twistd` looks the class up only after creating the service."""
-    cast(Any, logfile).LogFile = LogFile
+    """Make `twistd` use `QueuedLogFile`. `twistd` looks the class up only after creating the service."""
+    cast(Any, logfile).LogFile = QueuedLogFile

@@ -1,7 +1,6 @@
-"""Writes the log in a thread if its destination can block: a pipe, a socket, a terminal or syslog.
+"""Writes the log in a thread, because every destination can block: a file, a pipe, a socket, a terminal or syslog.
 
-A write blocks while the reader's buffer is full. Without the thread, a hanging container log driver, Ctrl-S or `| less`
-would freeze the node.
+Without the thread, a disk snapshot, a hanging container log driver, Ctrl-S or `| less` would freeze the node.
 """
 
 from __future__ import annotations
@@ -22,15 +21,22 @@ from twisted.python import syslog as twisted_syslog
 UNREAD_BYTES_MAX: Final = 1 << 20  # about 5,000 lines
 _RETRY_S: Final = 0.1  # after a failed write
 _FLUSH_TIMEOUT_S: Final = 1.0
+# A healthy disk takes a line within microseconds. The node waits for that, so a crash loses no line. It waits at most
+# this long per second, and only once while the disk hangs.
+_FILE_WAIT_S: Final = 0.02
 
 _Item = TypeVar("_Item")
 _start_lock: Final = RLock()  # two threads may log their first lines at the same time
 
 
-def is_reactor_running() -> bool:
+def _reactor() -> Any:
     from twisted.internet import reactor  # noqa: PLC0415 - the import installs a reactor, so `twistd` must come first
 
-    return bool(cast(Any, reactor).running)
+    return reactor
+
+
+def is_reactor_running() -> bool:
+    return bool(_reactor().running)
 
 
 class LogQueue(Generic[_Item]):
@@ -43,6 +49,8 @@ class LogQueue(Generic[_Item]):
     _pid = 0  # of the process that has the thread; `twistd` forks when it becomes a daemon
     _error: OSError | None = None  # set while writes fail
     _flushed: Event | None = None  # of the last flush
+    _is_file = False
+    _waited_until = 0.0  # each wait for a file moves this ahead, by one second per `_FILE_WAIT_S`
 
     def _write(self, item: _Item) -> _Item | None:
         """Write an item, and return the part that remains, if any. Runs in the thread, and may block."""
@@ -59,16 +67,22 @@ class LogQueue(Generic[_Item]):
             raise OSError(error.errno, error.strerror)
         with self._lock:
             if self._size + size > UNREAD_BYTES_MAX:
-                raise OSError(errno.EAGAIN, "the log reader is not reading")
+                raise OSError(errno.EAGAIN, "the disk hangs" if self._is_file else "the log reader is not reading")
             self._size += size
         self._queue.put((item, size))
-        if is_reactor_running():
-            self._flushed = None
-        elif self._flushed is None or self._flushed.is_set():  # after a timeout, do not wait again for each line
-            # During startup and shutdown, the process may fork or exit right after this line.
+        if self._flushed is not None and not self._flushed.is_set():  # after a timeout, do not wait for each line
+            return
+        if not is_reactor_running():  # during startup and shutdown, the process may fork or exit right after this line
+            self._wait_until_written(_FLUSH_TIMEOUT_S)
+        elif self._is_file and (now := time.monotonic()) > self._waited_until - 1:
+            self._wait_until_written(_FILE_WAIT_S)
+            self._waited_until = max(now, self._waited_until) + min(1, (time.monotonic() - now) / _FILE_WAIT_S)
+
+    def _wait_until_written(self, timeout_s: float) -> None:
+        if self._error is None:
             self._flushed = flushed = Event()
             self._queue.put(flushed)
-            flushed.wait(_FLUSH_TIMEOUT_S)
+            flushed.wait(timeout_s)
 
     def _start_thread(self) -> None:
         # The thread inherits this mask. So it never receives a signal that the main thread has blocked for later.
@@ -80,6 +94,7 @@ class LogQueue(Generic[_Item]):
                     self._lock, self._size, self._error, self._flushed = RLock(), 0, None, None
                     Thread(target=self._run, args=(self._queue,), name="log", daemon=True).start()
                     self._pid = os.getpid()
+                    _reactor().addSystemEventTrigger("after", "shutdown", self._wait_until_written, _FLUSH_TIMEOUT_S)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
@@ -108,18 +123,22 @@ class LogQueue(Generic[_Item]):
 
 
 class LogPipe(LogQueue[bytes]):
-    """A file object that queues the writes to a pipe, socket or terminal."""
+    """A file object that queues the writes to a file, pipe, socket or terminal."""
 
     def __init__(self, out: IO[Any]) -> None:
         with suppress(OSError):  # if the reader is gone, the first write fails too
             out.flush()
         self._out: Final = out  # keeps the descriptor open
-        self._descriptor: Final = out.fileno()
+        self._descriptor = out.fileno()
+        self._is_file = stat.S_ISREG(os.fstat(self._descriptor).st_mode)
         self._encoding: Final = getattr(out, "encoding", None) or "utf-8"
 
     def write(self, text: str | bytes) -> None:
         data = text.encode(self._encoding, "backslashreplace") if isinstance(text, str) else text
         self._put(data, len(data))
+
+    def fileno(self) -> int:
+        return self._descriptor
 
     def flush(self) -> None:
         """Do nothing, because the thread writes as soon as it can."""
@@ -128,13 +147,12 @@ class LogPipe(LogQueue[bytes]):
         return item[os.write(self._descriptor, item) :] or None
 
 
-def nonblocking(out: IO[Any]) -> Any:
-    """Wrap `out` in a `LogPipe`, unless it is a regular file or has no descriptor."""
+def nonblocking(out: IO[Any] | LogPipe) -> Any:
+    """Wrap `out` in a `LogPipe`, unless it is one already or has no descriptor."""
     try:
-        mode = os.fstat(out.fileno()).st_mode
+        return out if isinstance(out, LogPipe) else LogPipe(out)
     except (AttributeError, OSError, ValueError):  # not a real file, or closed
         return out
-    return out if stat.S_ISREG(mode) else LogPipe(out)
 
 
 class SystemLog(twisted_syslog.SyslogObserver, LogQueue[tuple[int, str]]):

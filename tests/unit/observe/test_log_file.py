@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,8 +13,9 @@ from twisted.logger import FileLogObserver, formatEvent, globalLogPublisher
 from twisted.python import logfile
 from twisted.scripts._twistd_unix import UnixAppLogger
 
-from wampha.observe import log_file
-from wampha.observe.log_file import LogFile
+from tests.support.nodes import eventually
+from wampha.observe import log_file, log_queue
+from wampha.observe.log_file import LogFile, QueuedLogFile
 
 
 @pytest.fixture
@@ -41,7 +43,21 @@ def test_twistd_uses_our_log_file(path: Path, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr("twisted.logger.textFileLogObserver", written.append)
     log_file.install()
     UnixAppLogger({"nodaemon": True, "logfile": str(path)})._getLogObserver()
-    assert [type(each) for each in written] == [LogFile]
+    assert [type(each) for each in written] == [QueuedLogFile]
+
+
+def test_a_hanging_disk_delays_neither_writes_nor_rotation(path: Path, log: LogFile, monkeypatch) -> None:
+    thawed, rotate = threading.Event(), log.rotate
+    monkeypatch.setattr(log_queue, "is_reactor_running", lambda: True)
+    monkeypatch.setattr(log, "rotate", lambda: thawed.wait(20) and rotate())
+    queued = QueuedLogFile(log)
+    queued.rotate()
+    for text in ("x" * 100, "last\n"):
+        queued.write(text)
+    assert files(path) == {"node.log": "first\n"}
+    thawed.set()
+    eventually(lambda: queued._size == 0, 20, "an empty queue")
+    assert files(path) == {"node.log": "last\n", "node.log.1": "x" * 100, "node.log.2": "first\n"}
 
 
 def test_rotation_numbers_the_files_and_keeps_the_permissions(path: Path, log: LogFile) -> None:

@@ -159,9 +159,35 @@ def test_threads_write_whole_lines(pipe: Pipe) -> None:
     assert sorted(read(reader, 180 * 5001).splitlines(keepends=True)) == sorted(lines * 60)
 
 
-def test_a_regular_file_is_not_wrapped(tmp_path: Path) -> None:
+def test_a_file_has_each_line_before_the_node_continues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_queue, "_FILE_WAIT_S", 20)
+    with (tmp_path / "log").open("w", encoding="utf-8") as out:
+        log = nonblocking(out)
+        for count in range(1, 20):
+            log.write(LINE)
+            assert os.fstat(out.fileno()).st_size == count * LINE_BYTES
+
+
+def test_queued_lines_are_written_when_the_reactor_stops() -> None:
+    program = """
+import os, sys, time
+from twisted.internet import reactor
+from wampha.observe import log_queue
+
+log_queue._FLUSH_TIMEOUT_S = 20
+log = log_queue.LogPipe(sys.stdout)
+write = log._write
+log._write = lambda item: time.sleep(0.1) or write(item)
+reactor.callLater(0, lambda: (log.write("last"), reactor.stop()))
+reactor.run()
+os._exit(0)
+"""
+    assert run(program) == b"last"
+
+
+def test_every_open_file_is_wrapped(tmp_path: Path) -> None:
     with (tmp_path / "log").open("w") as out:
-        assert nonblocking(out) is out
+        assert isinstance(nonblocking(out), LogPipe)
     assert nonblocking(out) is out, "closed"
     without_descriptor: Any = SimpleNamespace(write=print)
     assert nonblocking(without_descriptor) is without_descriptor

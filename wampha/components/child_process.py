@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import signal
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -16,9 +15,11 @@ from twisted.internet.error import ProcessDone
 from twisted.internet.protocol import ProcessProtocol
 from twisted.python.failure import Failure
 
+from wampha.components.launch import OPEN_FILES, SEARCH_PATH
 from wampha.components.output import Output
 from wampha.logger import Logger
 from wampha.routing.ports import Cancellable, Clock
+from wampha.transport.connection_limits import INITIAL_DESCRIPTORS
 
 SUCCESS: Final = "exited successfully"
 _PIPES_TIMEOUT_S: Final = 0.5  # the longest wait for pipes that a descendant outside the process group holds open
@@ -80,12 +81,14 @@ class Launcher:
         """Run a command in the node's environment, modified by `environment`. Raises OSError."""
         own = {key: value for key, value in os.environ.items() if key not in _SYSTEMD_VARIABLES}
         variables = {key: value for key, value in {**own, **environment}.items() if value is not None}
-        program = command[0] if "PATH" in variables else shutil.which(command[0]) or command[0]
+        variables[OPEN_FILES] = str(INITIAL_DESCRIPTORS)
+        if "PATH" in own and "PATH" not in variables:
+            variables[SEARCH_PATH] = own["PATH"]
         run = ProcessRun(self._clock, self.guard)
         self._reactor.spawnProcess(
             run,
             _PYTHON[0],
-            [*_PYTHON, str(_DIRECTORY / "launch.py"), str(os.getpid()), directory, program, *command[1:]],
+            [*_PYTHON, str(_DIRECTORY / "launch.py"), str(os.getpid()), directory, *command],
             env=variables,
             childFDs=self._files,
             # Don't pass `path`: Twisted would then fork, which is slow for a large node.

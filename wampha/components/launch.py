@@ -7,11 +7,15 @@ file runs as a script, so it may import only the standard library.
 from __future__ import annotations
 
 import os
+import resource
 import signal
 import sys
 
 NOT_FOUND = 127  # the shell's exit status for an unknown command
 NOT_STARTED = 126  # and for a command that cannot be executed
+# Options for this script, hidden from the command. They are variables, because a node may run an earlier release.
+OPEN_FILES = "WAMPHA_LAUNCH_OPEN_FILES"  # the soft limit on open files
+SEARCH_PATH = "WAMPHA_LAUNCH_PATH"  # the node's PATH, for a command that inherits none
 _PR_SET_PDEATHSIG = 1  # linux/prctl.h
 
 
@@ -23,6 +27,13 @@ def main(arguments: list[str]) -> None:
     # The command would inherit that Python ignores these signals, and keep running after its output pipe closed.
     for number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, signal.SIG_DFL)
+    if soft := os.environ.pop(OPEN_FILES, None):
+        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (int(soft) if hard < 0 else min(int(soft), hard), hard))
+    if path := os.environ.pop(SEARCH_PATH, None):
+        import shutil  # noqa: PLC0415 - slow, and rarely needed
+
+        command[0] = shutil.which(command[0], path=path) or command[0]
     try:
         os.chdir(directory)
     except OSError as error:

@@ -143,6 +143,11 @@ def descriptors() -> int:
     return 2**31 if soft == resource.RLIM_INFINITY else soft
 
 
+# The soft limit before `raise_descriptor_limit`. Child processes get this one: a huge limit breaks `select`, and slows
+# programs that close every possible descriptor.
+INITIAL_DESCRIPTORS: Final = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+
 def raise_descriptor_limit() -> None:
     """Raise the soft limit on open files to the hard limit. Many systems default to 1024, for `select`."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

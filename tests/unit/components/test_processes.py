@@ -120,6 +120,16 @@ def test_a_child_gets_only_the_inherited_variables(
 
 
 @inlineCallbacks
+def test_a_child_gets_the_open_file_limit_that_the_node_started_with(
+    children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr("wampha.components.child_process.INITIAL_DESCRIPTORS", 123)
+    command = ["sh", "-c", "echo $(ulimit -Sn) $(env | grep -c WAMPHA_LAUNCH); exec sleep 60"]
+    ChildProcess(children, "it", command, setting="here").start()
+    yield until(lambda: "it: 123 0" in log)
+
+
+@inlineCallbacks
 def test_a_failing_child_restarts_with_exponential_backoff(
     children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch
 ):

@@ -21,6 +21,7 @@ from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.validation import (
     ID_MAX,
     exceeds,
+    is_flat,
     is_map,
     json_exceeds,
     json_structure,
@@ -36,6 +37,8 @@ _DIGITS_TO_ZERO: Final = bytes.maketrans(b"123456789", b"000000000")
 _LIST_BEGINS: Final = ord("[")
 _STRING_BEGINS: Final = ord('"')
 _MAP_BEGINS: Final = ord("{")
+_BACKSLASH: Final = ord("\\")  # searching for one byte is ten times as fast as searching for several
+_SCANNED_MAX: Final = 256  # bytes; scanning more takes longer than `is_flat`
 INVOCATION: Final = 68
 
 Id = Annotated[int, msgspec.Meta(ge=0, le=ID_MAX)]
@@ -194,7 +197,7 @@ class JsonReader:
         wire = self._decode(data)
         if len(data) > self._surely_flat and json_exceeds(data, self._depth_max + 1):
             raise Unreadable
-        if NUL_ESCAPE in data:
+        if _BACKSLASH in data and NUL_ESCAPE in data:
             binary_from_text(json.loads(data))
         message: model.Received = wire.message(self)
         return message
@@ -210,8 +213,7 @@ class JsonReader:
         wire = self._decode(data)
         if json_exceeds(structure, self._depth_max + 1):
             raise Unreadable
-        # Searching for one byte is ten times as fast as searching for several.
-        if (b"\\" in data and NUL_ESCAPE in data) or _may_hold_long_integer(structure):
+        if (_BACKSLASH in data and NUL_ESCAPE in data) or _may_hold_long_integer(structure):
             binary_from_text(json.loads(data))
         message: model.Received = wire.message(self)
         return message
@@ -288,5 +290,7 @@ class MsgpackReader:
         return Payload(MSGPACK, 2, data + more)
 
     def _check_depth(self, data: bytes, decoded: Any) -> None:
+        if len(data) > _SCANNED_MAX and is_flat(decoded):
+            return
         if msgpack_may_exceed(data, self._depth_max) and tree_exceeds(decoded, self._depth_max):
             raise Unreadable

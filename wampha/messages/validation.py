@@ -216,18 +216,21 @@ _NOT_BRACKETS: Final = bytes(byte for byte in range(256) if byte not in b"[]{}")
 
 _CHUNK_BYTES: Final = 65_536  # fits the CPU cache, which makes scanning three times as fast
 _NO_ESCAPE_AT: Final = re.compile(rb"[^\\]")
-_LONG_BYTES: Final = 16_384  # bytes
+_SHORT_BYTES: Final = 400
+_LONG_BYTES: Final = 16_384
 _FEW: Final = 16
 
 
 def count_of(byte: bytes, data: bytes) -> int:
     """Return how often a single byte occurs in `data`.
 
-    `bytes.find` compares many bytes at a time and `bytes.count` only one. So this is ten times as fast for long texts
-    with few matches, such as an embedded file.
+    `bytes.find` and `rfind` compare many bytes at a time, and `bytes.count` only one. So this is ten times as fast for
+    long texts with few matches, such as an embedded file.
     """
-    if len(data) <= _LONG_BYTES:
+    if len(data) <= _SHORT_BYTES:
         return data.count(byte)
+    if len(data) <= _LONG_BYTES:
+        return data.count(byte, 0, data.rfind(byte) + 1)
     at = -1
     for found in range(_FEW):
         at = data.find(byte, at + 1)
@@ -270,6 +273,11 @@ def json_exceeds(data: bytes, depth_max: int) -> bool:
 def msgpack_may_exceed(data: bytes, depth_max: int) -> bool:
     """Return False if the data cannot nest deeper than `depth_max`, because too few bytes could open a container."""
     return len(data) > depth_max and len(data) - len(data.translate(None, _MSGPACK_CONTAINERS)) > depth_max
+
+
+def is_flat(value: Any) -> bool:
+    """Return True if a decoded value is a scalar, or a list or map of a few scalars. The scalars may be long."""
+    return type(value) not in _CONTAINERS or (len(value) <= _FEW and _CONTAINERS.isdisjoint(map(type, _content(value))))
 
 
 def tree_exceeds(value: Any, depth_max: int) -> bool:

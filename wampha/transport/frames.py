@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from struct import pack
+from struct import Struct, pack
 from typing import Any, Final, Protocol
 
 import attrs
@@ -30,6 +30,12 @@ _FRAGMENT: Final = 2**20  # the Node.js package `websocket` closes with 1009 on 
 # Prebuilt headers by payload length. Building a header would double the cost of a short frame.
 _TEXT_HEADERS: Final = [bytes((WEBSOCKET_TEXT, length)) for length in range(_SHORT)]
 _BINARY_HEADERS: Final = [bytes((WEBSOCKET_BINARY, length)) for length in range(_SHORT)]
+# A masked frame's second byte -> (reader of the length that follows, header size, shortest length for this form)
+_LONGER_LENGTHS: Final = {
+    MASKED + 126: (Struct(">H").unpack_from, MASKED_HEADER_MIN + 2, _SHORT),
+    MASKED + 127: (Struct(">Q").unpack_from, MASKED_HEADER_MIN + 8, _LONG),
+}
+RAWSOCKET_PREFIX: Final = Struct(">L")  # the frame type in the first byte, then the length
 
 
 class Serializer(Protocol):
@@ -108,22 +114,21 @@ def masked_length(data: bytes, at: int, end: int) -> tuple[int, int]:
 
     The length is -1 if it is not encoded in its shortest form. An incomplete header yields `(end + 1, 0)`.
     """
-    length_bytes = 2 if data[at + 1] == MASKED + 126 else 8
-    body = at + MASKED_HEADER_MIN + length_bytes
+    read_length, header, shortest = _LONGER_LENGTHS[data[at + 1]]
+    body = at + header
     if body > end:
         return end + 1, 0
-    length = int.from_bytes(data[at + 2 : at + 2 + length_bytes], "big")
-    shortest = _SHORT if length_bytes == 2 else _LONG
+    (length,) = read_length(data, at + 2)
     return body, (length if length >= shortest else -1)
 
 
 def rawsocket_frame(kind: int, body: bytes) -> bytes:
     """Frame at most RAWSOCKET_LENGTH_MAX bytes (advanced profile, "RawSocket Transport")."""
-    return pack(">L", kind << 24 | len(body)) + body
+    return RAWSOCKET_PREFIX.pack(kind << 24 | len(body)) + body
 
 
 def rawsocket_message(body: bytes) -> bytes:
-    return rawsocket_frame(RAWSOCKET_MESSAGE, body)
+    return RAWSOCKET_PREFIX.pack(len(body)) + body  # RAWSOCKET_MESSAGE is 0
 
 
 @attrs.define(eq=False, repr=False)

@@ -19,6 +19,7 @@ from wampha.transport.frames import (
     RAWSOCKET_MESSAGE,
     RAWSOCKET_PING,
     RAWSOCKET_PONG,
+    RAWSOCKET_PREFIX,
     Serializer,
     rawsocket_frame,
     rawsocket_message,
@@ -83,7 +84,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
         end = len(data)
         while end - at >= _PREFIX:
             kind = data[at]
-            length = int.from_bytes(data[at + 1 : at + _PREFIX], "big")
+            length = RAWSOCKET_PREFIX.unpack_from(data, at)[0] & RAWSOCKET_LENGTH_MAX
             if kind > RAWSOCKET_PONG or length > self._receives_max:
                 if length or kind not in _KINDS_WITH_25TH_BIT or self._receives_max < RAWSOCKET_16_MIB:
                     self._refuse_frame(kind, length)

@@ -341,7 +341,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
                 body, length = masked_length(data, at, end)
                 if length > LONG_MESSAGE:
                     masked = memoryview(data)  # copying would take longer than unmasking
-            if length < 0 or (length > 125 and length > self.maxMessagePayloadSize):
+            if length < 0 or (length > 125 and length > self.service.limits.message_bytes_max):
                 return at
             if body + length > end:
                 self._keep(data[at:], body + length - end)

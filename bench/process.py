@@ -172,6 +172,12 @@ class RouterProcess:
         """Return the pids of all the router's processes."""
         return sorted(_members(self._process.pid))
 
+    def cpu_s(self) -> float:
+        """Return the CPU time of all threads of the process that listens."""
+        return (
+            sum(int(each.read_text().split()[0]) for each in Path(f"/proc/{self.pid}/task").glob("*/schedstat")) / 1e9
+        )
+
     def log_tail(self) -> str:
         """Return the last lines of the log."""
         return "\n".join(self._log.read_text(errors="replace").splitlines()[-15:])

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import venv
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -43,6 +44,25 @@ def _output(command: Sequence[str | Path], **environment: str) -> str:
     if done.returncode:
         raise BenchError(f"{' '.join(map(str, command))} failed:\n{done.stderr or done.stdout}")
     return done.stdout.strip()
+
+
+@cache
+def describe_python(python: Path) -> str:
+    """Return an interpreter's version and kind of build. Warn once if it lacks profile-guided optimization.
+
+    Debian optimizes its Python, but reports the build options of its shared library. So any Python in /usr passes.
+    """
+    code = "import sys, sysconfig; print(sys.base_prefix, sysconfig.get_config_var('CONFIG_ARGS'))"
+    prefix, _, options = _output([python, "-c", code]).partition(" ")
+    version = _output([python, "--version"])
+    if prefix == "/usr" or "--enable-optimizations" in options:
+        return f"{version} (optimized build)"
+    print(
+        f"bench: warning: {python} was built without --enable-optimizations, so it needs 1.1 to 1.3 times the CPU time "
+        "that users see. Create the virtual environment with your distribution's Python, such as /usr/bin/python3.",
+        file=sys.stderr,
+    )
+    return f"{version} (unoptimized build)"
 
 
 def _commit() -> str:
@@ -89,7 +109,7 @@ class Crossbar:
 
     def version(self) -> str:
         """Return the versions of Crossbar and its Python."""
-        return f"Crossbar.io {CROSSBAR_VERSION}, {_output([self.python, '--version'])}, one router worker"
+        return f"Crossbar.io {CROSSBAR_VERSION}, {describe_python(self.python)}, one router worker"
 
     def launch(self, directory: Path) -> Launch:
         """Configure one router worker with a universal transport.
@@ -130,15 +150,20 @@ class Wampha:
         permissions: Sequence[dict[str, Any]] = ONE_FOR_ALL,
         *,
         compression: bool = False,
+        monitored: bool = False,
     ) -> None:
         """`permissions` and `compression` apply to the clients of a standalone node.
+
+        With `monitored`, each node has a monitoring port, as by default, and logs plain text.
 
         Raises BenchError if `checkout` does not contain wampha.
         """
         if not (checkout / "wampha" / "__init__.py").is_file():  # Python would import the installed version
             raise BenchError(f"{checkout} is no checkout of wampha.")
+        describe_python(python)  # warns about an unoptimized build
         self._python = python
         self._permissions = permissions
+        self._monitored = monitored
         self._compression = compression
         paths = filter(None, [str(checkout), os.environ.get("PYTHONPATH")])
         self._environment = {"PYTHONPATH": os.pathsep.join(paths)}
@@ -147,7 +172,7 @@ class Wampha:
         """Return the versions of wampha and its Python."""
         code = "import wampha; print(wampha.__version__)"
         number = _output([self._python, "-c", code], **self._environment)
-        return f"wampha {number}{_commit()}, {_output([self._python, '--version'])}"
+        return f"wampha {number}{_commit()}, {describe_python(self._python)}"
 
     def launch(self, directory: Path, workers: int = 1) -> Launch:
         """Configure a standalone node."""
@@ -177,6 +202,9 @@ class Wampha:
         return launches
 
     def _launch(self, directory: Path, port: int, configuration: dict[str, Any]) -> Launch:
+        if self._monitored:
+            endpoint = f"tcp:{free_ports(1)[0]}:interface=127.0.0.1"
+            configuration |= {"monitoring": {"endpoint": endpoint}, "log": {"format": "text"}}
         file = _write(directory / "wampha.yaml", configuration)
         twistd = self._python.parent / "twistd"
         command = [str(twistd), "-n", "--pidfile=", "wampha", "-c", str(file)]

@@ -239,6 +239,15 @@ def write_direct(transport: Any, data: bytes) -> None:
     transport.write(data)
 
 
+def read_direct(transport: Any, bytes_max: int) -> bytes:
+    """Read bytes that have already arrived, or return b"". `is_direct(transport)` must be true."""
+    try:
+        data: bytes = transport.socket.recv(bytes_max)
+    except OSError:  # empty or broken: Twisted will find out which
+        return b""
+    return data
+
+
 def buffered_bytes(transport: Any) -> int:
     """Return the number of bytes in Twisted's write buffer. `is_direct(transport)` must be true."""
     size: int = len(transport.dataBuffer) - transport.offset + transport._tempDataLen

@@ -38,7 +38,7 @@ _LIST_BEGINS: Final = ord("[")
 _STRING_BEGINS: Final = ord('"')
 _MAP_BEGINS: Final = ord("{")
 _BACKSLASH: Final = ord("\\")  # searching for one byte is ten times as fast as searching for several
-_SCANNED_MAX: Final = 256  # bytes; scanning more takes longer than `is_flat`
+_SCANNED_BYTES: Final = 256  # scanning more takes longer than `is_flat`
 INVOCATION: Final = 68
 
 Id = Annotated[int, msgspec.Meta(ge=0, le=ID_MAX)]
@@ -290,7 +290,7 @@ class MsgpackReader:
         return Payload(MSGPACK, 2, data + more)
 
     def _check_depth(self, data: bytes, decoded: Any) -> None:
-        if len(data) > _SCANNED_MAX and is_flat(decoded):
+        if len(data) > _SCANNED_BYTES and is_flat(decoded):
             return
         if msgpack_may_exceed(data, self._depth_max) and tree_exceeds(decoded, self._depth_max):
             raise Unreadable

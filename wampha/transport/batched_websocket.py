@@ -18,6 +18,8 @@ _PORTION_MAX: Final = 65536  # bytes of a batch per event-loop iteration: the sa
 
 
 class BatchedWebSocketConnection(WebSocketConnection):
+    READS_AHEAD = False  # a long frame may hold thousands of messages
+
     _batching: Batching
     _rest: Iterator[bytes] | None = None  # messages of the current batch that are not routed yet
 

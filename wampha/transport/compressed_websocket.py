@@ -65,6 +65,8 @@ _PASS_THROUGH: Final = _PassThrough()
 class CompressedWebSocketConnection(WebSocketConnection):
     """A connection that may negotiate compression. If it does not, its class changes to `WebSocketConnection`."""
 
+    READS_AHEAD = False  # a long frame may inflate to megabytes
+
     _agreement: Agreement | None = None
     _inflated_bytes = 0  # since the last call of `consume`
     _source: _Deflated | None = None  # compressed form of the message that is being routed or is pending

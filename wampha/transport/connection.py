@@ -29,6 +29,7 @@ from wampha.transport.liveness import KEEPALIVE_MIN_S, NO_TCP_RESPONSE, Silence,
 from wampha.transport.outbox import NO_OUTBOX, ClientOutbox
 from wampha.transport.timeouts import Deadlines
 from wampha.transport.tls import channel_data, client_certificate
+from wampha.twisted_internals import is_direct, read_direct
 
 
 class Phase(enum.Enum):
@@ -46,6 +47,9 @@ OPEN: Final = Phase.OPEN
 CLOSING: Final = Phase.CLOSING
 
 _EXTRA_FRAMES_MAX: Final = 256  # pings, pongs and fragments per event-loop iteration: about 5 ms
+_LONG_FRAME: Final = 32 * 1024  # bytes; see `_continue_frame`
+_READ_AHEAD_MAX: Final = 512 * 1024  # bytes of long frames per event-loop iteration: about 1 ms
+_HEADER_BYTES: Final = 14  # bytes in the longest frame header, which is WebSocket's
 LONG_MESSAGE: Final = 1024 * 1024  # bytes; a longer message is parsed in one iteration and routed in another
 
 
@@ -56,6 +60,7 @@ class ClientConnection:
     """
 
     TRANSPORT: ClassVar[str]
+    READS_AHEAD: ClassVar[bool] = True  # see `_continue_frame`
     transport: Any
     service: Service
     ending = LOST  # the end reason for the session when the connection closes
@@ -150,7 +155,7 @@ class ClientConnection:
 
     # ---- input
 
-    def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
+    def dataReceived(self, data: bytes, was_held: bool = False) -> None:  # noqa: N802 - Twisted's name
         """Handle received bytes, or hold them if the node has no lease after the read (protocol rule 1)."""
         service = self.service
         if self._held or (self.phase is not CLOSING and not service.lease_gate.open()):
@@ -161,7 +166,9 @@ class ClientConnection:
         if self.phase is OPEN:
             self._age = 0
         try:
-            if self._kept is None or self._retry_pending():
+            if self._partial is not None:
+                self._continue_frame(data, read_ahead=self.READS_AHEAD and not was_held)  # more may be held
+            elif self._kept is None or self._retry_pending():
                 self.consume(data)
             else:
                 self.hold_rest(data)
@@ -190,7 +197,7 @@ class ClientConnection:
         self.flowing = self.phase is Phase.OPEN
         self.transport.resumeProducing()
         for data in held:
-            self.dataReceived(data)
+            self.dataReceived(data, was_held=True)
         return sum(map(len, held))
 
     def stop_flow(self) -> None:
@@ -217,6 +224,44 @@ class ClientConnection:
     def _keep(self, rest: bytes, missing: int) -> None:
         self._partial = [rest]
         self._missing = missing
+
+    def _continue_frame(self, data: bytes, *, read_ahead: bool) -> None:
+        """Add received bytes to the incomplete frame, and handle it once enough have arrived.
+
+        Twisted reads 64 KiB per event-loop iteration. While one long frame directly follows another, `read_ahead`
+        reads more now, so that they share one write. It reads only up to the next frame's header, because short
+        messages take far more time per byte.
+        """
+        room = min(_READ_AHEAD_MAX, self.service.limits.client_queue_bytes_max // 32) if read_ahead else 0
+        while self._partial is not None:
+            self._partial.append(data)
+            self._missing -= len(data)
+            if self._missing > 0:
+                return
+            surplus = -self._missing
+            whole, self._partial = b"".join(self._partial), None
+            self.consume(whole)
+            if room <= 0 or not self._may_read_ahead(surplus):
+                return
+            data = read_direct(self.transport, min(self._missing + _HEADER_BYTES, room))
+            room -= len(data)
+            if data and not self.service.lease_gate.open():
+                self._hold(data)
+                return
+
+    def _may_read_ahead(self, surplus: int) -> bool:
+        """Return True if the `surplus` bytes after a completed frame all belong to one long, incomplete frame.
+
+        Return False if many clients wait for output: they share a single frame, but each gets a copy of several.
+        """
+        return (
+            self._partial is not None
+            and len(self._partial[0]) >= surplus
+            and surplus + self._missing >= _LONG_FRAME
+            and self.flowing
+            and self.service.write_batcher.has_few_clients()
+            and is_direct(self.transport)
+        )
 
     def route(self, body: bytes) -> None:
         """Parse one message and pass it to the router. Above 1 MiB, pass it in a later event-loop iteration."""

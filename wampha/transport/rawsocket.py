@@ -67,13 +67,6 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
         """Handle all complete frames, and keep an incomplete one."""
         if self.phase is CLOSING:
             return
-        if self._partial is not None:
-            self._partial.append(data)
-            self._missing -= len(data)
-            if self._missing > 0:
-                return
-            data = b"".join(self._partial)  # once per frame: linear in its size
-            self._partial = None
         at = 0
         if self.phase is OPENING:
             at = self._read_handshake(data)

@@ -281,11 +281,6 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         """Route the masked, unfragmented data frames at the start of `data`, and pass the rest to Autobahn."""
         if self.state == self.STATE_CLOSED:
             return  # just waiting for the peer to close
-        if self._partial is not None:
-            whole = self._complete(data)
-            if whole is None:
-                return
-            data = whole
         at = 0
         if self.phase is OPENING:
             self._limit_request(data)
@@ -357,17 +352,6 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self._keep(data[at:], 1)
             return end
         return at
-
-    def _complete(self, data: bytes) -> bytes | None:
-        """Add `data` to the incomplete frame. Return all kept bytes once enough have arrived, or else None."""
-        assert self._partial is not None
-        self._partial.append(data)
-        self._missing -= len(data)
-        if self._missing > 0:
-            return None
-        whole = b"".join(self._partial)
-        self._partial = None
-        return whole
 
     def onMessage(self, payload: bytes, isBinary: bool) -> None:  # noqa: N802, N803 - Autobahn's names
         """Route a message that Autobahn assembled: one that was fragmented or followed a control frame."""

@@ -18,6 +18,7 @@ _CLIENTS_MAX: Final = 2000  # clients written per iteration: about 20 ms of syst
 _FRESH_MAX: Final = 1000  # share for newly queued clients, so that a large fan-out does not delay other traffic
 LARGE: Final = 64 * KIB  # writing this many bytes costs as much as writing to one more client
 _RECEIVERS_MAX: Final = 20_000  # receivers per chunk before its connection is paused: about 3 ms
+_FEW: Final = 4
 _RESUMED_MAX: Final = 8  # paused connections resumed per iteration
 
 
@@ -73,6 +74,10 @@ class WriteBatcher:
             source, self._source = self._source, None
             source.stop_flow()
             self.resume_later(source)
+
+    def has_few_clients(self) -> bool:
+        """Return True if at most four clients have queued output."""
+        return len(self._dirty) + len(self._postponed) <= _FEW
 
     def pause_source(self) -> Callable[[], None]:
         """Pause the connection whose input is being handled. Return a function that resumes it."""

@@ -14,7 +14,7 @@ from tests.support.wire import FAMILIES, Wire
 from wampha.errors import ProtocolViolation
 from wampha.messages import reading, validation
 from wampha.messages.payload import Family
-from wampha.messages.validation import count_of, json_exceeds, json_structure, msgpack_may_exceed, tree_exceeds
+from wampha.messages.validation import count_of, is_flat, json_exceeds, json_structure, msgpack_may_exceed, tree_exceeds
 
 NASTY_TEXT = st.text(st.sampled_from('[]{}"\\a,:\n'), max_size=6)
 TREES = st.recursive(
@@ -48,6 +48,7 @@ def test_tree_depth_is_that_of_the_naive_recursion(tree: Any, depth_max: int) ->
 def test_the_messagepack_shortcut_never_misses_deep_data(tree: Any, depth_max: int) -> None:
     if naive_depth(tree) > depth_max:
         assert msgpack_may_exceed(msgspec.msgpack.encode(tree), depth_max)
+    assert not is_flat(tree) or naive_depth(tree) <= 1
 
 
 @pytest.mark.parametrize("opening", ["91", "dc0001", "dd00000001", "81a161", "de0001a161", "df00000001a161"])
@@ -160,7 +161,7 @@ def test_maps_with_unusual_keys_have_the_same_limit() -> None:
 
 
 @pytest.mark.parametrize("signs", [0, 1, 15, 16, 17, 500])
-@pytest.mark.parametrize("length", [100, 16_384, 16_385, 100_000])
+@pytest.mark.parametrize("length", [100, 401, 16_384, 16_385, 100_000])
 def test_count_of_agrees_for_short_and_long_texts(signs: int, length: int) -> None:
     data = b"".join(b"," + b"x" * (length // 600) for _ in range(signs)).ljust(length, b"x")
     assert count_of(b",", data) == data.count(b",") == signs

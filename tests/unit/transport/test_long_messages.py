@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.rawclients import CONTINUATION, TEXT, raw_frame, ws_frame
 from tests.support.transports import Bench
+from wampha.transport import connection
 from wampha.transport.connection import LONG_MESSAGE
 
 LONG = ["x" * LONG_MESSAGE]
@@ -53,3 +54,90 @@ def test_a_long_message_waits_while_the_node_does_not_serve() -> None:
     bench.serving = True
     bench.lease_gate.poll()
     assert conversation.received == [LONG, ["behind"]]
+
+
+class Stream:
+    """A client whose bytes have all arrived. The test makes Twisted's reads, and the connection may read ahead."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, transport: str, messages: list[Any], **limits: Any) -> None:
+        self.bench = Bench(**limits)
+        self.transport = getattr(self.bench, f"open_{transport}")()
+        self.received = self.bench.router.conversations[0].received
+        frame = raw_frame if transport == "rawsocket" else ws_frame
+        self._unread = b"".join(frame(json.dumps(each).encode()) for each in messages)
+        self.on_read_ahead: Callable[[], object] = lambda: None
+        monkeypatch.setattr(connection, "is_direct", lambda _: True)
+        monkeypatch.setattr(connection, "read_direct", self._read_ahead)
+
+    def take(self, count: int = 65536) -> bytes:
+        data, self._unread = self._unread[:count], self._unread[count:]
+        return data
+
+    def _read_ahead(self, _: Any, count: int) -> bytes:
+        self.on_read_ahead()
+        return self.take(count)
+
+    def read_all(self) -> list[int]:
+        """Return the number of bytes that each event-loop iteration consumed."""
+        sizes = []
+        while before := len(self._unread):
+            self.transport.protocol.dataReceived(self.take())
+            sizes.append(before - len(self._unread))
+        return sizes
+
+
+def files(count: int) -> list[Any]:
+    return [[number, "x" * 65536] for number in range(count)]
+
+
+@pytest.mark.parametrize("transport", ["rawsocket", "websocket"])
+@pytest.mark.parametrize(("queue_kib", "ahead_kib"), [(65536, 512), (1024, 32)])
+def test_long_frames_are_read_ahead_up_to_a_limit(
+    monkeypatch: pytest.MonkeyPatch, transport: str, queue_kib: int, ahead_kib: int
+) -> None:
+    messages = [*files(20), ["short"], *files(3), [], [], *files(2)]
+    stream = Stream(monkeypatch, transport, messages, client_queue_bytes_max=queue_kib * 1024)
+    assert max(stream.read_all()) == (64 + ahead_kib) * 1024
+    assert stream.received == messages
+
+
+@pytest.mark.parametrize("transport", ["rawsocket", "websocket"])
+def test_long_and_short_frames_in_turn_are_not_read_ahead(monkeypatch: pytest.MonkeyPatch, transport: str) -> None:
+    messages = [each for long in files(8) for each in (long, *[["short"]] * 50)]
+    stream = Stream(monkeypatch, transport, messages)
+    assert max(stream.read_all()) == 65536
+    assert stream.received == messages
+
+
+def test_frames_for_many_receivers_are_not_read_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
+    stream = Stream(monkeypatch, "rawsocket", files(4))
+    receivers = [stream.bench.open_rawsocket().protocol.outbox for _ in range(5)]
+    monkeypatch.setattr(stream.bench.router, "on_message", lambda *_: [each.send([36]) for each in receivers])
+    assert max(stream.read_all()) == 65536
+
+
+def test_bytes_read_ahead_after_the_lease_ended_wait_for_the_next_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    messages = files(4)
+    stream = Stream(monkeypatch, "rawsocket", messages)
+    stream.on_read_ahead = lambda: setattr(stream.bench, "serving", False)
+    for _ in range(2):
+        stream.transport.protocol.dataReceived(stream.take())
+    assert stream.received == messages[:1]
+    assert not stream.transport.reading
+    stream.on_read_ahead = lambda: None
+    stream.bench.serving = True
+    stream.bench.lease_gate.poll()
+    stream.read_all()
+    assert stream.received == messages
+
+
+def test_no_read_overtakes_held_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
+    messages = files(6)
+    stream = Stream(monkeypatch, "rawsocket", messages)
+    stream.bench.serving = False
+    for _ in range(4):
+        stream.transport.protocol.dataReceived(stream.take())
+    stream.bench.serving = True
+    stream.bench.lease_gate.poll()
+    stream.read_all()
+    assert stream.received == messages

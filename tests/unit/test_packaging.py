@@ -117,4 +117,5 @@ def test_locked_packages_support_the_python_of_debian_12() -> None:
 @pytest.mark.parametrize("example", sorted((ROOT / "examples").rglob("*.py")), ids=lambda path: path.stem)
 def test_examples_need_nothing_but_what_the_router_needs(example: Path) -> None:
     """`make run` and `make cluster` install nothing else."""
-    assert imported(example) - {"examples", "wampha"} <= locked("requirements.lock").keys()
+    packages = {"pyyaml" if name == "yaml" else name for name in imported(example)}
+    assert packages - {"examples", "wampha"} <= locked("requirements.lock").keys()

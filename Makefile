@@ -113,7 +113,7 @@ reliability: $(READY) ## write the recorded figures into tests/chaos/RESULTS.md 
 websocket: $(READY) .venv-websocket/.ready ## run the public test cases for WebSocket and its compression (three minutes)
 	@$(BIN)/python -m tests.websocket
 
-.PHONY: fuzz sbom release-check
+.PHONY: fuzz sbom release release-check
 FUZZ ?= json
 RUNS ?= 1000000
 fuzz: .venv-fuzz/.ready ## run the coverage-guided fuzzer (make fuzz FUZZ=cbor RUNS=10000000)
@@ -121,6 +121,9 @@ fuzz: .venv-fuzz/.ready ## run the coverage-guided fuzzer (make fuzz FUZZ=cbor R
 
 sbom: $(READY) ## write the bill of materials, dist/*.cdx.json
 	$(BIN)/python -m release --sbom-only
+
+release: $(READY) ## build the wheel, source archive, image, chart, notes and checksums into dist/release (needs podman or Docker)
+	@$(BIN)/python -m release.files
 
 release-check: $(READY) .venv-release/.ready ## write the bill of materials and check all locked packages for known vulnerabilities
 	$(BIN)/python -m release --pip-audit .venv-release/bin/pip-audit

@@ -28,8 +28,8 @@ TOOLS: Final = ("podman", "runc", "conmon", "mmdebstrap", "iptables")
 NETAVARK: Final = Path("/usr/lib/podman")  # contains netavark and aardvark-dns
 LABEL: Final = "wampha.test"  # marks every container of these tests
 START_S: Final = 60.0
+ENVIRONMENT: Final = {"CONTAINERS_CONF": str(Path(__file__).with_name("containers.conf"))}  # for podman
 _NAME_SERVICE: Final = Path("/run/containers/networks/aardvark-dns/aardvark.pid")
-_SETTINGS: Final = Path(__file__).with_name("containers.conf")
 _LOCK: Final = Path(tempfile.gettempdir()) / "wampha-containers.lock"
 _SUBNET: Final = "10.203.7"  # exists only inside the namespace
 _numbers: Final = itertools.count()
@@ -52,7 +52,7 @@ def podman(*arguments: str | Path, check: bool = True) -> str:
     """Run podman and return its output. Raises AssertionError with podman's error message."""
     ran = subprocess.run(
         ["podman", *map(str, arguments)],
-        env={**os.environ, "CONTAINERS_CONF": str(_SETTINGS)},
+        env={**os.environ, **ENVIRONMENT},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -87,7 +87,7 @@ def run_once(image: str, *arguments: str) -> Ended:
     ]
     ran = subprocess.run(
         command,
-        env={**os.environ, "CONTAINERS_CONF": str(_SETTINGS)},
+        env={**os.environ, **ENVIRONMENT},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -175,7 +175,7 @@ class Container:
     def logs(self) -> str:
         ran = subprocess.run(
             ["podman", "logs", self.name],
-            env={**os.environ, "CONTAINERS_CONF": str(_SETTINGS)},
+            env={**os.environ, **ENVIRONMENT},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -192,7 +192,7 @@ class Container:
         with self._network.host.inside(), contextlib.suppress(subprocess.TimeoutExpired):
             ran = subprocess.run(
                 ["podman", "exec", self.name, *command],
-                env={**os.environ, "CONTAINERS_CONF": str(_SETTINGS)},
+                env={**os.environ, **ENVIRONMENT},
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 check=False,

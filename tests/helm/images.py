@@ -134,16 +134,25 @@ def _digest(folder: Path, base_tag: str) -> str:
     return digest.hexdigest()[:16]
 
 
-def _build(folder: Path, tag: str, target: str | None) -> None:
-    """Build with the host's network and CA certificates, which pip needs. The certificates end up in no layer."""
+def build_options(folder: Path) -> list[str]:
+    """Return the options of `podman build` for the substitute base. They refer to a file that this writes to `folder`.
+
+    pip needs the host's network and CA certificates. The certificates end up in no layer.
+    """
     settings = folder / "pip.conf"
     settings.write_text("[global]\ncert = /etc/ssl/certs/ca-certificates.crt\ndisable-pip-version-check = true\n")
-    version = re.findall(r'__version__ = "(.*)"', (folder / "wampha" / "__init__.py").read_text())[0]
-    podman(
-        *("build", "--quiet", "--pull=never", "--layers", "--format", "docker", "--network", "host"),
+    return [
+        *("--pull=never", "--layers", "--network", "host", "--build-arg", f"PYTHON={PYTHON}"),
         *("--ulimit", "nofile=20000:20000", "--ulimit", "nproc=20000:20000"),
         *("--volume", f"{_CERTIFICATES}:{_CERTIFICATES}:ro", "--volume", f"{settings}:/etc/pip.conf:ro"),
-        *("--build-arg", f"PYTHON={PYTHON}", "--build-arg", f"VERSION={version}", "--build-arg", "REVISION=test"),
+    ]
+
+
+def _build(folder: Path, tag: str, target: str | None) -> None:
+    version = re.findall(r'__version__ = "(.*)"', (folder / "wampha" / "__init__.py").read_text())[0]
+    podman(
+        *("build", "--quiet", "--format", "docker", *build_options(folder)),
+        *("--build-arg", f"VERSION={version}", "--build-arg", "REVISION=test"),
         *(("--target", target) if target else ()),
         *("--tag", tag, folder),
     )

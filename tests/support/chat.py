@@ -28,8 +28,8 @@ _PORTS: Final = ("8080", "8081", "8082", "8083", "8071", "8072", "8073", "9181",
 class Chat:
     """A copy of examples/chat outside the checkout."""
 
-    def __init__(self, directory: Path) -> None:
-        self.directory: Final = Path(shutil.copytree(CHAT, directory / "my chat"))
+    def __init__(self, directory: Path, example: Path = CHAT) -> None:
+        self.directory: Final = Path(shutil.copytree(example, directory / "my chat"))
         self.ports: Final = dict(zip(_PORTS, free_ports(len(_PORTS)), strict=True))  # documented port -> real port
         self._log: Final = directory / "chat.log"
         for file in (self.directory / "config.yaml", self.directory / "cluster.py"):
@@ -39,8 +39,8 @@ class Chat:
 
     @contextmanager
     def running(self, program: str, *arguments: str) -> Iterator[None]:
-        """Run a program of this virtual environment in the copy, and wait until the backend has joined."""
-        command = [str(Path(sys.executable).with_name(program)), *arguments]
+        """Run a program in the copy, and wait for the backend. A plain name means a program of this environment."""
+        command = [str(Path(sys.executable).parent / program), *arguments]
         with (
             self._log.open("wb") as log,
             subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log, env=environment()) as process,

@@ -1,0 +1,25 @@
+# Builds the release files when a version tag is pushed. This workflow has never run: see CONTRIBUTING.md.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  release:
+    runs-on: ubuntu-24.04 # includes Python 3.12 and podman
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make release
+        env:
+          RELEASE_TAG: ${{ github.ref_name }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wampha-${{ github.ref_name }}
+          path: dist/release/
+          if-no-files-found: error

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import socket
@@ -28,7 +29,7 @@ from wampha.observe.logs import Logs
 class Process:
     """An admin socket with a fake node that records the commands."""
 
-    def __init__(self, directory: Path, its_reactor: Any = reactor) -> None:
+    def __init__(self, directory: Path) -> None:
         self.shown: list[str] = []
         self.done: list[str] = []
         self.problem: str | None = None
@@ -42,7 +43,7 @@ class Process:
             node=self,
             level=logs,
             counters=Counters(),
-            reactor=its_reactor,
+            reactor=reactor,
         )
 
     def drain(self) -> None:
@@ -78,25 +79,19 @@ def test_the_socket_is_private_and_is_deleted_on_stop(process: Callable[..., Pro
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_socket_is_private_from_its_creation(tmp_path: Path) -> None:
-    """Twisted sets the mode only after it has created the socket."""
-    masks = []
+def test_the_socket_accepts_no_connection_before_it_is_private(
+    process: Callable[..., Process], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chmod, results = os.chmod, []
 
-    class Reactor:
-        def listenUNIX(self, *_: Any, **__: Any) -> None:  # noqa: N802 - Twisted's name
-            masks.append(os.umask(0o077))
+    def connect_first(path: str, mode: int) -> None:
+        with socket.socket(socket.AF_UNIX) as client:
+            results.append(client.connect_ex(path))
+        chmod(path, mode)
 
-        def callLater(self, *_: Any) -> None:  # noqa: N802 - Twisted's name
-            """Skip the periodic check."""
-
-    before = os.umask(0o022)
-    try:
-        running = Process(tmp_path, Reactor())
-        running.admin.listen()
-        assert os.umask(0o022) == 0o022, "the umask is restored"
-        assert masks == [0o177]
-    finally:
-        os.umask(before)
+    monkeypatch.setattr(os, "chmod", connect_first)
+    process()
+    assert results == [errno.ECONNREFUSED]
 
 
 def test_commands_require_post(process: Callable[..., Process]) -> None:
@@ -161,8 +156,9 @@ def test_a_deleted_socket_is_recreated(
     monkeypatch.setattr(module, "CHECK_INTERVAL_S", 0.02)
     (tmp_path / "run").mkdir()
     running = process(tmp_path / "run")
+    port = running.admin._port
     shutil.rmtree(tmp_path / "run")
-    eventually(running.admin.path.exists, STOP_S, "the socket")
+    eventually(lambda: running.admin._port is not port, STOP_S, "the socket")
     assert ask(running.admin.path, "/readyz").text == "ok\n"
     assert stat.S_IMODE((tmp_path / "run").stat().st_mode) == 0o700
 

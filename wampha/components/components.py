@@ -52,6 +52,7 @@ class Component(ChildOwner):
         self._retry_timer: Cancellable | None = None  # requests the lock again after this node gave it up
         self._old_processes = 0  # processes with earlier settings that have not exited yet
         self._socket: ComponentSocket | None = None
+        self._next_socket: ComponentSocket | None = None  # bound for a run that has not started yet
         self._watch: FileWatch | None = None
 
     # ---- events from the node
@@ -88,6 +89,7 @@ class Component(ChildOwner):
         """Stop the component, then let another node take it over if it has `run: one`. The Deferred fires when done."""
         self._may_run = False
         self._stop_watching()
+        self._set_next_socket(None)
         return self._group.children.remove(self._child).addCallback(lambda _: self._give_up())
 
     @property
@@ -190,6 +192,19 @@ class Component(ChildOwner):
             exclusive=settings.run == ONE and self._group.clustered,
         )
 
+    def prepare(self) -> defer.Deferred[None]:
+        """Create the next run's socket, if the component has a role."""
+        if not (self.settings.realm and self.settings.role):
+            return defer.succeed(None)
+        return self._group.sockets.bind().addCallback(self._set_next_socket)
+
+    def _set_next_socket(self, made: ComponentSocket | None) -> None:
+        if self._next_socket is not None:
+            self._next_socket.close()
+        self._next_socket = made
+        if made is not None and not self._may_run:
+            self._set_next_socket(None)
+
     def environment(self) -> Variables:
         """Return the next run's environment changes, and open its socket if the component has a role.
 
@@ -202,7 +217,9 @@ class Component(ChildOwner):
         if settings.realm and settings.role:
             self._close_socket()
             identity = Identity(realm=settings.realm, role=settings.role, authid=settings.authid or settings.name)
-            self._socket = self._group.sockets.open(identity)
+            self._socket, self._next_socket = self._next_socket, None
+            assert self._socket is not None, "`prepare` has just created it"
+            self._socket.open(identity)
             path = self._socket.path
             given |= {REALM: settings.realm, SOCKET: path, URL: f"rs://unix:{path}"}
         elif settings.router and settings.realm:
@@ -256,7 +273,7 @@ class Components:
 
     def __attrs_post_init__(self) -> None:
         self.children = ChildProcesses(self._reactor, self.singletons)
-        self.sockets = ComponentSockets(self._listeners, self.children, self._run_dir)
+        self.sockets = ComponentSockets(self._listeners, self.children, self.workers, self._run_dir)
         self._components: dict[str, Component] = {}
         self._ending: dict[str, defer.Deferred[None]] = {}  # stopping, because they were removed or `run` changed
         self._wanted: Sequence[ComponentSettings] = ()

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import attrs
 from twisted.internet import defer
+from twisted.python.failure import Failure
 
 from wampha.clock import ReactorClock
 from wampha.components.child_process import SUCCESS, Launcher, Lease, ProcessRun, Variables
@@ -38,6 +39,7 @@ SPARE_S: Final = 5.0  # before starting a spare process, since the one just used
 
 class State(Enum):
     STOPPED = "stopped"  # not meant to run
+    STARTING = "starting"  # waiting for `ChildOwner.prepare`
     RUNNING = "running"
     PAUSED = "paused"  # exited; waiting for its restart
     STOPPING = "stopping"
@@ -46,6 +48,10 @@ class State(Enum):
 
 class ChildOwner:
     """Prepares each run of a child process and reacts to its exit. Override the methods that you need."""
+
+    def prepare(self) -> defer.Deferred[None]:
+        """Do the next run's file access in a thread. The Deferred may fail with OSError or StartError."""
+        return defer.succeed(None)
 
     def environment(self) -> Variables:
         """Return the changes to the node's environment for the next run. May raise OSError or StartError."""
@@ -156,6 +162,7 @@ class ChildProcess:
         self._clock = self._children.clock
         self._wanted = False
         self._finished = False
+        self._preparing = False
         self._run: ProcessRun | None = None
         self._started_at = 0.0
         self._pause_s = FIRST_PAUSE_S  # before the next restart
@@ -174,7 +181,9 @@ class ChildProcess:
             return State.RUNNING if self._wanted else State.STOPPING
         if self._finished:
             return State.FINISHED
-        return State.PAUSED if self._wanted else State.STOPPED
+        if not self._wanted:
+            return State.STOPPED
+        return State.STARTING if self._preparing else State.PAUSED
 
     @property
     def pid(self) -> int | None:
@@ -234,9 +243,19 @@ class ChildProcess:
 
     def _start_run(self) -> None:
         self._timer = None
+        if not self._preparing:
+            self._preparing = True
+            self._owner.prepare().addBoth(self._launch)
+
+    def _launch(self, prepared: Failure | None) -> None:
+        self._preparing = False
+        if not self._wanted:
+            return
         self._started_at = self._clock.now()
         self._output.last.clear()
         try:
+            if prepared is not None:
+                prepared.raiseException()
             environment = self._owner.environment()
             run = self._children.launch(tuple(self._command), self._directory or ".", environment)
         # The system is out of processes, descriptors or space, or rejects a variable or argument.

@@ -6,22 +6,27 @@ an earlier run cannot connect.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
+import socket
 import tempfile
-from collections.abc import Iterable, Sequence
-from pathlib import Path
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import count
+from threading import Lock
 from typing import Any, Final, Protocol
 
 import attrs
 from twisted.internet import defer
+from twisted.python.failure import Failure
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Grant, LoginRequest, Method, RandomSource, Steps
 from wampha.components.processes import ChildProcesses
-from wampha.errors import SessionRefused
+from wampha.errors import SessionRefused, StartError
 from wampha.routing.access.auth_procedures import COMPONENT
-from wampha.transport.listeners import now
+from wampha.routing.ports import Workers
+from wampha.transport.bound_socket import bind_private
 
 _PATH_BYTES: Final = 90  # for the directory; systems allow 104 to 108 bytes, including the socket's name
 
@@ -61,7 +66,7 @@ class _FixedLogin:
 class ListenerPort(Protocol):
     """The part of `transport.listener.Listener` that a component's socket needs."""
 
-    def listen(self) -> defer.Deferred[Any]: ...
+    def listen_on(self, bound: socket.socket) -> None: ...
 
     def stop(self) -> defer.Deferred[Any]: ...
 
@@ -79,25 +84,51 @@ class ComponentSockets:
 
     _listeners: PrivateListeners
     _children: ChildProcesses
+    _workers: Workers  # for all file access
     _parent: str | None = None  # see `private_directory`
-    _directory: Path | None = attrs.field(default=None, init=False)
-    _count: int = attrs.field(default=0, init=False)
+    _directory: str | None = attrs.field(default=None, init=False)
+    _numbers: Iterator[int] = attrs.field(factory=count, init=False)
+    _lock: Lock = attrs.field(factory=Lock, init=False)  # two threads must not both create the directory
+    _removed: bool = attrs.field(default=False, init=False)
+    _guarded: str | None = attrs.field(default=None, init=False)  # the last directory that the guard knows
 
-    def open(self, identity: Identity) -> ComponentSocket:
-        """Listen on a new socket that logs clients in as `identity`. Raises OSError or StartError."""
-        if self._directory is None or not os.path.isdir(self._directory):  # a cleanup job may have deleted it
-            self._directory = Path(private_directory(self._parent))
-            self._children.remove_on_exit(str(self._directory))
-        self._count += 1
-        path = self._directory / str(self._count)
-        port = self._listeners.private(f"unix:{escaped(str(path))}:mode=600:lockfile=0", identity)
-        now(port.listen())
-        return ComponentSocket(str(path), port)
+    def bind(self) -> defer.Deferred[ComponentSocket]:
+        """Create a socket in a thread. The Deferred fires with it, or fails with OSError or StartError."""
+        bound: defer.Deferred[Any] = defer.Deferred()
+        if not self._workers.run(self._bind, bound.callback):
+            bound.errback(StartError("no thread is free to create its socket; check the disk of node.run_dir"))
+        return bound.addCallback(self._on_bound)
 
-    def remove(self) -> None:
-        if self._directory is not None:
-            shutil.rmtree(self._directory, ignore_errors=True)
-            self._directory = None
+    def _bind(self) -> socket.socket | Failure:
+        try:
+            with self._lock:
+                if self._removed:
+                    raise OSError("the node is stopping")
+                if self._directory is None or not os.path.isdir(self._directory):  # a cleanup job may have deleted it
+                    self._directory = private_directory(self._parent)
+                return bind_private(os.path.join(self._directory, str(next(self._numbers))))
+        except OSError:
+            return Failure()  # type: ignore[no-untyped-call]  # of Twisted
+
+    def _on_bound(self, bound: socket.socket) -> ComponentSocket:
+        made = ComponentSocket(bound.getsockname(), bound, self._listeners, self._workers)
+        if (directory := os.path.dirname(made.path)) != self._guarded:
+            self._guarded = directory
+            self._children.remove_on_exit(directory)
+        return made
+
+    def remove(self) -> defer.Deferred[None]:
+        """Delete the directory in a thread, and create no more sockets."""
+        removed: defer.Deferred[None] = defer.Deferred()
+        if not self._workers.run(self._remove, removed.callback):
+            removed.callback(None)
+        return removed
+
+    def _remove(self) -> None:
+        with self._lock:
+            self._removed = True
+            if self._directory is not None:
+                shutil.rmtree(self._directory, ignore_errors=True)
 
 
 @attrs.define(eq=False)
@@ -105,12 +136,28 @@ class ComponentSocket:
     """The Unix socket for one run of a component."""
 
     path: str
-    _port: ListenerPort
+    _bound: socket.socket
+    _listeners: PrivateListeners
+    _workers: Workers
+    _port: ListenerPort | None = attrs.field(default=None, init=False)
+
+    def open(self, identity: Identity) -> None:
+        """Start listening, and log clients in as `identity`. Raises OSError."""
+        self._port = self._listeners.private(f"unix:{escaped(self.path)}", identity)
+        self._port.listen_on(self._bound)
 
     def close(self) -> None:
-        """Stop listening, and abort the socket's connections."""
-        self._port.stop()
-        self._port.force_close()
+        """Stop listening, abort the socket's connections, and delete its file."""
+        if self._port is None:
+            self._bound.close()
+        else:
+            self._port.stop()
+            self._port.force_close()
+        self._workers.run(self._unlink, lambda _: None)
+
+    def _unlink(self) -> None:
+        with contextlib.suppress(OSError):
+            os.unlink(self.path)
 
 
 def private_directory(parent: str | None = None) -> str:

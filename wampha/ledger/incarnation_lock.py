@@ -11,13 +11,16 @@ from __future__ import annotations
 import fcntl
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
+from threading import Thread
 from typing import Final, Protocol
 
 from wampha.errors import StartError
 from wampha.logger import Logger
 
 INCARNATIONS_KEPT: Final = 20  # the leader removes older ones by rule 26
+_CLOSE_S: Final = 1.0  # the longest wait for pending writes
 LINE_BYTES: Final = 17  # 16 hexadecimal digits and a newline
 
 
@@ -27,7 +30,7 @@ class IncarnationLog(Protocol):
         """Earlier incarnations of this node that are known to be dead, oldest first."""
 
     def add(self, incarnation: int) -> None:
-        """Record an incarnation before this process uses it."""
+        """Record an incarnation of this process. If the record is lost, the cluster only waits for its lease."""
 
 
 class IncarnationLock:
@@ -48,19 +51,31 @@ class IncarnationLock:
                 f"node.run_dir: cannot open {path}: {error.strerror}; "
                 "give the node's user write access, or choose another directory"
             ) from None
+        self._writers: list[Thread] = []
         self._held: Final = self._lock(path)
         self.predecessors: Final = self._read() if self._held else ()
 
     def add(self, incarnation: int) -> None:
-        """Record an incarnation of this process for the node's next process. Write errors are logged, not raised."""
-        if not self._held or self._file.closed:
+        """Record an incarnation of this process for the node's next process. A thread writes it, and logs errors."""
+        self._writers = [writer for writer in self._writers if writer.is_alive()]
+        if not self._held or self._file.closed or len(self._writers) >= INCARNATIONS_KEPT:
             return
+        writer = Thread(target=self._write, args=(incarnation, self._writers[-1:]), daemon=True)
+        with suppress(RuntimeError):  # the process may not start more threads
+            writer.start()
+            self._writers.append(writer)
+
+    def _write(self, incarnation: int, earlier: Sequence[Thread] = ()) -> None:
+        for writer in earlier:
+            writer.join()
         try:
             self._file.write(f"{incarnation:016x}\n".encode())
-        except OSError as error:
-            self._log.warn("cannot record this node's incarnation in node.run_dir: {reason}", reason=error.strerror)
+        except (OSError, ValueError) as error:  # ValueError: the file is closed
+            self._log.warn("cannot record this node's incarnation in node.run_dir: {reason}", reason=error)
 
     def close(self) -> None:
+        if self._writers:
+            self._writers[-1].join(_CLOSE_S)
         self._file.close()
 
     def _lock(self, path: Path) -> bool:
@@ -84,7 +99,7 @@ class IncarnationLock:
         incarnations = tuple(int(line, 16) for line in lines if _is_incarnation(line))
         self._file.truncate(0)
         for incarnation in incarnations:
-            self.add(incarnation)
+            self._write(incarnation)
         return incarnations
 
 

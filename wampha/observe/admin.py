@@ -9,6 +9,7 @@ The socket also serves the routes of the monitoring port, `lists.py` and `kills.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import socket
 import stat
@@ -24,6 +25,8 @@ from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.observe.http import HttpRequest, Respond, Routes, Server, json, text
 from wampha.sockets import cannot_listen
+from wampha.threads import Threads
+from wampha.transport.bound_socket import BoundPort, bind_private
 from wampha.twisted_internals import stop_listening
 
 SOCKET: Final = "admin.sock"
@@ -67,46 +70,44 @@ class Admin:
         self._server: Final = Server({**routes, **own}, counters, reactor)
         self._port: Any = None
         self._check_timer: Any = None
-        self._stopped = False
+        self._threads: Final = Threads(reactor=reactor, counters=counters)
 
     def listen(self) -> None:
         """Create the socket, for the process's user only, replacing a stale one. Raises StartError if it is in use."""
         self._remove_stale_socket()
-        self._test_bind()
-        mask = os.umask(0o177)  # Twisted sets the mode only after binding
         try:
-            self._port = self._reactor.listenUNIX(str(self.path), self._server, mode=0o600)
-        finally:
-            os.umask(mask)
-        self._check_timer = self._reactor.callLater(CHECK_INTERVAL_S, self._check_file)
+            self._serve(bind_private(str(self.path)))
+        except OSError as error:
+            raise StartError(f"node.run_dir: {cannot_listen(f'unix:{self.path}', error)}") from None
+        self._check_later()
 
-    def _check_file(self) -> None:
-        """Recreate the socket if it was deleted, as by a cleanup job or another service with the same directory."""
+    def _serve(self, bound: socket.socket) -> None:
+        if self._port is not None:
+            stop_listening(self._port)
+        self._port = BoundPort(bound, self._server, self._reactor)
+
+    def _check_later(self) -> None:
+        self._check_timer = self._reactor.callLater(CHECK_INTERVAL_S, self._check)
+
+    def _check(self) -> None:
+        if not self._threads.run(self._bind_if_deleted, self._on_checked):
+            self._check_later()
+
+    def _bind_if_deleted(self) -> socket.socket | None:
+        """Recreate the socket if a cleanup job or another service has deleted it. Runs in a thread."""
         if os.path.lexists(self.path):
-            self._check_timer = self._reactor.callLater(CHECK_INTERVAL_S, self._check_file)
-            return
-        port, self._port = self._port, None
-        (stop_listening(port) if port else defer.succeed(None)).addCallback(lambda _: self._listen_again())
-
-    def _listen_again(self) -> None:
-        if self._stopped:
-            return
+            return None
         try:
             self.path.parent.mkdir(mode=0o700, exist_ok=True)
-            self.listen()
-        except (OSError, StartError):  # for example, the disk is full or read-only
-            self._check_timer = self._reactor.callLater(CHECK_INTERVAL_S, self._check_file)
-        else:
-            self._log.warn("recreated the admin socket {path}, which had been deleted", path=str(self.path))
+            return bind_private(str(self.path))
+        except OSError:  # for example, the disk is full or read-only
+            return None
 
-    def _test_bind(self) -> None:
-        """Raise StartError if the path cannot be bound. Test this first: Twisted leaks its socket if binding fails."""
-        with socket.socket(socket.AF_UNIX) as probe:
-            try:
-                probe.bind(str(self.path))
-            except OSError as error:
-                raise StartError(f"node.run_dir: {cannot_listen(f'unix:{self.path}', error)}") from None
-        self.path.unlink()
+    def _on_checked(self, bound: socket.socket | None) -> None:
+        if bound is not None:
+            self._serve(bound)
+            self._log.warn("recreated the admin socket {path}, which had been deleted", path=str(self.path))
+        self._check_later()
 
     def _remove_stale_socket(self) -> None:
         try:
@@ -133,12 +134,16 @@ class Admin:
 
     def stop(self) -> defer.Deferred[Any]:
         """Stop listening and delete the socket. The Deferred fires when that is done."""
-        self._stopped = True
+        self._threads.stop()
         if self._check_timer is not None and self._check_timer.active():
             self._check_timer.cancel()
         self._server.force_close()
         port, self._port = self._port, None
-        return stop_listening(port) if port else defer.succeed(None)
+        if port is None:
+            return defer.succeed(None)
+        with contextlib.suppress(OSError):  # already deleted, or no longer writable
+            self.path.unlink()
+        return stop_listening(port)
 
     def _on_drain(self, _: HttpRequest, respond: Respond) -> None:
         self._log.info("received a drain request")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import socket
 import typing
 from collections import deque
 from collections.abc import Collection, Sequence
@@ -22,6 +23,7 @@ from twisted.python.failure import Failure
 from wampha.errors import StartError
 from wampha.logger import Logger
 from wampha.sockets import address_of, cannot_listen, has_unread_data, over_tls
+from wampha.transport.bound_socket import BoundPort
 from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserve
 from wampha.transport.frames import Serializer
 from wampha.transport.http_responses import answer
@@ -289,6 +291,11 @@ class Listener:
             self._port = yield endpoint.listen(self._behind_proxies(self._encrypted()))
         except (CannotListenError, OSError) as problem:  # OSError comes from the lock file of a Unix socket
             raise StartError(cannot_listen(self._endpoint_string, problem)) from None
+        self._service.new_connections.watch_port(self._port)
+
+    def listen_on(self, bound: socket.socket) -> None:
+        """Start listening on a socket from `bind_private`, instead of binding the endpoint."""
+        self._port = BoundPort(bound, self._factory, self._service.reactor)
         self._service.new_connections.watch_port(self._port)
 
     def _encrypted(self) -> Any:

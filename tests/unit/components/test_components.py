@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import signal
+import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -13,13 +14,13 @@ from pytest_twisted import inlineCallbacks
 from twisted.internet import defer, reactor
 from twisted.internet.task import deferLater
 
+from tests.support.threads import InlineThreads
 from tests.unit.components.test_processes import alive, until
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.components.components import Components
 from wampha.config.components import ComponentSettings
 from wampha.metrics import Counters
 from wampha.routing.singletons import Candidate
-from wampha.threads import Threads
 
 IGNORE_SIGTERM = ("sh", "-c", "trap '' TERM; while :; do sleep 0.05; done")
 
@@ -31,9 +32,9 @@ class Port:
         self.endpoint = endpoint
         self.open = False
 
-    def listen(self) -> defer.Deferred[None]:
+    def listen_on(self, bound: socket.socket) -> None:
         self.open = True
-        return defer.succeed(None)
+        bound.close()
 
     def stop(self) -> defer.Deferred[None]:
         self.open = False
@@ -69,7 +70,7 @@ class Host:
     def __init__(self) -> None:
         self.ports: list[Port] = []
         self.names = Names()
-        self.workers = Threads(reactor=reactor, counters=Counters())
+        self.workers = InlineThreads()
         self.components = Components(
             node="a",
             listeners=self,
@@ -103,6 +104,20 @@ def component(name: str = "it", **values: Any) -> ComponentSettings:
 @pytest.fixture
 def host() -> Host:
     return Host()
+
+
+@pytest.mark.parametrize("is_fenced", [False, True])
+@inlineCallbacks
+def test_a_component_waits_for_its_socket_while_the_disk_hangs(host: Host, is_fenced: bool):
+    host.workers.hangs = True
+    host.components.reconfigure([component(command=("sleep", "60"))])
+    host.components.on_serving()
+    assert (host.components.status()["it"]["state"], host.pid()) == ("starting", None)
+    if is_fenced:
+        host.components.on_fenced()
+    host.workers.resume()
+    assert (host.pid() is None, len(host.ports)) == ((True, 0) if is_fenced else (False, 1))
+    yield host.components.stop()
 
 
 @inlineCallbacks
@@ -204,4 +219,3 @@ def test_a_component_restarts_when_its_files_change(host: Host, tmp_path: Path, 
     yield until(lambda: host.pid() not in (None, first))
     assert host.components.status()["it"]["restarts"] == 0, "only restarts after failures count"
     yield host.components.stop()
-    host.workers.stop()

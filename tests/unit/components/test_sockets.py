@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from autobahn.wamp import message as autobahn
-from twisted.internet import defer
 
 from tests.support.core import Node, RecorderClient, hello
+from tests.support.threads import InlineThreads
 from wampha.components.sockets import ComponentSockets, Identity
 from wampha.messages.model import Abort, Welcome
 from wampha.routing.realm_rules import ResumptionRules
@@ -57,20 +57,20 @@ class Host:
     def __init__(self, made: list[str]) -> None:
         self.remove_on_exit = made.append
 
-    def private(self, *_: object) -> Host:
-        return self
 
-    def listen(self) -> defer.Deferred[None]:
-        return defer.succeed(None)
+def new_path(sockets: ComponentSockets) -> str:
+    made = sockets.bind().result
+    assert Path(made.path).stat().st_mode & 0o777 == 0o600
+    made.close()
+    return made.path
 
 
 def test_sockets_get_a_private_directory_with_a_short_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    identity = Identity(realm="realm1", role="user", authid="clock")
     made: list[str] = []
     with tempfile.TemporaryDirectory(dir="/tmp") as parent:
         monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "no such folder"))
-        sockets = ComponentSockets(Host(made), Host(made), parent)
-        assert Path(sockets.open(identity).path).parent == Path(made[0])
+        sockets = ComponentSockets(Host(made), Host(made), InlineThreads(), parent)
+        assert Path(new_path(sockets)).parent == Path(made[0])
         assert Path(made[0]).parent == Path(parent)
         assert Path(made[0]).stat().st_mode & 0o777 == 0o700
         sockets.remove()
@@ -78,19 +78,18 @@ def test_sockets_get_a_private_directory_with_a_short_path(tmp_path: Path, monke
     far = tmp_path / ("long" * 20)
     far.mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(far))
-    sockets = ComponentSockets(Host(made), Host(made), str(far))
-    assert len(sockets.open(identity).path) < 100
+    sockets = ComponentSockets(Host(made), Host(made), InlineThreads(), str(far))
+    assert len(new_path(sockets)) < 100
     sockets.remove()
 
 
 def test_a_deleted_directory_is_replaced(tmp_path: Path) -> None:
-    identity = Identity(realm="realm1", role="user", authid="clock")
     made: list[str] = []
     with tempfile.TemporaryDirectory(dir="/tmp") as parent:
-        sockets = ComponentSockets(Host(made), Host(made), parent)
-        sockets.open(identity)
+        sockets = ComponentSockets(Host(made), Host(made), InlineThreads(), parent)
+        new_path(sockets)
         Path(made[0]).rmdir()
-        assert Path(sockets.open(identity).path).parent == Path(made[1])
+        assert Path(new_path(sockets)).parent == Path(made[1])
         assert Path(made[1]).is_dir()
         sockets.remove()
 
@@ -100,8 +99,8 @@ def test_a_relative_run_dir_gives_an_absolute_path(monkeypatch: pytest.MonkeyPat
     with tempfile.TemporaryDirectory(dir="/tmp") as parent:
         monkeypatch.chdir(parent)
         Path("run").mkdir()
-        sockets = ComponentSockets(Host(made), Host(made), "run")
-        sockets.open(Identity(realm="realm1", role="user", authid="clock"))
+        sockets = ComponentSockets(Host(made), Host(made), InlineThreads(), "run")
+        new_path(sockets)
         assert Path(made[0]).parent == Path(parent).resolve() / "run"
         sockets.remove()
         monkeypatch.undo()

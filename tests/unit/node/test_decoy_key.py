@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests.support.core import Cluster, FakeClock, Node
+from tests.support.threads import InlineThreads
 from wampha.config.schema import Settings
 from wampha.node.decoy_key import FILE, DecoyKey
 from wampha.routing.access.decoy_exchange import DecoyExchange
 
-AT_ONCE: Any = SimpleNamespace(run=lambda work, done: done(work()))
 CLUSTER = {
     "name": "c",
     "listen": "tcp:1:interface=127.0.0.1",
@@ -31,7 +30,7 @@ def settings(secret: str = "old", *, auth: Any = None, **more: Any) -> Settings:
 
 def started(at_ms: int, given: Settings, state: Path, node: Node | None = None, reloads: Any = ()) -> bytearray:
     """Return the key of a node that starts at this time, with this state directory."""
-    node, key = node or Node(), DecoyKey(bytes([255 - at_ms]) * 32, FakeClock(epoch_ms=at_ms), AT_ONCE)
+    node, key = node or Node(), DecoyKey(bytes([255 - at_ms]) * 32, FakeClock(epoch_ms=at_ms), InlineThreads())
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("STATE_DIRECTORY", raising=False)
         patch.setenv("XDG_STATE_HOME", str(state))

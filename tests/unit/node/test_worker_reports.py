@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import FakeClock
+from tests.support.threads import InlineThreads
 from wampha.node.systemd import Notifier, ServiceManager
 from wampha.node.workers.reports import LOG_LEVELS, SILENCE_S, STARTING_S, WorkerReports, merge_conditions
 
@@ -38,7 +39,7 @@ def test_a_worker_reports_with_the_systemd_protocol(tmp_path: Path, clock: FakeC
     levels: list[str] = []
     logs = SimpleNamespace(apply_level_overrides=levels.append)
     supervisor = SimpleNamespace(on_stopping=ends_within.append)
-    reports = WorkerReports(str(tmp_path / "1"), supervisor, logs=logs, clock=clock)
+    reports = WorkerReports(str(tmp_path / "1"), supervisor, logs=logs, clock=clock, disk=InlineThreads())
     reactor = Reactor()
     reports.listen(reactor)
     reports.on_start()
@@ -62,7 +63,9 @@ def test_a_worker_reports_with_the_systemd_protocol(tmp_path: Path, clock: FakeC
 def test_a_deleted_socket_is_recreated(tmp_path: Path, clock: FakeClock) -> None:
     directory = tmp_path / "sockets"
     directory.mkdir()
-    reports = WorkerReports(str(directory / "1"), SimpleNamespace(), logs=SimpleNamespace(), clock=clock)
+    reports = WorkerReports(
+        str(directory / "1"), SimpleNamespace(), logs=SimpleNamespace(), clock=clock, disk=InlineThreads()
+    )
     reactor = Reactor()
     reports.listen(reactor)
     reports.on_start()
@@ -84,7 +87,7 @@ def test_a_deleted_socket_is_recreated(tmp_path: Path, clock: FakeClock) -> None
 def test_the_watchdog_fires_only_for_a_running_worker(tmp_path: Path, clock: FakeClock) -> None:
     timeouts: list[float] = []
     supervisor = SimpleNamespace(on_silent=lambda: timeouts.append(clock.now()))
-    reports = WorkerReports(str(tmp_path / "1"), supervisor, logs=SimpleNamespace(), clock=clock)
+    reports = WorkerReports(str(tmp_path / "1"), supervisor, logs=SimpleNamespace(), clock=clock, disk=InlineThreads())
     reports.listen(Reactor())
     clock.advance(2 * SILENCE_S)
     assert not timeouts

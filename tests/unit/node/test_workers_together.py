@@ -14,6 +14,7 @@ from twisted.internet.address import IPv4Address
 from twisted.logger import InvalidLogLevelError
 
 from tests.support.core import Cluster, Node
+from tests.support.threads import InlineThreads
 from tests.unit.routing.test_authentication import attempt
 from tests.unit.routing.test_login_limits import HASHED, Device, calculate, states, threads
 from wampha.filewatch import stat_fingerprints
@@ -286,7 +287,11 @@ def test_a_worker_catches_up_on_a_reload_that_it_missed(tmp_path: Path, changed:
     node, reloads = Node(), list[bool]()
     owner, node.ledger.owner = node.ledger.owner, Owner("worker-2.a", 7)
     reload_if_missed(
-        stat_fingerprints([file]), ledger=node.ledger, reload=lambda: reloads.append(True), clock=node.clock
+        stat_fingerprints([file]),
+        ledger=node.ledger,
+        reload=lambda: reloads.append(True),
+        clock=node.clock,
+        disk=InlineThreads(),
     )
     if changed:
         file.write_text("another")

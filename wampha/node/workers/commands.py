@@ -14,7 +14,7 @@ from wampha.filewatch import Fingerprints, stat_fingerprints
 from wampha.node.workers.plan import other_workers
 from wampha.observe.logs import Logs
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Clock, Ledger
+from wampha.routing.ports import Clock, Ledger, Workers
 
 _POLL_S: Final = 0.5  # between checks whether this worker has joined
 
@@ -78,15 +78,20 @@ class WorkerCommands:
         return result.addCallback(lambda found: _combine(*found))
 
 
-def reload_if_missed(read: Fingerprints, *, ledger: Ledger, reload: Callable[[], object], clock: Clock) -> None:
+def reload_if_missed(
+    read: Fingerprints, *, ledger: Ledger, reload: Callable[[], object], clock: Clock, disk: Workers
+) -> None:
     """Once this worker has joined, reload if the configuration files have changed since their state in `read`.
 
     A reload that was requested before the worker joined did not reach it.
     """
-    if ledger.owner not in ledger.tables.up:
-        clock.call_later(_POLL_S, partial(reload_if_missed, read, ledger=ledger, reload=reload, clock=clock))
-    elif stat_fingerprints(read) != read:
-        reload()
+
+    def compare(current: Fingerprints) -> None:
+        if current != read:
+            reload()
+
+    if ledger.owner not in ledger.tables.up or not disk.run(partial(stat_fingerprints, read), compare):
+        clock.call_later(_POLL_S, partial(reload_if_missed, read, ledger=ledger, reload=reload, clock=clock, disk=disk))
 
 
 def _combine(own: dict[str, Any], others: list[dict[str, Any]]) -> dict[str, Any]:

@@ -24,13 +24,18 @@ _COUNT_BITS: Final = 24
 _COUNT_MASK: Final = 2**_COUNT_BITS - 1
 
 
+def memory_file(name: str) -> int:
+    """Create an empty file that is on no disk, and return its descriptor."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name)
+    descriptor, path = tempfile.mkstemp(dir="/dev/shm")  # Python was built against an old C library
+    os.unlink(path)
+    return descriptor
+
+
 def create_tables(workers: int) -> int:
     """Create shared memory with one empty table of counts per worker, and return its file descriptor."""
-    if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create("wampha-counts")
-    else:  # Python was built against an old C library
-        descriptor, path = tempfile.mkstemp(dir="/dev/shm")
-        os.unlink(path)
+    descriptor = memory_file("wampha-counts")
     os.ftruncate(descriptor, workers * _TABLE_BYTES)
     return descriptor
 

@@ -7,14 +7,13 @@ import json
 import os
 from collections import deque
 from collections.abc import Callable
-from pathlib import Path
 from typing import IO, Any, Final
 
 from twisted.logger import FileLogObserver
 
 from wampha.components.output import LAST_LINES, LINE_BYTES_MAX
 from wampha.logger import Logger
-from wampha.node.workers.plan import LOST
+from wampha.node.workers.counts import memory_file
 from wampha.observe.logs import AUTO, JSON, TEXT, Logs
 
 
@@ -23,7 +22,7 @@ class SharedLogs(Logs):
 
     out: IO[Any] | None = None
     _log = Logger(namespace="wampha.node")
-    _loss_file: Path | None = None
+    _loss_file: int | None = None
     _reported_losses = 0
 
     def observer(self, out: IO[Any], *_: Any, **__: Any) -> FileLogObserver:
@@ -41,14 +40,13 @@ class SharedLogs(Logs):
             self._log.info("{lines}", lines=lines.rstrip())
         if self._loss_file is not None and self.lost != self._reported_losses:
             with contextlib.suppress(OSError):
-                os.truncate(self._loss_file, self.lost)
+                os.ftruncate(self._loss_file, self.lost)
                 self._reported_losses = self.lost
 
-    def report_losses_in(self, directory: str) -> None:
-        """Create the file whose size shows the workers how many log lines the parent has lost since its last write."""
-        self._loss_file = Path(directory, LOST)
-        with contextlib.suppress(OSError):
-            self._loss_file.touch()
+    def share_losses(self) -> int:
+        """Return the descriptor of a file in memory, whose size is the number of lines lost since the last write."""
+        self._loss_file = memory_file("wampha-lost")
+        return self._loss_file
 
 
 class WorkerOutput:

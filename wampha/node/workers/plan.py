@@ -25,7 +25,6 @@ from wampha.routing.ports import Ledger
 from wampha.state.commands import Owner
 
 VARIABLE: Final = "WAMPHA_WORKER"  # holds the `Worker` as JSON
-LOST: Final = "lost"  # this file's size is the number of lost log lines; a size can grow even on a full disk
 
 
 @dataclass(frozen=True)
@@ -41,6 +40,7 @@ class Worker:
     paths: Mapping[str, int] = field(default_factory=dict)  # Unix listener's path -> descriptor of its socket
     fresh_ids: bool = False  # see `Node`; a parent of an earlier release omits it, and its workers must agree
     counts: int | None = None  # the descriptor of the shared counts; a parent of an earlier release has none
+    losses: int | None = None  # the descriptor from `SharedLogs.share_losses`; such a parent has none either
 
     @classmethod
     def of(cls, environment: MutableMapping[str, str]) -> Worker | None:
@@ -59,10 +59,7 @@ class Worker:
     @property
     def log_lines_lost(self) -> int:
         """Return how many log lines the parent has failed to write since its last successful write."""
-        try:
-            return os.stat(os.path.join(self.folder, LOST)).st_size
-        except OSError:  # the file was deleted
-            return 0
+        return 0 if self.losses is None else os.fstat(self.losses).st_size
 
     def socket(self, number: int) -> str:
         """Return the path at which worker `number` listens for the other workers."""

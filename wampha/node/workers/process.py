@@ -32,6 +32,7 @@ from wampha.node.workers.plan import Worker, settings_of, sockets
 from wampha.node.workers.ports import share
 from wampha.node.workers.reports import LOG_LEVELS
 from wampha.observe.logs import Logs
+from wampha.threads import Threads
 
 if TYPE_CHECKING:
     from wampha.node.node import Node
@@ -107,7 +108,8 @@ class WorkerProcess:
         monitor, queries, clock = node.monitor, node.router.cluster_queries, ReactorClock(reactor)
         monitor.workers = self.worker.count
         metrics = NodeMetrics(ledger=node.ledger, cluster_queries=queries, monitor=monitor, clock=clock)
-        reload_if_missed(self._read, ledger=node.ledger, reload=reload, clock=clock)
+        disk = Threads(reactor=reactor, counters=node.counters)
+        reload_if_missed(self._read, ledger=node.ledger, reload=reload, clock=clock, disk=disk)
         self.commands = WorkerCommands(ledger=node.ledger, cluster_queries=queries, reload=reload, logs=logs)
         worker = self.worker
         CommonLimits(

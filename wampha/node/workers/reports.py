@@ -13,7 +13,7 @@ from zope.interface import implementer
 
 from wampha.logger import Logger
 from wampha.observe.logs import Logs
-from wampha.routing.ports import Clock
+from wampha.routing.ports import Clock, Workers
 
 SILENCE_S: Final = 30  # watchdog timeout for a worker, like WatchdogSec in the systemd unit
 STARTING_S: Final = 300  # until its first message; a small CPU share or a cold disk makes a start slow
@@ -47,12 +47,14 @@ class WorkerReports:
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(self, path: str, supervisor: Supervisor, *, logs: Logs, clock: Clock) -> None:
+    def __init__(self, path: str, supervisor: Supervisor, *, logs: Logs, clock: Clock, disk: Workers) -> None:
         """`logs` is the parent's log. It adopts the log levels that an operator sets in the worker."""
         self._path: Final = path
         self._supervisor: Final = supervisor
         self._logs: Final = logs
         self._clock: Final = clock
+        self._disk: Final = disk
+        self._checking = False  # a thread checks that the socket's file exists
         self._reactor: Any = None
         self._socket: socket.socket
         self._ticks = 0  # since the last message; unlike clock time, ticks exclude pauses of this process
@@ -75,13 +77,20 @@ class WorkerReports:
         made.bind(self._path)
         return made
 
-    def _bind_again(self) -> None:
-        """Recreate the socket after its deletion, for example by a /tmp cleanup. Otherwise the worker seems blocked."""
+    def _bind_if_deleted(self) -> socket.socket | None:
+        """Recreate the socket after a /tmp cleanup. Otherwise the worker seems blocked. Runs in a thread."""
+        if os.path.exists(self._path):
+            return None
         self._ticks = 0
         try:
             os.makedirs(os.path.dirname(self._path), mode=0o700, exist_ok=True)
-            made = self._bind()
+            return self._bind()
         except OSError:  # the next tick tries again
+            return None
+
+    def _on_checked(self, made: socket.socket | None) -> None:
+        self._checking = False
+        if made is None:
             return
         self._reactor.removeReader(self)
         self._socket.close()
@@ -133,8 +142,10 @@ class WorkerReports:
                 self._supervisor.on_stopping(int(value) / _MICROSECONDS)
 
     def _tick(self) -> None:
-        if self._running and not os.path.exists(self._path):
-            self._bind_again()
+        if self._running and not self._checking:
+            self._checking = True
+            if not self._disk.run(self._bind_if_deleted, self._on_checked):
+                self._checking = False
         self._ticks += 1
         if self._running and self._ticks > (SILENCE_S if self.heard else STARTING_S):
             self._ticks = 0

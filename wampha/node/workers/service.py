@@ -32,6 +32,7 @@ from wampha.config.load import Loaded
 from wampha.config.schema import Settings
 from wampha.errors import StartError
 from wampha.logger import Logger
+from wampha.metrics import Counters
 from wampha.names.workers import worker_name
 from wampha.node.orphans import reap_orphans
 from wampha.node.run_dir import make_run_dir
@@ -44,6 +45,7 @@ from wampha.node.workers.output import SharedLogs, WorkerOutput
 from wampha.node.workers.plan import Worker, processes
 from wampha.node.workers.ports import bind
 from wampha.node.workers.reports import WorkerReports, merge_conditions
+from wampha.threads import Threads
 from wampha.transport.connection_limits import descriptors, raise_descriptor_limit
 from wampha.twisted_internals import use_boottime
 
@@ -91,7 +93,7 @@ class _SupervisedWorker(ChildOwner):
         self._service: Final = service
         self.worker: Final = worker
         path = f"{worker.folder}/notify-{worker.number}"
-        self.reports: Final = WorkerReports(path, self, logs=service.logs, clock=children.clock)
+        self.reports: Final = WorkerReports(path, self, logs=service.logs, clock=children.clock, disk=service.disk)
         self.child: Final = ChildProcess(
             children,
             f"worker {worker.number}",
@@ -150,6 +152,7 @@ class WorkersService(Service):
         self._manager: Final = service_manager()
         self._notifier: Notifier | None = None
         self._children: ChildProcesses | None = None
+        self.disk: Threads  # for file access; set by `startService`
         self.command: list[str] = []
         self._processes: list[_SupervisedWorker] = []
         self._paths: dict[str, socket.socket] = {}  # the sockets of Unix listeners
@@ -178,10 +181,11 @@ class WorkersService(Service):
             self._log.critical("wampha cannot start: {error}", error=error)
             raise SystemExit(1) from None
         total = processes(self._count, standalone=self.settings.cluster is None)
-        counts = create_tables(total)
-        self._children = ChildProcesses(reactor, files=[counts, *(each.fileno() for each in self._paths.values())])
+        counts, losses = create_tables(total), self.logs.share_losses()
+        files = [counts, losses, *(each.fileno() for each in self._paths.values())]
+        self._children = ChildProcesses(reactor, files=files)
+        self.disk = Threads(reactor=reactor, counters=Counters())
         self._children.remove_on_exit(directory)
-        self.logs.report_losses_in(directory)
         self.command = [*COMMAND, _reactor_option(reactor), *self._options]
         secret = secrets.token_hex(32)
         self._log.info("{name} has {count} workers", name=self.settings.node.name, count=self._count)
@@ -195,6 +199,7 @@ class WorkersService(Service):
                 paths={path: each.fileno() for path, each in self._paths.items()},
                 fresh_ids=self.settings.cluster is None,
                 counts=counts,
+                losses=losses,
             )
             self._processes.append(_SupervisedWorker(self, worker, self._children))
             self._processes[-1].reports.listen(reactor)
@@ -276,10 +281,10 @@ class WorkersService(Service):
         """Let each worker drain its connections and stop. The Deferred fires when all have exited."""
         super().stopService()  # type: ignore[no-untyped-call]  # of Twisted
         self._stopping = True
-        for path, each in self._paths.items():  # refuse new clients
-            with contextlib.suppress(OSError):  # already deleted, or no longer writable
-                os.unlink(path)
+        for each in self._paths.values():
             each.close()
+        if self._children is None or not self.disk.run(self._unlink_paths, lambda _: None):
+            self._unlink_paths()
         if self._children is None:
             return defer.succeed(None)
         self.report_stopping(self.settings.node.drain.deadline_s + _STOP_MARGIN_S)
@@ -287,6 +292,12 @@ class WorkersService(Service):
             [process.child.stop() for process in self._processes if process.worker.serves]
         )
         return serving.addCallback(lambda _: self._kill_voter()).addBoth(self._stopped)
+
+    def _unlink_paths(self) -> None:
+        """Delete the files of the Unix listeners, which refuses new clients."""
+        for path in self._paths:
+            with contextlib.suppress(OSError):  # already deleted, or no longer writable
+                os.unlink(path)
 
     def _kill_voter(self) -> defer.Deferred[None]:
         """Kill any vote-only worker once the others have exited. It has no clients, and no quorum to leave properly."""

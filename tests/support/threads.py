@@ -1,0 +1,26 @@
+"""Thread pools for tests, without threads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+
+class InlineThreads:
+    """A `Workers` pool that runs each task at once. While `hangs` is set, it queues them, as behind a hanging disk."""
+
+    def __init__(self) -> None:
+        self.hangs = False
+        self._queued: list[tuple[Callable[[], Any], Callable[[Any], None]]] = []
+
+    def run(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
+        self._queued.append((work, done))
+        if not self.hangs:
+            self.resume()
+        return True
+
+    def resume(self) -> None:
+        self.hangs = False
+        while self._queued:
+            work, done = self._queued.pop(0)
+            done(work())

@@ -1,0 +1,37 @@
+"""Listen on a Unix socket without file access in the event loop. A thread binds the socket and removes its file."""
+
+from __future__ import annotations
+
+import os
+import socket
+from typing import Any
+
+from twisted.internet import tcp, unix
+
+
+def bind_private(path: str) -> socket.socket:
+    """Return a listening Unix socket that only this user can connect to. Raises OSError, and may block."""
+    made = socket.socket(socket.AF_UNIX)
+    try:
+        made.bind(path)
+        os.chmod(path, 0o600)  # nothing can connect before `listen`
+        made.listen(socket.SOMAXCONN)
+        made.setblocking(False)
+    except OSError:
+        made.close()
+        raise
+    return made
+
+
+class BoundPort(unix.Port):
+    """A listening port on a socket from `bind_private`. Unlike Twisted's port, it never touches the socket's file."""
+
+    def __init__(self, bound: socket.socket, factory: Any, reactor: Any) -> None:
+        super().__init__(bound.getsockname(), factory, reactor=reactor)
+        factory.doStart()
+        self.socket, self.connected, self.numberAccepts = bound, True, 100
+        self.fileno = bound.fileno  # type: ignore[method-assign]  # as Twisted does
+        self.startReading()  # type: ignore[no-untyped-call]  # of Twisted
+
+    def connectionLost(self, reason: Any) -> None:  # noqa: N802 - Twisted's name
+        tcp.Port.connectionLost(self, reason)  # type: ignore[no-untyped-call]  # of Twisted

@@ -27,7 +27,7 @@ def _grammar(character: str) -> dict[str, re.Pattern[str]]:
     "everything below this name".
     """
     return {
-        EXACT: re.compile(rf"(?:{character}+\.)*{character}+"),
+        EXACT: re.compile(rf"{character}+(?:\.{character}+)*"),
         PREFIX: re.compile(rf"(?:{character}+\.)*{character}*"),
         WILDCARD: re.compile(rf"(?:{character}*\.)*{character}*"),
     }
@@ -66,13 +66,11 @@ class UriRules:
         if self._grammar is _GRAMMARS[False]:
             self.check(uri)
         else:
-            self._check(_GRAMMARS[False], EXACT, uri)
+            self.check_pattern(EXACT, uri, loose=True)
 
-    def check_pattern(self, match: str, uri: str) -> None:
+    def check_pattern(self, match: str, uri: str, loose: bool = False) -> None:
         """Raise InvalidUri unless the URI is valid under the match policy, which must be exact, prefix or wildcard."""
-        self._check(self._grammar, match, uri)
-
-    def _check(self, grammar: Mapping[str, re.Pattern[str]], match: str, uri: str) -> None:
+        grammar = _GRAMMARS[False] if loose else self._grammar
         try:
             size = len(uri.encode())
         except UnicodeEncodeError:

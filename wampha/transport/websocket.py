@@ -328,21 +328,24 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         An incomplete frame of that kind is kept for later and counts as handled.
         """
         end, first = len(data), self._first
+        masked: bytes | memoryview = data
         while end - at >= MASKED_HEADER_MIN and data[at] == first and self.flowing:
             length = data[at + 1] - MASKED
             body = at + MASKED_HEADER_MIN
-            masked: bytes | memoryview = data
             if length > 125:  # 126 and 127 announce a longer length
                 body, length = masked_length(data, at, end)
-                if length > LONG_MESSAGE:
+                if length > self.service.limits.message_bytes_max:
+                    length = -1  # Autobahn refuses the frame
+                elif length > LONG_MESSAGE:
                     masked = memoryview(data)  # copying would take longer than unmasking
-            if length < 0 or (length > 125 and length > self.service.limits.message_bytes_max):
+            if length < 0:
                 return at
-            if body + length > end:
-                self._keep(data[at:], body + length - end)
+            after = body + length
+            if after > end:
+                self._keep(data[at:], after - end)
                 return end
-            self.route(apply_mask(masked[body : body + length], data[body - 4 : body]))
-            at = body + length
+            self.route(apply_mask(masked[body:after], data[body - 4 : body]))
+            at = after
         if not self.flowing:
             if self.phase is not Phase.OPEN:
                 return at

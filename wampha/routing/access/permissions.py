@@ -128,6 +128,8 @@ class Permissions:
         return (self._verdicts["subscribe"].get(topic) or self._decide("subscribe", topic)) is not _REFUSED
 
     def require_pattern(self, action: str, match: str, pattern: str, options: Options = NO_OPTIONS) -> None:
+        if self._everywhere.get(action, _REFUSED) is not _REFUSED:
+            return
         if match == EXACT:
             self.require(action, pattern)
         elif not self.judge(action, match, pattern, mostly=self._filtered and action == "subscribe")[0]:

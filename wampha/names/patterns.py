@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, takewhile
 from operator import itemgetter
 from typing import Final, Generic, TypeVar
@@ -107,19 +107,17 @@ class PatternIndex(Generic[T]):
     its results until a change could affect them.
     """
 
-    __slots__ = ("_cache", "_lengths", "_tables", "_tree")
+    __slots__ = ("_cache", "_lengths", "_tables", "_tree", "size")
 
     def __init__(self) -> None:
         self._tables: Final[dict[str, dict[str, T]]] = {EXACT: {}, PREFIX: {}, WILDCARD: {}}
         self._lengths: dict[int, int] = {}  # prefix length -> number of such prefixes; longest first
         self._tree: _Node[T] = _Node()
         self._cache: Final[dict[str, tuple[T, ...]]] = {}
+        self.size = 0  # the number of patterns; faster than `len`
 
     def __len__(self) -> int:
-        return sum(map(len, self._tables.values()))
-
-    def __bool__(self) -> bool:
-        return any(self._tables.values())
+        return self.size
 
     def __iter__(self) -> Iterator[T]:
         """Iterate over all values, grouped by match policy and then in insertion order."""
@@ -133,10 +131,14 @@ class PatternIndex(Generic[T]):
         table = self._tables[match]
         assert uri not in table, "the pattern is already in the index"
         table[uri] = value
-        self._invalidate(match, uri)
+        self.size += 1
+        if match == EXACT:
+            self._cache.pop(uri, None)
+            return
+        self._cache.clear()
         if match == PREFIX:
             self._count_length(len(uri), 1)
-        elif match == WILDCARD:
+        else:
             self._node_for(uri).value = value
 
     def replace(self, match: str, uri: str, value: T) -> None:
@@ -145,28 +147,25 @@ class PatternIndex(Generic[T]):
         if uri not in table:
             raise KeyError(uri)
         table[uri] = value
-        self._invalidate(match, uri)
+        if match == EXACT:
+            self._cache.pop(uri, None)
+            return
+        self._cache.clear()
         if match == WILDCARD:
             self._node_for(uri).value = value
 
     def remove(self, match: str, uri: str) -> None:
         """Remove a pattern. Raises KeyError if it is not in the index."""
         del self._tables[match][uri]
-        self._invalidate(match, uri)
+        self.size -= 1
+        if match == EXACT:
+            self._cache.pop(uri, None)
+            return
+        self._cache.clear()
         if match == PREFIX:
             self._count_length(len(uri), -1)
-        elif match == WILDCARD:
+        else:
             self._prune(uri)
-
-    def remove_all(self, patterns: Iterable[tuple[str, str]]) -> None:
-        """Remove many (match, pattern) pairs faster than `remove` would. Raises KeyError if one is missing."""
-        exact = self._tables[EXACT]
-        for match, uri in patterns:
-            if match == EXACT:
-                del exact[uri]
-            else:
-                self.remove(match, uri)
-        self._cache.clear()
 
     def match(self, uri: str) -> tuple[T, ...]:
         """Return the values of all patterns that match a concrete URI, most specific first. The result is cached."""
@@ -246,12 +245,6 @@ class PatternIndex(Generic[T]):
             for component in ("", components[depth]):
                 if (child := node.next.get(component)) is not None:
                     stack.append((child, depth + 1))
-
-    def _invalidate(self, match: str, uri: str) -> None:
-        if match == EXACT:
-            self._cache.pop(uri, None)
-        else:
-            self._cache.clear()
 
     def _count_length(self, length: int, change: int) -> None:
         count = self._lengths.get(length, 0) + change

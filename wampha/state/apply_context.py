@@ -35,6 +35,8 @@ class ApplyContext:
         self.id_offset = 0  # added to the log index to get a subscription or registration id
         self.counters: Final = counters
         self.changes: list[Change] = []  # since the last `Machine.take_changes`, in log order
+        self.unreported = 0  # changes that were left out of `changes` since then
+        self.local_name: str | None = None  # see `Machine.report_for`
         self.encoders: Final[dict[str, Encoder]] = {}  # purpose -> the latest snapshot for it
 
     def admit(self, owner: Owner, number: int) -> Outcome:
@@ -53,6 +55,13 @@ class ApplyContext:
         """Count a command from an incarnation that is not a member of the cluster, and return DEAD."""
         self.counters.add("commands_dead")
         return Outcome.DEAD
+
+    def reports(self, owner: Owner, realm: str) -> bool:
+        """Return True if this node needs a change to a route or callee: because it owns it, or for meta events."""
+        if self.local_name in (None, owner.name) or realm in self.tables.watched:
+            return True
+        self.unreported += 1
+        return False
 
     def before_change(self, route: Route) -> None:
         """Let the snapshots in progress save which nodes subscribe to this route. Call this before changing that."""

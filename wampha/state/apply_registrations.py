@@ -59,12 +59,13 @@ class RegistrationRules:
     def _report_removed(
         self, realm: str, row: Registration, removed: list[Callee], *, all_gone: bool, reason: str = ""
     ) -> None:
-        key = (realm, row.match, row.procedure, row.id)
+        context, key = self._apply_context, (realm, row.match, row.procedure, row.id)
         for callee in removed:
-            last = all_gone and callee is removed[-1]
-            self._apply_context.changes.append(
-                RegistrationRemoved(callee.owner, *key, callee.session, last, callee.index, reason)
-            )
+            if context.reports(callee.owner, realm):
+                last = all_gone and callee is removed[-1]
+                context.changes.append(
+                    RegistrationRemoved(callee.owner, *key, callee.session, last, callee.index, reason)
+                )
 
     def _add(self, index: int, add: AddRegistration) -> Outcome:
         context = self._apply_context
@@ -132,6 +133,8 @@ class RegistrationRules:
         self._report_added(index, row, add, add.created if existing is None else None)
 
     def _report_added(self, index: int, row: Registration, add: AddRegistration, created: int | None) -> None:
+        if not self._apply_context.reports(add.owner, add.realm):
+            return
         key = (add.realm, add.match, add.procedure, row.id)
         self._apply_context.changes.append(
             RegistrationAdded(add.owner, *key, add.session, row.policy, created, index, add.takes is not None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from wampha.names.uri import MATCHES
@@ -17,51 +17,66 @@ _OK: Final = Outcome.OK
 class RouteRules:
     def __init__(self, context: ApplyContext) -> None:
         self._apply_context: Final = context
-        self.handlers: Final[Mapping[type[Command], Handler]] = {AddRoute: self._add, RemoveRoute: self._remove}
+        self.handlers: Final[Mapping[type[Command], Handler]] = {AddRoute: self._on_add, RemoveRoute: self._on_remove}
 
     def remove_node(self, owner: Owner) -> None:
-        self._remove_owner(owner, self._apply_context.tables.routes_of(owner), 0)
+        context = self._apply_context
+        routes = context.tables.routes_of(owner)
+        context.changes += [_removed(route, owner, 0) for route in routes if context.reports(owner, route.realm)]
+        if context.encoders:
+            for route in routes:
+                context.before_change(route)
+        context.tables.remove_route_owner(owner, routes)
 
-    def _add(self, index: int, add: AddRoute) -> Outcome:
-        context, owner = self._apply_context, add.owner
-        if (admitted := context.admit(owner, add.number)) is not _OK:
+    def _on_add(self, index: int, add: AddRoute) -> Outcome:
+        context = self._apply_context
+        if (admitted := context.admit(add.owner, add.number)) is not _OK:
             return admitted
-        realm, match, topic = add.realm, add.match, add.topic
-        if match not in MATCHES:
+        if add.match not in MATCHES:
             return Outcome.REFUSED
-        created, tables = None, context.tables
-        route = tables.route(realm, match, topic)
-        if route is None:
-            created = add.created
-            route = Route(context.id_offset + index, realm, match, topic, created, {})
-            tables.add_route(route)
-        elif owner in route.owners:
-            return _OK  # keep the original index: nodes have known the row since that entry
-        else:
-            context.before_change(route)
-        tables.add_route_owner(route, owner, index)
-        context.changes.append(RouteAdded(owner, realm, match, topic, route.id, add.session, created))
+        self.add(index, add, context.reports(add.owner, add.realm))
         return _OK
 
-    def _remove(self, index: int, remove: RemoveRoute) -> Outcome:
+    def _on_remove(self, index: int, remove: RemoveRoute) -> Outcome:
         context = self._apply_context
-        if (admitted := context.admit(remove.owner, remove.number)) is not Outcome.OK:
+        if (admitted := context.admit(remove.owner, remove.number)) is not _OK:
             return admitted
         if remove.match not in MATCHES:
             return Outcome.REFUSED
-        route = context.tables.route(remove.realm, remove.match, remove.topic)
-        if route is not None and remove.owner in route.owners:
-            self._remove_owner(remove.owner, (route,), remove.session)
-        return Outcome.OK
+        self.remove(remove, context.reports(remove.owner, remove.realm))
+        return _OK
 
-    def _remove_owner(self, owner: Owner, routes: Sequence[Route], session: int) -> None:
-        """Remove the node `owner` from these routes. `session` was their last subscriber, or 0 if the node died."""
-        context = self._apply_context
-        for route in routes:
+    def add(self, index: int, add: AddRoute, report: bool) -> int:
+        """Apply a valid command, and return the subscription id. With `report`, record the change."""
+        context, owner, created = self._apply_context, add.owner, None
+        tables = context.tables
+        route = tables.route(add.realm, add.match, add.topic)
+        if route is None:
+            created = add.created
+            route = Route(context.id_offset + index, add.realm, add.match, add.topic, created, {})
+            tables.add_route(route)
+        elif owner in route.owners:
+            return route.id  # keep the original index: nodes have known the row since that entry
+        else:
+            context.before_change(route)
+        tables.add_route_owner(route, owner, index)
+        if report:
+            context.changes.append(RouteAdded(owner, add.realm, add.match, add.topic, route.id, add.session, created))
+        return route.id
+
+    def remove(self, remove: RemoveRoute, report: bool) -> None:
+        """Apply a valid command. With `report`, record the change."""
+        context, owner = self._apply_context, remove.owner
+        route = context.tables.route(remove.realm, remove.match, remove.topic)
+        if route is not None and owner in route.owners:
             if context.encoders:
                 context.before_change(route)
-            last, added = len(route.owners) == 1, route.owners[owner]
-            context.changes.append(
-                RouteRemoved(owner, route.realm, route.match, route.topic, route.id, session, last, added)
-            )
-        context.tables.remove_route_owner(owner, routes)
+            if report:
+                context.changes.append(_removed(route, owner, remove.session))
+            context.tables.remove_route_owner(owner, (route,))
+
+
+def _removed(route: Route, owner: Owner, session: int) -> RouteRemoved:
+    """Describe the coming removal of the node `owner`. `session` was its last subscriber, or 0 if the node died."""
+    last, added = len(route.owners) == 1, route.owners[owner]
+    return RouteRemoved(owner, route.realm, route.match, route.topic, route.id, session, last, added)

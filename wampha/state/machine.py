@@ -58,7 +58,8 @@ class Machine:
         self.reads: Final = reads
         self.unsupported: str | None = None  # an error message once this release is too old to follow the log
         self._counters: Final = counters
-        owned = [rules(context) for rules in (RouteRules, RegistrationRules, SessionRules, EventRules, CookieRules)]
+        self.routes: Final = RouteRules(context)
+        owned = [self.routes, *(rules(context) for rules in (RegistrationRules, SessionRules, EventRules, CookieRules))]
         self._handlers: Final[Mapping[type[Command], Handler]] = {
             kind: handler for rules in (NodeRules(context, owned), *owned) for kind, handler in rules.handlers.items()
         }
@@ -69,6 +70,13 @@ class Machine:
         Call this before applying any entry, and with the same value on all nodes of a cluster.
         """
         self._apply_context.id_offset = offset
+
+    def report_for(self, name: str) -> None:
+        """Report changes of other nodes' routes and callees only in realms that have subscribers for their meta events.
+
+        `name` is this node. A subscriber misses nothing, because its route is in the tables before it gets SUBSCRIBED.
+        """
+        self._apply_context.local_name = name
 
     def apply(self, index: int, data: bytes) -> Outcome:
         """Apply the log entry at `index`. Indexes must ascend.
@@ -104,11 +112,12 @@ class Machine:
 
     def has_many_changes(self) -> bool:
         """Return True if so many changes wait for `take_changes` that one event-loop iteration should add no more."""
-        return len(self._apply_context.changes) >= CHANGES_MAX
+        return len(self._apply_context.changes) + self._apply_context.unreported >= CHANGES_MAX
 
     def take_changes(self) -> list[Change]:
         """Return and clear the changes since the previous call, in log order."""
         changes, self._apply_context.changes = self._apply_context.changes, []
+        self._apply_context.unreported = 0
         return changes
 
     def begin_snapshot(self, purpose: str = "transfer") -> Encoder:

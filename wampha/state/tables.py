@@ -8,19 +8,20 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import attrs
 import msgspec
 
-from wampha.names.patterns import PatternIndex
+from wampha.names.patterns import PatternIndex, overlap
+from wampha.names.uri import PREFIX
 from wampha.state.commands import Owner
 from wampha.state.cookie_table import Cookies
 from wampha.state.event_table import EventTable
 from wampha.state.session_table import SessionTable
 
-_Row = TypeVar("_Row")
-
+_META_PREFIXES: Final = ("wamp.subscription.", "wamp.registration.")
+_META_INITIALS: Final = ("w", ".", "")  # only a topic or pattern with such a first character can match those
 DEAD_MAX: Final = 200  # dead incarnations to remember; a late `Up` from an older one looks like a new node
 
 
@@ -86,6 +87,8 @@ class Tables:
     registrations: dict[str, PatternIndex[Registration]] = attrs.Factory(dict)  # by realm; an empty realm has no entry
     kept: EventTable = attrs.Factory(EventTable)
     cookies: Cookies = attrs.Factory(Cookies)
+    # Realm -> ids of its routes for meta events of subscriptions or registrations. Other realms have no entry.
+    watched: dict[str, set[int]] = attrs.Factory(dict)
     _routes_by_id: dict[int, Route] = attrs.Factory(dict)
     _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # registration id -> (realm, match, procedure)
     # Indexes by incarnation, so that removing a dead node's rows does not scan the rows of all nodes.
@@ -105,13 +108,6 @@ class Tables:
         """Look up the registration for exactly this realm, match policy and procedure, without pattern matching."""
         index = self.registrations.get(realm)
         return None if index is None else index.get(match, procedure)
-
-    def routes_in(self, realm: str) -> PatternIndex[Route]:
-        """Return the realm's index of routes, creating it if needed."""
-        index = self.routes.get(realm)
-        if index is None:
-            index = self.routes[realm] = PatternIndex()
-        return index
 
     def registrations_in(self, realm: str) -> PatternIndex[Registration]:
         """Return the realm's index of registrations, creating it if needed."""
@@ -146,8 +142,12 @@ class Tables:
     def add_route(self, route: Route) -> None:
         """Add a route that has no owners yet. Its id, and its (realm, match, topic), must be unused."""
         assert route.id not in self._routes_by_id, "two rows have the same id"
-        self.routes_in(route.realm).add(route.match, route.topic, route)
+        if route.realm not in self.routes:
+            self.routes[route.realm] = PatternIndex()
+        self.routes[route.realm].add(route.match, route.topic, route)
         self._routes_by_id[route.id] = route
+        if route.topic[:1] in _META_INITIALS and _is_meta_route(route):
+            self.watched.setdefault(route.realm, set()).add(route.id)
 
     def add_route_owner(self, route: Route, owner: Owner, index: int) -> None:
         """Record that the log entry at `index` added the node `owner` to the route."""
@@ -157,16 +157,23 @@ class Tables:
     def remove_route_owner(self, owner: Owner, routes: Sequence[Route]) -> None:
         """Remove the node `owner` from these routes, and drop those that no other node has."""
         owned = self._owned_routes[owner]
-        gone: dict[str, list[tuple[str, str]]] = {}  # realm -> (match, topic)
         for route in routes:
             del route.owners[owner], owned[route.id]
             if not route.owners:
                 del self._routes_by_id[route.id]
-                gone.setdefault(route.realm, []).append((route.match, route.topic))
+                index = self.routes[route.realm]
+                index.remove(route.match, route.topic)
+                if not index.size:
+                    del self.routes[route.realm]
+                if route.realm in self.watched:
+                    self._unwatch(route)
         if not owned:
             del self._owned_routes[owner]
-        for realm, patterns in gone.items():
-            _drop(self.routes, realm, patterns)
+
+    def _unwatch(self, route: Route) -> None:
+        self.watched[route.realm].discard(route.id)
+        if not self.watched[route.realm]:
+            del self.watched[route.realm]
 
     # ---- changing registrations
 
@@ -196,7 +203,9 @@ class Tables:
         for row in rows:
             del self._places[row.id]
             self._unindex(row.callees)
-        _drop(self.registrations, realm, [(row.match, row.procedure) for row in rows])
+            self.registrations[realm].remove(row.match, row.procedure)
+        if not self.registrations[realm].size:
+            del self.registrations[realm]
 
     def _unindex(self, callees: Iterable[Callee]) -> None:
         for callee in callees:
@@ -206,12 +215,6 @@ class Tables:
                 del self._owned_callees[callee.owner]
 
 
-def _drop(by_realm: dict[str, PatternIndex[_Row]], realm: str, patterns: Sequence[tuple[str, str]]) -> None:
-    """Remove the rows with these (match, URI) pairs from a realm's index, and the index if it is then empty."""
-    index = by_realm[realm]
-    if len(patterns) == 1:  # keeps the index's cached matches for other URIs
-        index.remove(*patterns[0])
-    else:
-        index.remove_all(patterns)
-    if not index:
-        del by_realm[realm]
+def _is_meta_route(route: Route) -> bool:
+    """Return True if the route can match a meta topic of subscriptions or registrations."""
+    return any(overlap(route.match, route.topic, PREFIX, prefix) for prefix in _META_PREFIXES)

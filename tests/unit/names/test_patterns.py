@@ -88,7 +88,7 @@ def test_a_deep_uri_among_many_wildcards_visits_each_pattern_at_most_once_per_co
     assert len(index.match(".".join(["x"] * 20))) == 20
 
 
-def test_remove_all_removes_several_patterns() -> None:
+def test_removed_patterns_no_longer_match_or_count() -> None:
     patterns = [
         ("exact", "a.b"),
         ("exact", "a.c"),
@@ -97,17 +97,20 @@ def test_remove_all_removes_several_patterns() -> None:
         ("wildcard", "a..c"),
         ("wildcard", ".b"),
     ]
-    at_once: PatternIndex[int] = PatternIndex()
+    index: PatternIndex[int] = PatternIndex()
     for value, (match, pattern) in enumerate(patterns):
-        at_once.add(match, pattern, value)
-    assert at_once
-    assert at_once.match("a.b") == (0, 2, 3, 5)
-    at_once.remove_all(patterns[::2])
-    assert at_once.match("a.b") == (3, 5)
-    assert list(at_once) == [1, 3, 5]
-    at_once.remove_all(patterns[1::2])
-    assert at_once.match("a.b") == ()
-    assert not at_once
+        index.add(match, pattern, value)
+    assert index
+    assert index.match("a.b") == (0, 2, 3, 5)
+    for pattern in patterns[::2]:
+        index.remove(*pattern)
+    assert len(index) == 3
+    assert index.match("a.b") == (3, 5)
+    assert list(index) == [1, 3, 5]
+    for pattern in patterns[1::2]:
+        index.remove(*pattern)
+    assert index.match("a.b") == ()
+    assert not index
 
 
 @pytest.mark.parametrize(

@@ -295,6 +295,38 @@ def test_route_changes_name_the_session_and_the_first_has_the_creation_time(log:
     ]
 
 
+@pytest.mark.parametrize(
+    ("match", "topic", "is_reported"),
+    [
+        ("exact", "wamp.subscription.on_create", True),
+        ("exact", "wamp.registration.on_delete", True),
+        ("prefix", "", True),
+        ("prefix", "w", True),
+        ("prefix", "wamp.registration.on_", True),
+        ("wildcard", "..on_create", True),
+        ("wildcard", "wamp..", True),
+        ("exact", "wamp.session.on_join", False),
+        ("prefix", "weather.", False),
+        ("wildcard", ".room.", False),
+    ],
+)
+@pytest.mark.parametrize("restored", [False, True])
+def test_rows_of_other_nodes_are_reported_only_while_a_route_matches_their_meta_topics(
+    log: Log, match: str, topic: str, is_reported: bool, restored: bool
+) -> None:
+    log.machine.report_for("a")
+    log(route(A, 1, topic, match))
+    assert len(log.machine.take_changes()) == 1
+    if restored:
+        log.machine.restore(log.machine.snapshot())
+    for command in (route(B, 1), offer(B, 2, 11), unroute(B, 3), unoffer(B, 4), route(B, 5), offer(B, 6, 11)):
+        log(command)
+    assert len(log.machine.take_changes()) == (6 if is_reported else 0)
+    log(unroute(A, 2, topic, match))
+    log(Leave(B))
+    assert [(type(each), each.owner) for each in log.machine.take_changes()] == [(RouteRemoved, A), (NodeGone, B)]
+
+
 def test_rows_are_found_by_id_until_they_are_removed(log: Log) -> None:
     log(route(A, 1))
     log(offer(A, 2, 11))

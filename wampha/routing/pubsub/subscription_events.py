@@ -31,12 +31,12 @@ class SubscriptionEvents:
 
     def gained(self, session: int, subscription: int, topic: str) -> None:
         """Queue a log update for `on_subscribe`, if `has_listeners`. The cluster must already know the subscription."""
-        if self.has_listeners():
+        if self._realm in self._ledger.tables.watched:
             self._report(session, subscription, topic, begins=True)
 
     def lost(self, session: int, subscription: int, topic: str) -> None:
         """Queue a log update for `on_unsubscribe`, if `has_listeners`. Call this before removing the node's route."""
-        if self.has_listeners():
+        if self._realm in self._ledger.tables.watched:
             self._report(session, subscription, topic, begins=False)
 
     def after_reports(self, callback: Callable[[], None]) -> None:
@@ -44,10 +44,13 @@ class SubscriptionEvents:
         self._session_updates.after(callback)
 
     def _report(self, session: int, subscription: int, topic: str, *, begins: bool) -> None:
-        if not is_reserved(topic):
+        if self.has_listeners() and not is_reserved(topic):
             self._session_updates.report(Subscribing(self._realm, session, subscription, begins))
 
     def has_listeners(self) -> bool:
         """Return True if any node has a subscriber for `on_subscribe` or `on_unsubscribe`."""
-        routes = self._ledger.tables.routes.get(self._realm)
-        return routes is not None and bool(routes.match(ON_SUBSCRIBE) or routes.match(ON_UNSUBSCRIBE))
+        tables = self._ledger.tables
+        if self._realm not in tables.watched:
+            return False
+        routes = tables.routes[self._realm]
+        return bool(routes.match(ON_SUBSCRIBE) or routes.match(ON_UNSUBSCRIBE))

@@ -114,10 +114,6 @@ class Subscription:
         self.receivers = members
         return members
 
-    def add_member(self, session: Session) -> None:
-        self.members[session] = None
-        self.receivers = None
-
     def remove_member(self, session: Session) -> None:
         self.members.pop(session, None)
         if self.retained_indexes:
@@ -180,15 +176,14 @@ class Subscriptions:
         subscription = self._subscriptions.get(key)
         is_new = subscription is None
         if subscription is None:
-            self._check_session_limit(session)
-            self._check_realm_limit(match, topic)
+            self._check_limits(session, key, is_new=True)
             subscription = self._subscriptions[key] = Subscription(self, key)
             self._rows.want(key, SUBSCRIBERS, subscription, session.id)
             confirmed = subscription.id != 0  # a standalone node's ledger decides at once
         else:
             confirmed = subscription.id != 0 and subscription.id == self._rows.confirmed_id(subscription.key)
             if not (confirmed and session in subscription.members):  # a repeated SUBSCRIBE gets the same id
-                self._check_session_limit(session)
+                self._check_limits(session, key, is_new=False)
         # Patterns that also match application topics, such as the empty prefix, never wait for meta events.
         held = topic[:4] == "wamp" and session not in subscription.members and self._meta_events.matches(match, topic)
         if confirmed and not held:
@@ -249,17 +244,15 @@ class Subscriptions:
             request.answer(Subscribed(request.request, row_id))
             self._add_subscriber(request.session, subscription, retained=request.retained, moves=request.moves)
 
-    def _check_session_limit(self, session: Session) -> None:
+    def _check_limits(self, session: Session, key: RowKey, *, is_new: bool) -> None:
+        """Raise Unavailable at the session's limit, or at the realm's for a new topic. Pending topics count too."""
         if len(session.subscriptions) + len(session.pending_requests) >= session.bounds.subscriptions:
             self._counters.add("session_bounds_reached")
             raise Unavailable(f"This session has reached its limit of {session.bounds.subscriptions} subscriptions.")
-
-    def _check_realm_limit(self, match: str, topic: str) -> None:
-        """Raise Unavailable if the topic is new and the realm is at its topic limit. Pending local topics count too."""
         topics_max = self._limits.realm_topics_max
-        routes = self._ledger.tables.routes.get(self._realm, ())
-        pending = len(self._subscriptions) - len(self.by_id)
-        if len(routes) + pending >= topics_max and self._ledger.tables.route(self._realm, match, topic) is None:
+        routes = self._ledger.tables.routes.get(self._realm)
+        topics = (0 if routes is None else routes.size) + len(self._subscriptions) - len(self.by_id)
+        if topics >= topics_max and is_new and self._ledger.tables.route(self._realm, key.match, key.uri) is None:
             self._counters.add("realm_bounds_reached")
             raise Unavailable(f"The realm has reached its limit of {topics_max} subscribed topics and patterns.")
 
@@ -270,7 +263,8 @@ class Subscriptions:
         if not known and not moves:
             self._subscription_events.gained(session.id, subscription.id, subscription.key.uri)
         session.subscriptions[subscription.id] = subscription.key.uri
-        subscription.add_member(session)
+        subscription.members[session] = None
+        subscription.receivers = None
         if retained:
             if not known:  # an existing member must still get earlier live events
                 subscription.record_retained(session, self._ledger.applied)
@@ -285,8 +279,11 @@ class Subscriptions:
         """Stop delivery and send UNSUBSCRIBED at once, without waiting for the log (protocol rule 22)."""
         if unsubscribe.subscription not in session.subscriptions:
             raise NoSuchSubscription(f"Subscription {unsubscribe.subscription} does not belong to this session.")
-        del session.subscriptions[unsubscribe.subscription]
-        self._remove(session, self.by_id[unsubscribe.subscription])
+        subscription = self.by_id[unsubscribe.subscription]
+        del session.subscriptions[subscription.id]
+        subscription.remove_member(session)
+        self._subscription_events.lost(session.id, subscription.id, subscription.key.uri)
+        self.drop_if_unused(subscription, session.id)
         session.client.send(Unsubscribed(unsubscribe.request))
 
     def revoke(self, subscription: int, session_id: int, reason: str) -> bool:
@@ -300,7 +297,8 @@ class Subscriptions:
 
     def _revoke(self, session: Session, subscription: Subscription, reason: str) -> None:
         del session.subscriptions[subscription.id]
-        self._remove(session, subscription)
+        subscription.remove_member(session)
+        self._left(subscription, session.id)
         self._counters.add("subscriptions_revoked")
         if session.features.subscriber_revocable:
             session.client.send(SubscriptionRevoked(0, revocation("subscription", subscription.id, reason)))
@@ -335,10 +333,6 @@ class Subscriptions:
         self._subscriptions.clear()
         self.by_id.clear()
         self._withdrawing.clear()
-
-    def _remove(self, session: Session, subscription: Subscription) -> None:
-        subscription.remove_member(session)
-        self._left(subscription, session.id)
 
     def _left(self, subscription: Subscription, session_id: int, moves: bool = False) -> None:
         if self._is_current(subscription):

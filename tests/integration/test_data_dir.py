@@ -1,4 +1,4 @@
-"""A standalone node keeps the state in `data_dir` across a stop and across SIGKILL."""
+"""A standalone node, and a whole cluster, keep the state in `data_dir` across a stop and across SIGKILL."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from websockets.sync.client import connect
 
-from tests.support.nodes import ALL_RIGHTS, START_S, NodeProcess, client_settings, eventually, free_ports
+from tests.support.nodes import ALL_RIGHTS, START_S, Cluster, NodeProcess, client_settings, eventually, free_ports
 
 pytestmark = pytest.mark.integration
 
@@ -56,3 +56,23 @@ def test_logins_retained_events_and_histories_outlive_a_restart(tmp_path: Path) 
                 events = session.call("wamp.subscription.get_events", [subscription])[0]
                 assert [event["args"][0] for event in events] == [f"{height + 1} m" for height in range(number + 1)]
                 session.publish("com.sea.height", [f"{number + 2} m"], acknowledge=True, retain=True)
+
+
+def test_a_cluster_keeps_its_retained_events_when_all_voters_are_killed(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    for node in cluster:
+        node.settings["node"]["data_dir"] = f"data-{node.name}"
+    journals = [tmp_path / f"data-{node.name}" / "journal" for node in cluster]
+    try:
+        with cluster.start()["a"].session() as session:
+            session.publish("com.sea.height", ["1 m"], acknowledge=True, retain=True)
+        eventually(lambda: all(path.exists() and b"1 m" in path.read_bytes() for path in journals), START_S, "journals")
+        for node in cluster:
+            node.kill()
+        for node in cluster.start():
+            with node.session() as session:
+                session.subscribe("com.sea.height", get_retained=True)
+                assert session.next(36)[4] == ["1 m"]
+        cluster.check_logs()
+    finally:
+        cluster.tear_down()

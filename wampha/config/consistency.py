@@ -45,7 +45,6 @@ _COOKIE_METHODS: Final = ("ticket", "wampcra", "scram", "cryptosign")  # logins 
 
 _REALMS: Final = ("realms", "realm_templates")
 
-_REPLICATED: Final = "cluster nodes keep retained events, histories and login cookies by replication, not on disk"
 _NO_AUTH: Final = (
     "has no authentication method, so no client can join; add one, as in: auth: {anonymous: {role: guest}}"
 )
@@ -70,7 +69,6 @@ def report(document: Document) -> None:
         _voters,
         _own_address,
         _secret,
-        _data_dir,
         _drain,
         _limits,
         _histories,
@@ -346,12 +344,6 @@ def _bursts(document: Document) -> Iterator[Problem]:
                 f"applies only after a burst of {burst} messages; to limit sooner, add "
                 f"session_messages_burst: {math.ceil(rate)}",
             )
-
-
-def _data_dir(data: Any) -> Iterator[Problem]:
-    if any(cluster is not None for _, cluster in select(data, "cluster")):
-        for path, _ in _strings(data, "node", "data_dir"):
-            yield path, f"works only on a standalone node; remove it: {_REPLICATED}"
 
 
 def _secret_files(document: Document) -> Iterator[Problem]:

@@ -86,8 +86,8 @@ class NodeSettings(Section):
     data_dir: str | None = Field(
         None,
         min_length=1,
-        description="local directory, created if missing, where a standalone node persists retained events, event "
-        "histories and login cookies across restarts; cluster nodes replicate this data instead",
+        description="local directory, created if missing, where a standalone node or a voter persists retained events, "
+        "event histories and login cookies; set it on all voters to keep this data when the whole cluster restarts",
     )
     workers: Workers = Field(
         1,

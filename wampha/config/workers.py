@@ -33,8 +33,9 @@ def _platform() -> Iterator[tuple[PathInFile, str]]:
 
 
 def _data_dir(data: Any) -> Iterator[tuple[PathInFile, str]]:
-    for path, _ in select(data, "node", "data_dir"):
-        yield path, "works only with a single worker; remove it, or set node.workers to 1"
+    if not any(cluster for _, cluster in select(data, "cluster")):
+        for path, _ in select(data, "node", "data_dir"):
+            yield path, "works only with a single worker on a standalone node; remove it, or set node.workers to 1"
 
 
 def _listeners(data: Any) -> Iterator[tuple[PathInFile, str]]:

@@ -1,27 +1,36 @@
-"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-54, 56).
+"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-56, 63-67).
 
 A voter is *recovering* while it has no Raft state. Recovering voters found a cluster by pledging themselves to it, and
 each may pledge once per Raft state. If all voters are recovering, as at the first start, they found it immediately.
 
 If a majority has lost its state, the old cluster can never commit again. That majority founds a new cluster after a
 grace period. The voters that remember the old cluster detect this too, and discard their state as if they had crashed.
+
+With `node.data_dir`, the voter with the newest stored data is the founder. A majority writes that data to disk before
+the cluster starts.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final, Protocol
 
 from wampha.ledger.context import LedgerContext
-from wampha.ledger.frames import AnyFrame, Found, Go, State
+from wampha.ledger.frames import AnyFrame, Found, Go, Piece, Raft, RaftBody, State, Taken
+from wampha.ledger.initial_data import InitialDataReceiver, InitialDataSender, initial_data
+from wampha.ledger.storage import Storage
+from wampha.ledger.stored_data import NO_DATA, Position, StoredData, cluster_id, generation_of, next_generation
+from wampha.logger import Logger
 
 FRESH_PINGS: Final = 10  # a state report is valid for this many ping periods
+LONG_WAIT_S: Final = 60.0  # W: after this time without a leader, a majority stops waiting for the other voters
 
 
 class BootstrapHost(Protocol):
     def send(self, peer: str, frame: AnyFrame) -> bool: ...
 
-    def on_founded(self, cluster: int, held_until: float) -> None:
-        """Enter the new cluster. Called once, when this voter becomes a founding member."""
+    def on_founded(self, cluster: int, held_until: float, data: StoredData | None) -> None:
+        """Enter the new cluster, which starts with `data`. Called once, when this voter becomes a founding member."""
 
     def drop_life(self) -> None:
         """Discard all Raft state, as a crash would."""
@@ -30,22 +39,39 @@ class BootstrapHost(Protocol):
 class Bootstrap:
     """A voter's part in founding a cluster. The voter creates a new one whenever it discards its Raft state."""
 
-    def __init__(self, context: LedgerContext, host: BootstrapHost, *, life: int, now: float) -> None:
+    _log = Logger(namespace="wampha.ledger")
+
+    def __init__(
+        self, context: LedgerContext, host: BootstrapHost, storage: Storage, *, life: int, now: float, leader_at: float
+    ) -> None:
+        """`leader_at` is the time at which this process last heard a leader, or started."""
         self._name: Final = context.name
         self._voters: Final = context.voters
         self._timing: Final = context.timing
         self._rng: Final = context.rng
+        self._clock: Final = context.clock
         self._host: Final = host
+        self._storage: Final = storage
         self._life: Final = life
         self._started_at: Final = now
         self._received_states: Final[
             dict[str, tuple[State, float]]
         ] = {}  # voter -> its last state, and when that arrived
         self._sent_states: Final[dict[str, State]] = {}  # the state last sent to each voter over its current link
-        self._pledged_at = now
+        self._cluster: int | None = None  # as of the last tick
+        self._ticked_at = now
+        self._stuck_s = 0.0  # time without a leader in which a majority of the voters was connected
+        self._pledged_at = now  # or the time of the founding's last progress
+        self._progress = 0
+        self._disk_progress = storage.progress
+        self._data: StoredData | None = None  # the initial data of the pledged cluster, once it is complete
+        self._sender: InitialDataSender | None = None
+        self._receiver: InitialDataReceiver | None = None
         self._founder = False
         self._min_uptime = 0.0  # the founder asks only voters with at least this uptime
         self._held_until = 0.0
+        self.leader_at = leader_at
+        self.origin: tuple[str, int, int] | None = None  # the cluster's founder, and the position of its data
         self.pledge: int | None = None
         self.recovering = True
         self.settled = False  # all voters are in one cluster and have reported that to each other
@@ -55,6 +81,10 @@ class Bootstrap:
 
         Call this once per ping period. `leaderless_s` is the time since this voter last heard from a leader.
         """
+        self._cluster, self.leader_at = cluster, max(self.leader_at, now - leaderless_s)
+        if self.pledge is not None and self._storage.progress != self._disk_progress:
+            self._disk_progress = self._storage.progress
+            self._on_progress(now)
         state = self._state(cluster, now)
         outdated = [voter for voter in self._voters if voter != self._name and not self._is_in_sync(voter, state)]
         self.settled = not outdated
@@ -62,11 +92,18 @@ class Bootstrap:
             if self._host.send(voter, state):
                 self._sent_states[voter] = state
         if not self.recovering:
-            if leaderless_s > self._timing.grace_s and self._quorum_is_lost(cluster, now):
-                self._host.drop_life()  # rule 56
+            self._send_initial_data(now)
+            lost = leaderless_s > self._timing.grace_s and self._quorum_is_lost(cluster, now)
+            if self._is_stuck(leaderless_s, now) or lost:
+                self._host.drop_life()  # rules 56, 67
             return
         if self.pledge is None and self._may_propose(leaderless_s, now):
-            self.pledge, self._pledged_at, self._founder = self._rng.getrandbits(63), now, True
+            highest = max(each.highest_generation for each in self._free_voters(now).values())
+            generation = next_generation(highest, self._clock.wall_ms())
+            self._founder = True
+            self._pledge(
+                cluster_id(generation, self._rng.getrandbits(63)), self._name, self._storage.offer.position, now
+            )
         if self._founder:
             self._propose(now)
         if self.recovering and self.pledge is not None and now - self._pledged_at > self._timing.pledge_s:
@@ -74,8 +111,16 @@ class Bootstrap:
 
     def on_state(self, voter: str, state: State, now: float) -> None:
         """Record another voter's `State`. As a cluster's founder, tell a late co-founder to join (protocol rule 53)."""
+        previous, _ = self._received_states.get(voter, (state, now))
         self._received_states[voter] = (state, now)
-        if self._founder and not self.recovering and state.recovering and state.pledge == self.pledge:
+        if self.origin is None and state.origin and not state.recovering and state.cluster == self._cluster:
+            self._learn_origin(state.origin)
+        if not self._shares_pledge(state):
+            return
+        if state.progress > previous.progress:
+            self._pledged_at = now
+            self._progress += self._founder  # only the founder passes progress on, so it cannot circulate
+        if self._founder and not self.recovering and self._is_ready(state):
             self._host.send(voter, Go(state.pledge or 0, state.life, max(0.0, self._held_until - now)))
 
     def _is_in_sync(self, voter: str, state: State) -> bool:
@@ -96,9 +141,29 @@ class Bootstrap:
 
         Ignore a request that was meant for this voter's earlier Raft state, or that proposes its current `cluster`.
         """
-        if self.recovering and self.pledge is None and found.life == self._life and found.cluster != cluster:
-            self.pledge, self._pledged_at = found.cluster, now
+        if not (self.recovering and self.pledge is None and found.life == self._life and found.cluster != cluster):
+            return
+        generation, position = generation_of(found.cluster), Position(*found.position)
+        if self._storage.accepts(generation, position):
+            self._receiver = InitialDataReceiver(generation) if position > NO_DATA else None
+            self._pledge(found.cluster, voter, position, now)
             self._host.send(voter, self._state(cluster, now))
+
+    def on_initial_data(self, voter: str, message: Piece | Taken, now: float) -> None:
+        """Handle a piece of the pledged cluster's initial data, or as its founder an acknowledgement (rule 65)."""
+        if isinstance(message, Taken):
+            if self._sender:
+                self._sender.on_taken(voter, message, now)
+        elif self._receiver:
+            if message.number == self._receiver.pieces:
+                if data := self._receiver.add(message, self._clock.wall_ms()):
+                    self._adopt(data)
+                self._on_progress(now)
+            self.send_raft(voter, self._receiver.acknowledgement(message))
+
+    def send_raft(self, peer: str, body: RaftBody) -> bool:
+        """Send a message about the initial data of the pledged cluster."""
+        return self._host.send(peer, Raft(self.pledge or 0, self._life, True, body))
 
     def on_go(self, go: Go, now: float) -> None:
         """Join the new cluster that this voter promised to found, now that a majority agrees (protocol rule 53)."""
@@ -116,47 +181,159 @@ class Bootstrap:
         """End the recovery, because the leader allows this voter to vote again (protocol rule 44)."""
         self.recovering = False
 
-    def _may_propose(self, leaderless_s: float, now: float) -> bool:
-        """Return True if this voter should propose a new cluster (protocol rule 51).
+    def voter_states(self, now: float) -> dict[str, State]:
+        """Return the current state of this voter, and of each voter that has reported one recently, by name."""
+        return {**self._fresh_states(now), self._name: self._state(self._cluster, now)}
 
-        It must have the smallest name among the recovering, unpledged voters. These must be either all voters, or a
+    # ---- who founds a cluster, and when
+
+    def _may_propose(self, leaderless_s: float, now: float) -> bool:
+        """Return True if this voter should propose a new cluster (protocol rules 51, 63).
+
+        It must have the newest data among the recovering, unpledged voters. These must be either all voters, or a
         majority that has waited the whole grace period for a leader and for the other voters.
         """
-        uptimes = {voter: state.uptime for voter, state in self._fresh_states(now).items() if _is_unpledged(state)}
-        uptimes[self._name] = now - self._started_at
-        if len(uptimes) == len(self._voters):
+        free = self._free_voters(now)
+        if len(free) == len(self._voters):
             self._min_uptime = 0.0
-            return self._name == min(uptimes)
+            return self._name == _newest(free)
         grace = self._min_uptime = self._timing.grace_s
-        old_enough = [voter for voter, uptime in uptimes.items() if uptime > grace]
-        return leaderless_s > grace and 2 * len(old_enough) > len(self._voters) and self._name == min(old_enough)
+        old_enough = {voter: state for voter, state in free.items() if state.uptime > grace}
+        others = self._fresh_states(now).values()
+        return (
+            leaderless_s > grace
+            and self._may_decide(old_enough.values())
+            and self._name == _newest(old_enough)
+            and not any(state.recovering and state.pledge is not None for state in others)
+            and (self._has_waited(now) or not any(map(self._may_have_newer_data, others)))
+        )
+
+    def _may_decide(self, states: Collection[State]) -> bool:
+        """Return True if these voters may found a cluster without the others (protocol rule 63).
+
+        They must be a majority. A replaced or damaged disk may have held the only other copy of a missing voter's data,
+        so it counts only after a long wait.
+        """
+        return self._is_majority(len(states)) and (
+            len(states) == len(self._voters)
+            or self._is_majority(sum(state.intact for state in states))
+            or self._is_majority(sum(state.waited for state in states))
+            or all(_position(state) == NO_DATA for state in states)
+        )
+
+    def _may_have_newer_data(self, state: State) -> bool:
+        """Return True for a voter that has just started with newer data, or that will offer its cluster's tables."""
+        return state.position is not None and (not state.recovering or _position(state) > self._storage.offer.position)
+
+    def _has_waited(self, now: float) -> bool:
+        return now - self.leader_at > LONG_WAIT_S
 
     def _quorum_is_lost(self, cluster: int | None, now: float) -> bool:
         """Return True if so many voters lost their state or changed cluster that no majority is left (rule 56)."""
         gone = sum(state.recovering or state.cluster != cluster for state in self._fresh_states(now).values())
-        return 2 * (len(self._voters) - gone) <= len(self._voters)
+        return not self._is_majority(len(self._voters) - gone)
+
+    def _is_stuck(self, leaderless_s: float, now: float) -> bool:
+        """Return True if no leader was elected during a long time in which a majority was connected (rule 67).
+
+        Time in a partition does not count, because the voters need a moment to elect a leader after it.
+        """
+        passed_s, self._ticked_at = min(now - self._ticked_at, FRESH_PINGS * self._timing.ping_s), now
+        connected = self._is_majority(1 + len(self._received_states))
+        self._stuck_s = min(leaderless_s, self._stuck_s + (passed_s if connected else 0.0))
+        return self._stuck_s > LONG_WAIT_S
+
+    # ---- the founding
+
+    def _pledge(self, cluster: int, founder: str, position: Position, now: float) -> None:
+        self.pledge, self._pledged_at, self.origin = cluster, now, (founder, *position)
+        self._storage.pledge(generation_of(cluster))
 
     def _propose(self, now: float) -> None:
+        """Take the founder's next step: collect pledges, send the initial data, or start the cluster (rules 53, 65)."""
         assert self.pledge is not None
-        states = self._fresh_states(now)
-        pledged = {voter: state for voter, state in states.items() if state.recovering and state.pledge == self.pledge}
-        if 2 * (len(pledged) + 1) <= len(self._voters):
-            for voter, state in states.items():
-                if _is_unpledged(state) and state.uptime >= self._min_uptime:
-                    self._host.send(voter, Found(self.pledge, state.life))
+        states = self.voter_states(now)
+        pledged = {voter: state for voter, state in states.items() if self._shares_pledge(state)}
+        if self._name not in pledged:
+            return  # this voter's own pledge is not on its disk yet
+        if self._needs_data and self._data is None and self._may_decide(pledged.values()):
+            data = initial_data(self._storage.offer, generation_of(self.pledge), self._clock.wall_ms())
+            self._sender = InitialDataSender(self, data)
+            self._adopt(data)
+        self._send_initial_data(now)
+        ready = {voter: state for voter, state in pledged.items() if self._is_ready(state)}
+        if self._name in ready and self._is_majority(len(ready)):
+            self._start_cluster(ready, now)
             return
+        assert self.origin is not None
+        for voter, state in states.items():
+            if _is_unpledged(state) and state.uptime >= self._min_uptime:
+                self._host.send(voter, Found(self.pledge, state.life, self.origin[1:]))
+
+    def _send_initial_data(self, now: float) -> None:
+        if self._sender:
+            states = self._fresh_states(now).items()
+            receivers = [voter for voter, state in states if self._shares_pledge(state) and not state.ready]
+            self._sender.send(receivers, now)
+            if not (receivers or self.recovering):
+                self._sender = None
+
+    def _adopt(self, data: StoredData) -> None:
+        self._data = data
+        self._storage.adopt(data)
+
+    def _on_progress(self, now: float) -> None:
+        self._pledged_at = now
+        self._progress += 1
+
+    def _start_cluster(self, ready: dict[str, State], now: float) -> None:
+        assert self.pledge is not None
         # Rule 54: an observer may still hold a lease from the previous cluster. Grant none until it has expired.
-        youngest = min([now - self._started_at, *(state.uptime for state in pledged.values())])
-        hold = max(0.0, self._timing.stretched_lease_s - youngest)
+        hold = max(0.0, self._timing.stretched_lease_s - min(state.uptime for state in ready.values()))
         self._held_until = now + hold
-        for voter, state in pledged.items():
-            self._host.send(voter, Go(self.pledge, state.life, hold))
+        for voter, state in ready.items():
+            if voter != self._name:
+                self._host.send(voter, Go(self.pledge, state.life, hold))
         self._join(self._held_until)
 
     def _join(self, held_until: float) -> None:
         assert self.pledge is not None
+        data, self._data, self._receiver = self._data, None, None
         self.recovering = False
-        self._host.on_founded(self.pledge, held_until)
+        if data and self.origin:
+            self._log.info("the new cluster starts with the stored data of {founder}", founder=self.origin[0])
+        self._host.on_founded(self.pledge, held_until, data)
+
+    def _learn_origin(self, origin: tuple[str, int, int]) -> None:
+        """Note whose data founded the cluster that this voter has joined later, and warn if its own data was newer."""
+        self.origin, own, journal = origin, self._storage.offer.position, self._storage.journal
+        if journal and own > origin[1:] and own.generation != generation_of(self._cluster or 0):
+            self._log.warn(
+                "the cluster was founded with the stored data of {founder} while this node was away; this node's data "
+                "may be newer, and is kept as {path}.former; to use it, stop all voters, rename it to {path}, move "
+                "the other voters' journals away, and start all",
+                founder=origin[0],
+                path=journal.path,
+            )
+
+    # ---- helpers
+
+    @property
+    def _needs_data(self) -> bool:
+        """True if the pledged cluster starts with stored data."""
+        return self.origin is not None and self.origin[1:] > NO_DATA
+
+    def _is_ready(self, state: State) -> bool:
+        return state.ready or not self._needs_data
+
+    def _shares_pledge(self, state: State) -> bool:
+        return state.recovering and self.pledge is not None and state.pledge == self.pledge
+
+    def _is_majority(self, voters: int) -> bool:
+        return 2 * voters > len(self._voters)
+
+    def _free_voters(self, now: float) -> dict[str, State]:
+        return {voter: state for voter, state in self.voter_states(now).items() if _is_unpledged(state)}
 
     def _fresh_states(self, now: float) -> dict[str, State]:
         """Return the `State` frames that other voters have sent recently, by voter name."""
@@ -164,8 +341,32 @@ class Bootstrap:
         return {voter: state for voter, (state, at) in self._received_states.items() if at >= oldest}
 
     def _state(self, cluster: int | None, now: float) -> State:
-        return State(self._life, self.recovering, cluster, now - self._started_at, self.pledge)
+        """Build this voter's report. It shows a pledge, and the initial data, only once they are on disk (rule 64)."""
+        storage = self._storage
+        return State(
+            life=self._life,
+            recovering=self.recovering,
+            cluster=cluster,
+            uptime=now - self._started_at,
+            pledge=None if storage.writing and self._data is None else self.pledge,
+            position=storage.position,
+            intact=storage.intact,
+            highest_generation=storage.highest_generation,
+            waited=self._has_waited(now),
+            progress=self._progress,
+            ready=self._data is not None and not storage.writing,
+            origin=None if self.recovering else self.origin,
+        )
 
 
 def _is_unpledged(state: State) -> bool:
     return state.recovering and state.pledge is None
+
+
+def _position(state: State) -> Position:
+    return Position(*state.position) if state.position else NO_DATA
+
+
+def _newest(states: dict[str, State]) -> str:
+    """Return the voter with the greatest position. Among equals, prefer undamaged data and then the smallest name."""
+    return max(sorted(states), key=lambda voter: (_position(states[voter]), states[voter].intact))

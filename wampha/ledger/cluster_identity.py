@@ -17,6 +17,8 @@ from wampha.ledger.context import LedgerContext
 from wampha.ledger.frames import AnyFrame, Raft, RaftBody, Reply, encode
 from wampha.ledger.incarnation_lock import IncarnationLog
 from wampha.ledger.member import RaftMember
+from wampha.ledger.storage import Storage
+from wampha.ledger.stored_data import StoredData
 from wampha.logger import Logger
 from wampha.state.commands import Owner
 from wampha.state.machine import Machine
@@ -64,6 +66,7 @@ class ClusterIdentity:
         links: ControlLinks,
         events: IdentityEvents,
         incarnations: IncarnationLog | None,
+        storage: Storage,
     ) -> None:
         self._context: Final = context
         self._name: Final = context.name
@@ -71,6 +74,7 @@ class ClusterIdentity:
         self._links: Final = links
         self._events: Final = events
         self._incarnations: Final = incarnations
+        self.storage: Final = storage
         self.connected: Final[dict[str, int]] = {}  # connected peer -> its life id; `Peers` keeps it up to date
         self._empty_machine: Final = machine_factory(None)  # used while this node is in no cluster
         self.life = context.rng.getrandbits(63)
@@ -78,7 +82,7 @@ class ClusterIdentity:
         dead = incarnations.predecessors if incarnations else ()
         self.predecessors = list(dead[-PREDECESSORS_MAX:])  # this node's incarnations that are known to be dead
         self.member: RaftMember | None = None
-        self.bootstrap = self._new_bootstrap() if context.name in context.voters else None
+        self.bootstrap = self._new_bootstrap(context.clock.now()) if context.name in context.voters else None
         self.leaving = False  # the node is shutting down and joins no cluster again
         self.refused: str | None = None  # the reason why this process can never join a cluster
 
@@ -138,27 +142,39 @@ class ClusterIdentity:
         self._events.fenced(reason)
         self._links.identity_changed()
 
+    def tick_journal(self) -> None:
+        """Do the journal's periodic work. Only a voter that has its vote writes its tables (protocol rule 62)."""
+        journal, member = self.storage.journal, self.member
+        if journal:
+            if member and not self.recovering:
+                self.storage.follow(member)
+            journal.ticked(self._context.clock.now())
+
     # ---- helpers
 
-    def on_founded(self, cluster: int, held_until: float) -> None:
+    def on_founded(self, cluster: int, held_until: float, data: StoredData | None) -> None:
         self._log.info("{name} is a founding member of a new cluster", name=self._name)
-        self._enter(cluster, recovering=False, held_until=held_until)
+        self._enter(cluster, recovering=False, held_until=held_until, data=data)
 
     def drop_life(self, reason: str = SUPERSEDED) -> None:
         """Discard all Raft state and draw a new id for it. This is as safe as a crash (protocol rule 56)."""
         self._log.warn("{name} discards its cluster state and rejoins", name=self._name)
         self.life = self._context.rng.getrandbits(63)
         if self.bootstrap:
-            self.bootstrap = self._new_bootstrap()
+            self.bootstrap = self._new_bootstrap(self.bootstrap.leader_at)
         self._exit(reason)
         self._links.identity_changed()
 
-    def _enter(self, cluster: int, *, recovering: bool, held_until: float) -> None:
+    def _enter(self, cluster: int, *, recovering: bool, held_until: float, data: StoredData | None = None) -> None:
         self._exit()
         machine = self._machine_factory(cluster)
         self.member = RaftMember(
             self._context, self, machine, cluster=cluster, recovering=recovering, held_until=held_until
         )
+        if data:
+            machine.install(data.tables)
+            self.member.engine.start_after(data.last_index)
+            self.storage.follow(self.member)
         for peer in sorted(self.connected):
             self.member.engine.peer_up(peer)
         self._events.entered()
@@ -166,13 +182,16 @@ class ClusterIdentity:
     def _exit(self, reason: str = SUPERSEDED) -> None:
         """Leave the current cluster, if any, discard its state and end the incarnation (protocol rule 57)."""
         if self.member:
+            if not self.member.engine.recovering:
+                self.storage.offer_tables(self.member, self._context.clock.wall_ms())
             self.member.stop()
             self.member = None
             self._events.exited()
             self.fence(reason)
 
-    def _new_bootstrap(self) -> Bootstrap:
-        return Bootstrap(self._context, self, life=self.life, now=self._context.clock.now())
+    def _new_bootstrap(self, leader_at: float) -> Bootstrap:
+        now = self._context.clock.now()
+        return Bootstrap(self._context, self, self.storage, life=self.life, now=now, leader_at=leader_at)
 
     def _new_owner(self) -> Owner:
         incarnation = self._context.rng.getrandbits(63)

@@ -63,6 +63,7 @@ class Engine:
         self.seconds: Final = context.counters.seconds
         self.election_timeout: Final = context.election_timeout
         self.recovering = recovering
+        self.on_applied: Callable[[int, bytes, Any], None] | None = None  # gets each command's index, bytes and result
         self.campaigning = False  # True during `campaign`
         self.holding = False  # proposed commands stay queued instead of entering the log
         self.batching_term = -1  # the term whose leader accepts several commands in one message
@@ -172,6 +173,10 @@ class Engine:
         return len(self._replica.log)
 
     # ---- input
+
+    def start_after(self, index: int) -> None:
+        """Make a new engine's log continue after `index`, the end of the cluster's initial data (protocol rule 68)."""
+        self._replica.replace(((NO_OP, index - 1, 0), (NO_OP, index, 0)), index)
 
     def tick(self) -> None:
         """Let pysyncobj commit, apply and append what is due, then send new entries and snapshot pieces at once."""
@@ -303,7 +308,10 @@ class Engine:
         if entry[:1] != COMMAND:
             return None
         try:
-            return self._apply(index, entry[1:])
+            result = self._apply(index, entry[1:])
+            if self.on_applied:
+                self.on_applied(index, entry[1:], result)
+            return result
         except Exception:
             self._counters.add("apply_failures")
             self._log.failure("applying entry {index} failed", index=index)

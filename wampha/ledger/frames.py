@@ -173,6 +173,13 @@ class State(Frame, frozen=True, tag=5):
     cluster: Count | None
     uptime: Seconds
     pledge: Count | None
+    position: tuple[Count, Count] | None = None  # of its stored data (rule 61); None without `node.data_dir`
+    intact: bool = False  # it has stored data, and that is not damaged
+    highest_generation: Count = 0  # that it has stored or pledged
+    waited: bool = False  # it has had no leader for a minute (rule 63)
+    progress: Count = 0  # rises while the founding that it pledged to advances (rule 65)
+    ready: bool = False  # it has written the initial data of that cluster
+    origin: tuple[str, Count, Count] | None = None  # its cluster's founder, and the position of that founder's data
 
 
 class Found(Frame, frozen=True, tag=6):
@@ -180,6 +187,7 @@ class Found(Frame, frozen=True, tag=6):
 
     cluster: Count
     life: Count
+    position: tuple[Count, Count] = (0, 0)  # of the founder's stored data
 
 
 class Go(Frame, frozen=True, tag=7):

@@ -1,4 +1,4 @@
-"""Persist a standalone node's retained events, event histories and cookies in a file in `node.data_dir`.
+"""Persist retained events, event histories and login cookies in a file in `node.data_dir`.
 
 The file holds a snapshot of these tables, followed by the commands applied since (`journal_file.py`). When it has grown
 much larger than its snapshot, the running node rewrites it. Sessions, subscriptions and registrations are not
@@ -8,33 +8,22 @@ persisted; clients recreate them.
 from __future__ import annotations
 
 import errno
-import fcntl
-import os
-import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from pathlib import Path
-from typing import Final
+from typing import IO, Final
+
+import msgspec
 
 from wampha.errors import StartError
-from wampha.ledger.journal_file import (
-    COMMAND,
-    END,
-    HEAD,
-    INDEX_BYTES,
-    NAME,
-    PIECE,
-    Frame,
-    JournalWriter,
-    frames,
-    open_private,
-    pack,
-    sync_directory,
-)
-from wampha.ledger.journal_replay import Replay
+from wampha.ledger.data_directory import DataDirectory
+from wampha.ledger.journal_file import COMMAND, END, FILE, HEADS, NAME, NUMBER_BYTES, PIECE, Frame, FrameReader, pack
+from wampha.ledger.journal_replay import REPLAY_OWNER, Replay
+from wampha.ledger.journal_writer import JournalWriter
+from wampha.ledger.stored_data import StoredData, next_generation, persistent_part
 from wampha.limits import MIB
 from wampha.logger import Logger
+from wampha.problems import Problem
 from wampha.state.commands import Command, EndPeriod, ForgetCookie, Keep, RememberCookie, UnreadableError, encode
 from wampha.state.machine import Machine
 from wampha.state.snapshot import Encoder
@@ -43,14 +32,32 @@ from wampha.state.tables import Tables
 REWRITE_BYTES: Final = 16 * MIB  # rewrite the file when its commands exceed its snapshot's size by this much
 WAITING_BYTES_MAX: Final = 64 * MIB  # queue limit if the disk hangs; a later rewrite saves the skipped commands
 RETRY_S: Final = 10.0  # minimum time between two rewrites, also after a failure
+HANGING_S: Final = 2.0  # a disk hangs if it finishes no operation in this time (protocol rule 69)
+DAMAGED: Final = f"{FILE}.damaged"
+VOTER_FILE: Final = "voter.json"
 _SNAPSHOT_QUEUE_BYTES: Final = 4 * MIB  # pause a rewrite while more than this is queued for the disk
 _SPEED_UP_BYTES: Final = 4 * MIB  # per this many bytes of new commands, a rewrite adds one piece per tick
+_URGENT_PIECES: Final = 10  # per tick while the old file is outdated; at most 20 ms of work
 _CLOSE_S: Final = 3.0  # timeout for the final writes
 _POLL_S: Final = 0.001  # polling interval during the final writes
-_TORN_BYTES: Final = 1 * MIB  # a power failure can tear this much at the end of the file; more means damage
 _PERSISTED: Final = frozenset((Keep, RememberCookie, ForgetCookie, EndPeriod))
+_PERSISTED_TAGS: Final = frozenset(kind.__struct_config__.tag for kind in _PERSISTED)
+_TAG_OFFSET: Final = 2  # in an encoded command, after the version and the MessagePack array's length
 _TOO_SLOW: Final = "the disk is too slow"
+_HANGS: Final = "the disk does not respond"
+_UNWRITABLE: Final = (
+    "node.data_dir: cannot write {path}: {failure}; the file lacks new retained events, histories and cookies; "
+    "free some space or repair the disk; the node keeps serving and retrying"
+)
 _ADVICE: Final = "start the release that wrote it, or move the file away to start without its data"
+
+
+class VoterRecord(msgspec.Struct, frozen=True):
+    """The content of `voter.json`: the directory's owner, and the highest generation that it has stored or pledged."""
+
+    cluster: str
+    node: str
+    generation: int = 0
 
 
 class Journal:
@@ -58,88 +65,151 @@ class Journal:
 
     _log = Logger(namespace="wampha.ledger")
 
-    def __init__(self, directory: Path, machine: Machine, wall_ms: Callable[[], int]) -> None:
-        """Create the directory if necessary, and load the journal into the empty `machine`. Raises StartError."""
-        self._path: Final = directory / "journal"
-        self._machine: Final = machine
+    def __init__(
+        self, directory: DataDirectory, machine: Machine, wall_ms: Callable[[], int], voter: VoterRecord | None = None
+    ) -> None:
+        """Create the directory if necessary, and load the journal into the empty `machine`. Raises StartError.
+
+        A standalone node continues the file. A `voter` leaves it unchanged until `restart`.
+        """
+        self.path: Final = directory.path / FILE
+        self.voter = voter
+        self.generation: int | None = None  # None in format 1
+        self.failure: str | None = None  # the reason why the journal cannot be written now
+        self.damage: str | None = None  # describes the damage that was found at startup
+        self._directory: Final = directory
         self._wall_ms: Final = wall_ms
+        self._encoder: Encoder | None = None  # encodes the snapshot during a rewrite
+        self._frames_since_snapshot = bytearray()
+        self._gap = False  # the file lacks a change, so no later one may be appended until the next rewrite
+        self._awaited = 0  # the value of `_writer.finished` once the last rewrite and pledge are on the disk
+        self._retry_at = 0.0
+        self._moved = (-1, 0.0)  # the writer's progress, and when it was last seen idle or advancing
         with ExitStack() as opened:
+            opened.callback(directory.unlock)
             try:
-                directory.mkdir(mode=0o700, exist_ok=True)
-                self._lock: Final = opened.enter_context(open_private(directory / "lock", "ab"))
-                fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                self._file: Final = opened.enter_context(open_private(self._path, "a+b"))
-                replay = self._restore()
-                expiry = replay.end(wall_ms())
-                self._writer: Final = JournalWriter(self._path, self._file, replay.snapshot_ends)
+                directory.lock()
+                self._loaded: StoredData | None = self._open(machine, opened)
             except OSError as error:
                 raise StartError(f"node.data_dir: {_directory_error(directory, error)}") from None
             except RuntimeError as error:  # the writer thread cannot start, for example at a container's process limit
                 raise StartError(f"node.data_dir: {error}; raise this process's limit on threads (tasks)") from None
             opened.pop_all()
-        self.index: Final = replay.index  # the last log index after loading
-        self._encoder: Encoder | None = None  # encodes the snapshot during a rewrite
-        self._frames_since_snapshot = bytearray()
-        self._gap = False  # a command was skipped, so no later one may be appended until the next rewrite
-        self._replaced = 0  # the value of `_writer.replaced` once all rewrites have finished
-        self._retry_at = 0.0
-        self._failing = False
-        if expiry:
-            self.add(expiry)
+        self.index = self._loaded.last_index  # the log index of the last change
+        self.tables: Tables | None = None if voter else machine.tables  # the tables that the file follows
+        if not voter:
+            self._resume(self.take_loaded())
 
     # ---- loading
 
-    def _restore(self) -> Replay:
-        file = self._file
-        file.seek(0)
-        head = file.readline(len(HEAD))
-        replay = Replay(self._machine)
-        if head == HEAD:
-            try:
-                for frame in frames(file):
-                    replay.add(frame, file.tell())
-            except UnreadableError as error:
-                raise StartError(f"node.data_dir: {self._path} cannot be read: {error} {_ADVICE}") from None
-        elif not HEAD.startswith(head):  # a prefix of HEAD means a new file, or a torn first write
-            cause = "a newer release wrote it" if head.startswith(NAME) else "it is not a Wampha journal"
-            raise StartError(f"node.data_dir: {self._path} cannot be read: {cause}; {_ADVICE}")
-        whole = file.tell() if head == HEAD and not replay.in_snapshot else 0
-        torn = file.seek(0, os.SEEK_END) - whole
-        self._truncate(whole, torn, damaged=replay.in_snapshot or torn > _TORN_BYTES)
-        if not whole:
-            file.write(HEAD)
-            file.flush()
-            sync_directory(self._path.parent)
-        return replay
+    def take_loaded(self) -> StoredData:
+        """Return the data that was loaded at startup, and release it. A voter calls this once."""
+        loaded, self._loaded = self._loaded, None
+        assert loaded is not None
+        return loaded
 
-    def _truncate(self, whole: int, torn: int, *, damaged: bool) -> None:
-        """Cut the file after its last complete record, so that new ones are readable. Back up a damaged file first."""
-        if damaged:
-            copy = self._path.with_name("journal.damaged")
-            self._file.seek(0)
-            with open_private(copy, "wb") as other:
-                shutil.copyfileobj(self._file, other)
-            self._log.error(
-                "{path} is damaged after byte {whole}; the rest is dropped; the original is saved as {copy}",
-                path=self._path,
-                whole=whole,
-                copy=copy,
+    def _open(self, machine: Machine, opened: ExitStack) -> StoredData:
+        directory = self._directory
+        if self.voter:
+            directory.check_writable()
+            self.voter = self._read_voter(self.voter)
+        data, whole, snapshot_ends = StoredData(tables=machine.tables), 0, 0
+        if directory.exists(FILE):
+            with directory.open(FILE, "rb") as file:
+                if file_format := self._read_format(file):
+                    replay, frames = Replay(machine, file_format), FrameReader(file)
+                    data = self._replay(replay, frames)
+                    whole, snapshot_ends = frames.offset, replay.snapshot_ends
+                    self.generation = replay.generation if file_format > 1 else None
+        appended = None if self.voter or data.damaged else opened.enter_context(directory.open(FILE, "ab"))
+        if appended:
+            appended.truncate(whole)  # after a torn write, new records would be unreadable
+            appended.seek(whole)
+            if not whole:
+                appended.write(HEADS[1])
+                appended.flush()
+                directory.sync_names()
+        self._writer = JournalWriter(directory, appended, snapshot_ends, self.generation)
+        return data
+
+    def _read_voter(self, own: VoterRecord) -> VoterRecord:
+        """Return the directory's record, or `own` if it has none. Raise StartError if it belongs to another voter."""
+        if not self._directory.exists(VOTER_FILE):
+            return own
+        path = self._directory.path / VOTER_FILE
+        try:
+            with self._directory.open(VOTER_FILE, "rb") as file:
+                found = msgspec.json.decode(file.read(MIB), type=VoterRecord)
+        except ValueError as error:
+            self._log.warn("{path} is damaged and will be replaced: {error}", path=path, error=str(error))
+            return own
+        if (found.cluster, found.node) != (own.cluster, own.node):
+            raise StartError(
+                f"node.data_dir: {path.parent} belongs to node {found.node!r} of cluster {found.cluster!r}, but this "
+                f"is node {own.node!r} of cluster {own.cluster!r}; give this node its own directory, or delete {path} "
+                "to use that data here"
             )
-        elif torn:
-            self._log.warn("dropped an incomplete write: the last {torn} bytes of {path}", torn=torn, path=self._path)
-        self._file.truncate(whole)
-        self._file.seek(whole)
+        return found
+
+    def _read_format(self, file: IO[bytes]) -> int | None:
+        """Read the first line, and return the file's format. Return None for an empty file or a torn first write."""
+        head = file.readline(len(HEADS[1]))
+        for file_format, known in HEADS.items():
+            if head == known:
+                return file_format
+        if HEADS[1].startswith(head):
+            return None
+        cause = "a newer release wrote it" if head.startswith(NAME) else "it is not a Wampha journal"
+        raise StartError(f"node.data_dir: {self.path} cannot be read: {cause}; {_ADVICE}")
+
+    def _replay(self, replay: Replay, frames: FrameReader) -> StoredData:
+        try:
+            data = replay.load(frames)
+        except UnreadableError as error:
+            raise StartError(f"node.data_dir: {self.path} cannot be read: {error} {_ADVICE}") from None
+        if data.damaged:
+            self._directory.keep(FILE, DAMAGED)
+            loss = (
+                "The cluster uses another voter's data if that is more complete"
+                if self.voter
+                else "Some retained events or history may be missing or outdated, and all login cookies are forgotten"
+            )
+            self.damage = (
+                f"{self.path} was damaged after byte {frames.offset}, and only its intact records were read. {loss}. "
+                f"Check the disk. The original is saved as {self.path.with_name(DAMAGED)}"
+            )
+            self._log.error("node.data_dir: {sentence}", sentence=self.damage)
+        elif frames.torn_bytes:
+            self._log.warn(
+                "dropped an incomplete write: the last {torn} bytes of {path}", torn=frames.torn_bytes, path=self.path
+            )
+        return data
+
+    def _resume(self, data: StoredData) -> None:
+        """Continue a standalone node's file. A former voter starts a new generation, because its history diverges."""
+        expired = data.expire_cookies(self._wall_ms())
+        if self.generation is not None:
+            self.generation = next_generation(self.generation, self._wall_ms())
+            self._writer.append(self._end_frame())
+        if data.damaged:
+            self.restart(data.tables, self.generation, self.index)
+        elif expired:
+            self.add(self.index, EndPeriod(REPLAY_OWNER, data.tables.cookies.period - 1))
 
     # ---- writing
 
-    def add(self, command: Command) -> None:
-        """Queue an applied command that changes persistent tables. If the queue is full, a later rewrite saves it.
+    def add(self, index: int, command: Command) -> None:
+        """Queue an applied command if it changes persistent tables. This never blocks or raises."""
+        if type(command) in _PERSISTED:
+            self.add_encoded(index, encode(command))
 
-        This never blocks or raises.
-        """
-        if type(command) not in _PERSISTED:
+    def add_encoded(self, index: int, command: bytes) -> None:
+        """Queue an applied log entry if it changes persistent tables. If the queue is full, a rewrite saves it."""
+        if command[_TAG_OFFSET] not in _PERSISTED_TAGS:
             return
-        frame = pack(Frame(COMMAND, self._wall_ms(), encode(command)))
+        self.index = index
+        content = command if self.generation is None else index.to_bytes(NUMBER_BYTES) + command
+        frame = pack(Frame(COMMAND, self._wall_ms(), content))
         if self._encoder:
             self._frames_since_snapshot += frame
         if self._gap or self._writer.queued_bytes > WAITING_BYTES_MAX:
@@ -147,46 +217,85 @@ class Journal:
         else:
             self._writer.append(frame)
 
-    def ticked(self, now: float, index: int) -> None:
-        """Start or continue to rewrite an overlong or failed journal from a snapshot. `index` is the applied index."""
+    def restart(self, tables: Tables, generation: int | None, index: int) -> None:
+        """Write a new file from `tables`, which are at log index `index`. The old file counts until then (rule 62)."""
+        self.tables, self.generation, self.index, self._gap = tables, generation, index, True
+        self._begin_rewrite()
+
+    def pledge(self, generation: int) -> None:
+        """Store that this voter founds no cluster of this or a lower generation again (protocol rule 64)."""
+        assert self.voter is not None
+        self.voter = msgspec.structs.replace(self.voter, generation=max(generation, self.voter.generation))
+        self._writer.store(VOTER_FILE, msgspec.json.encode(self.voter) + b"\n")
+        self._awaited = self._writer.submitted
+
+    @property
+    def busy(self) -> bool:
+        """True until the last rewrite and the last pledge have reached the disk or have failed."""
+        return self._encoder is not None or self._writer.finished < self._awaited
+
+    @property
+    def progress(self) -> int:
+        """A number that rises with each finished disk operation."""
+        return self._writer.finished + self._writer.syncs
+
+    def ticked(self, now: float) -> None:
+        """Notice disk faults, and start or continue to rewrite an overlong or failed journal from a snapshot."""
         writer = self._writer
         if self._encoder:
             self._continue_rewrite(self._encoder)
+        hangs = self._hangs(now)
+        if self.busy and not writer.failure:  # an earlier failure ends only when the rewrite has succeeded
+            self._report(_HANGS if hangs else None if self.failure == _HANGS else self.failure)
             return
-        if writer.failure is None and writer.replaced < self._replaced:
-            return  # the writer is still finishing the last rewrite
         failure = writer.failure or (_TOO_SLOW if self._gap else None)
-        self._log_failure_change(failure)
+        self._report(failure or (_HANGS if hangs else None))
         long = writer.length > REWRITE_BYTES + 2 * writer.snapshot_bytes
-        if (failure or long) and now >= self._retry_at and writer.queued_bytes < _SNAPSHOT_QUEUE_BYTES:
+        if (failure or long) and self.tables and now >= self._retry_at and writer.queued_bytes < _SNAPSHOT_QUEUE_BYTES:
             self._retry_at = now + RETRY_S
-            self._begin_rewrite(index)
+            self._begin_rewrite()
 
-    def close(self, index: int) -> None:
+    def close(self) -> None:
         """Write the queued data, waiting at most three seconds, and unlock the directory.
 
         If the disk hangs for longer, the directory stays locked until the process ends.
         """
         writer, until = self._writer, time.monotonic() + _CLOSE_S
-        if writer.failure or self._gap:  # try again: an operator may have freed disk space just before this restart
-            self._gap = True
-            self._begin_rewrite(index)
+        if self.tables and (writer.failure or self._gap):  # try again: an operator may have freed disk space just now
+            self.restart(self.tables, self.generation, self.index)
             while self._encoder and time.monotonic() < until:
                 self._continue_rewrite(self._encoder)
                 time.sleep(_POLL_S)
         ended = writer.close(max(0.0, until - time.monotonic()))
-        self._log_failure_change(writer.failure or (None if ended and not self._gap else _TOO_SLOW))
+        self._report(writer.failure or (None if ended and not self._gap else _TOO_SLOW))
         if ended:
-            self._lock.close()
+            self._directory.unlock()
 
-    def _begin_rewrite(self, index: int) -> None:
-        """Start a new file with a snapshot of the persistent tables, which exclude sessions and nodes."""
-        present, kept = self._machine.tables, Tables()
-        kept.newest, kept.cookies = present.newest, present.cookies
-        kept.kept.archives.update(present.kept.archives)
-        self._encoder = Encoder(kept)
-        self._frames_since_snapshot = bytearray(pack(Frame(END, self._wall_ms(), index.to_bytes(INDEX_BYTES, "big"))))
-        self._writer.begin()
+    def problems(self) -> Iterator[Problem]:
+        """Yield the disk faults for `wampha status`. Damage is reported until the node restarts."""
+        if self.damage:
+            yield Problem("journal_damaged", f"{self.damage}. Restart this node to clear this report")
+        if self.failure:
+            yield Problem("journal_unwritable", _UNWRITABLE.format(path=self.path, failure=self.failure))
+
+    def _hangs(self, now: float) -> bool:
+        writer = self._writer
+        if self.progress != self._moved[0] or not (writer.syncing or writer.finished < writer.submitted):
+            self._moved = (self.progress, now)
+        return now - self._moved[1] > HANGING_S
+
+    def _end_frame(self) -> bytes:
+        generation = b"" if self.generation is None else self.generation.to_bytes(NUMBER_BYTES)
+        return pack(Frame(END, self._wall_ms(), self.index.to_bytes(NUMBER_BYTES) + generation))
+
+    def _begin_rewrite(self) -> None:
+        """Start a new file with a snapshot of the persistent tables."""
+        assert self.tables is not None
+        self._encoder = Encoder(persistent_part(self.tables))
+        self._frames_since_snapshot = bytearray(self._end_frame())
+        self._writer.begin(HEADS[1 if self.generation is None else 2])
+        if self.voter:
+            self.pledge(self.generation or 0)  # also names the owner of a new directory
 
     def _continue_rewrite(self, encoder: Encoder) -> None:
         """Queue the next snapshot pieces for the new file. After the last, add newer commands and replace the old file.
@@ -198,32 +307,28 @@ class Journal:
         if writer.failure or len(self._frames_since_snapshot) > WAITING_BYTES_MAX:
             self._encoder = None
             return
-        for _ in range(1 + len(self._frames_since_snapshot) // _SPEED_UP_BYTES):
+        for _ in range((_URGENT_PIECES if self._gap else 1) + len(self._frames_since_snapshot) // _SPEED_UP_BYTES):
             if writer.queued_bytes > _SNAPSHOT_QUEUE_BYTES:
                 return
             if not (piece := encoder.piece()):
                 writer.fill(self._frames_since_snapshot)
-                self._replaced = writer.replaced + 1
-                writer.replace()
+                writer.replace(self.generation)
+                self._awaited = writer.submitted
                 self._encoder, self._frames_since_snapshot, self._gap = None, bytearray(), False
                 return
             writer.fill(pack(Frame(PIECE, self._wall_ms(), piece)))
 
-    def _log_failure_change(self, failure: str | None) -> None:
-        """Log once when writing starts to fail, and once when it works again."""
-        if failure and not self._failing:
-            self._log.error(
-                "node.data_dir: cannot write {path}: {failure}; a restart would lose new retained events, histories "
-                "and cookies; the node keeps retrying",
-                path=self._path,
-                failure=failure,
-            )
-        elif self._failing and not failure:
-            self._log.info("node.data_dir: {path} is writable again and up to date", path=self._path)
-        self._failing = bool(failure)
+    def _report(self, failure: str | None) -> None:
+        """Set `failure`. Log once when writing starts to fail, and once when it works again."""
+        if failure and not self.failure:
+            self._log.error(_UNWRITABLE, path=self.path, failure=failure)
+        elif self.failure and not failure:
+            self._log.info("node.data_dir: {path} is writable again", path=self.path)
+        self.failure = failure
 
 
-def _directory_error(directory: Path, error: OSError) -> str:
+def _directory_error(directory: DataDirectory, error: OSError) -> str:
     if error.errno == errno.EWOULDBLOCK:
-        return f"another process is using the directory {directory}; give each node its own"
-    return f"cannot use the directory {directory}: {error.strerror}; create it for the node's user, or choose another"
+        return f"another process is using the directory {directory.path}; give each node its own"
+    advice = "free some space" if error.errno == errno.ENOSPC else "make it writable for the node's user"
+    return f"cannot use the directory {directory.path}: {error.strerror}; {advice}, or choose another"

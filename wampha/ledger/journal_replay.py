@@ -2,80 +2,114 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from itertools import chain
 from typing import Final
 
 import msgspec
 
-from wampha.ledger.journal_file import COMMAND, END, INDEX_BYTES, PIECE, Frame
+from wampha.ledger.journal_file import COMMAND, END, NUMBER_BYTES, PIECE, Frame, FrameReader
+from wampha.ledger.stored_data import Position, StoredData
 from wampha.state.commands import Command, EndPeriod, Keep, Leave, Owner, UnreadableError, Up, decode
-from wampha.state.cookie_table import PERIOD_S
-from wampha.state.machine import Machine, SnapshotRestore
+from wampha.state.machine import Machine
+from wampha.state.snapshot import Decoder, encode
+from wampha.state.tables import Tables
 
-_REPLAY_OWNER: Final = Owner("", 0)  # replaces the original owners of replayed commands
+REPLAY_OWNER: Final = Owner("", 0)  # replaces the original owners of replayed commands
+_SOME_DATA: Final = Position(0, 1)  # the position of a damaged snapshot: newer only than an empty disk
 
 
 class Replay:
-    """Loads journal frames, one at a time, into an empty state machine."""
+    """Loads a journal into an empty state machine."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, file_format: int) -> None:
         self._machine: Final = machine
-        self._restoring: SnapshotRestore | None = None
-        self.index = 0  # the last log index applied
-        self.snapshot_ends = 0  # file offset of the end of the snapshot
+        self._format: Final = file_format
+        self._decoder: Decoder | None = None  # while the snapshot is being read
+        self._index = 0  # the last log index applied
         self._keep_count = 0  # number of `Keep` commands replayed
-        self._time_ms = 0  # the highest time of any frame, because the wall clock may have been wrong for a while
         self._owner_is_up = False
+        self.generation = 0
+        self.snapshot_ends = 0  # file offset of the end of the snapshot
 
-    def add(self, frame: Frame, end_offset: int) -> None:
-        """Apply the next frame, which ends at `end_offset` in the file. Raises UnreadableError for unknown content."""
-        self._time_ms = max(self._time_ms, frame.time_ms)
+    def load(self, frames: FrameReader) -> StoredData:
+        """Apply all readable frames. Raises UnreadableError for unknown content in an undamaged file.
+
+        After damage, no login cookie is kept, because a lost record may be a logout.
+        """
+        position, time_ms = Position(0, 0), 0
+        for frame in frames:
+            time_ms = max(time_ms, frame.time_ms)  # the wall clock may have been wrong for a while
+            if frames.damaged:
+                with suppress(UnreadableError):
+                    self._salvage(frame)
+            else:
+                self._add(frame, frames.offset)
+                position = Position(self.generation, self._index)
+        lacks_snapshot = self._decoder is not None or (self._format > 1 and not self.snapshot_ends)
+        self._install_partial_snapshot()
+        if self._owner_is_up:
+            self._machine.execute(self._index, Leave(REPLAY_OWNER))
+        self._machine.take_changes()
+        tables, damaged = self._machine.tables, frames.damaged or lacks_snapshot
+        tables.dead.clear()
+        if damaged:
+            position = max(position, _SOME_DATA)
+            for cookie in list(tables.cookies):
+                tables.cookies.drop(cookie.digest)
+        return StoredData(tables=tables, position=position, last_index=self._index, time_ms=time_ms, damaged=damaged)
+
+    def _add(self, frame: Frame, end_offset: int) -> None:
         if frame.kind == PIECE:
-            self._restoring = self._restoring or SnapshotRestore(self._machine)
-            self._restoring.add(frame.content)
-        elif frame.kind == END and len(frame.content) == INDEX_BYTES:
-            if self._restoring:
-                self._restoring.install()
-            self._restoring = None
-            self.index = int.from_bytes(frame.content, "big")
-            self.snapshot_ends = end_offset
+            self._decoder = self._decoder or Decoder(self._machine.reads)
+            self._decoder.add(frame.content)
+        elif frame.kind == END and len(frame.content) == self._format * NUMBER_BYTES:
+            if self._decoder:
+                self._machine.install(self._decoder.tables())
+                self._decoder, self.snapshot_ends = None, end_offset
+            self._index = int.from_bytes(frame.content[:NUMBER_BYTES])
+            self.generation = int.from_bytes(frame.content[NUMBER_BYTES:])
         elif frame.kind == COMMAND:
-            self._replay(decode(frame.content))
+            command = self._command(frame)
+            self._index = int.from_bytes(frame.content[:NUMBER_BYTES]) if self._format > 1 else self._index + 1
+            self._replay(command)
         else:
             raise UnreadableError(f"It has a frame of the unknown kind {frame.kind}.")
 
-    @property
-    def in_snapshot(self) -> bool:
-        """True if a snapshot has started but not ended. Nothing of such a snapshot is in the tables."""
-        return self._restoring is not None
+    def _salvage(self, frame: Frame) -> None:
+        """Apply a frame that follows damage. Any earlier frame may be missing, including the snapshot's header."""
+        if frame.kind == PIECE and not self._index:
+            if self._decoder is None:
+                self._decoder = Decoder(self._machine.reads)
+                self._decoder.add(encode(Tables())[0])
+            self._decoder.add(frame.content)
+        elif frame.kind == COMMAND:
+            self._install_partial_snapshot()
+            self._index += 1
+            self._replay(self._command(frame))
 
-    def end(self, now_ms: int) -> EndPeriod | None:
-        """Finish the replay, and remove the cookies that have expired since the last frame was written.
+    def _install_partial_snapshot(self) -> None:
+        """Install the rows of a damaged snapshot, if one is being read, and continue after its newest event."""
+        if self._decoder is None:
+            return
+        tables, self._decoder = self._decoder.partial_tables(), None
+        self._machine.install(tables)
+        for archive in tables.kept.archives.values():
+            events = chain(*archive.retained.values(), *(history.events for history in archive.histories.values()))
+            self._index = max(self._index, max((event.index for event in events), default=0))
 
-        Return the command that records this expiry, for the caller to add to the journal, or None if none is needed.
-        """
-        if self._owner_is_up:
-            self._execute(Leave(_REPLAY_OWNER))
-        self._machine.take_changes()
-        self._machine.tables.dead.clear()
-        cookies = self._machine.tables.cookies
-        periods = int((now_ms - self._time_ms) / 1000 / PERIOD_S)
-        if periods <= 0 or not len(cookies):
-            return None
-        cookies.end_periods(periods)
-        return EndPeriod(_REPLAY_OWNER, cookies.period - 1)
+    def _command(self, frame: Frame) -> Command:
+        return decode(frame.content[NUMBER_BYTES:] if self._format > 1 else frame.content)
 
     def _replay(self, command: Command) -> None:
+        machine = self._machine
         if not self._owner_is_up:
             self._owner_is_up = True
-            self._execute(Up(_REPLAY_OWNER, (), "", "", self._machine.reads))
+            machine.execute(self._index, Up(REPLAY_OWNER, (), "", "", machine.reads))
         if isinstance(command, EndPeriod):  # it may stand for several periods that passed while no node ran
-            cookies = self._machine.tables.cookies
+            cookies = machine.tables.cookies
             cookies.end_periods(max(0, command.period - cookies.period))
         if isinstance(command, Keep):
             self._keep_count += 1
             command = msgspec.structs.replace(command, number=self._keep_count)
-        self._execute(msgspec.structs.replace(command, owner=_REPLAY_OWNER))
-
-    def _execute(self, command: Command) -> None:
-        self.index += 1
-        self._machine.execute(self.index, command)
+        machine.execute(self._index, msgspec.structs.replace(command, owner=REPLAY_OWNER))

@@ -80,7 +80,7 @@ class LocalLedger:
         result = self.machine.execute(index, command)
         if type(command) not in _BATCHED_COMMANDS:
             if self._journal and result is Outcome.OK:
-                self._journal.add(command)
+                self._journal.add(index, command)
             self._report_changes()
         else:
             self._unreported = True
@@ -132,7 +132,7 @@ class LocalLedger:
             if timer:
                 timer.cancel()
         if self._journal:
-            self._journal.close(self.applied)
+            self._journal.close()
 
     def status(self) -> dict[str, Any]:
         return {
@@ -150,7 +150,7 @@ class LocalLedger:
         self._timer = self._clock.call_later(RECONCILE_S, self._tick)
         self._events.ticked()
         if self._journal:
-            self._journal.ticked(self._clock.now(), self.applied)
+            self._journal.ticked(self._clock.now())
 
 
 def _assert_ok(outcome: Outcome) -> None:

@@ -11,9 +11,12 @@ from typing import Any, Final
 
 from wampha.ledger.cluster_identity import ClusterIdentity, IdentityEvents
 from wampha.ledger.context import LedgerContext
-from wampha.ledger.frames import AnyFrame, Claim, Found, Go, Ping, Raft, Reply, State
+from wampha.ledger.frames import AnyFrame, Claim, Found, Go, Piece, Ping, Raft, Reply, State, Taken
+from wampha.ledger.initial_data import FOUNDING_TERM
 from wampha.ledger.member import RaftMember
 from wampha.state.commands import Owner
+
+_SNAPSHOT_MESSAGES: Final = (Piece, Taken)
 
 
 class Peers:
@@ -87,9 +90,14 @@ class Peers:
         self._handlers[type(frame)](name, frame)
 
     def _on_raft(self, name: str, frame: Raft) -> None:
-        member = self._identity.member
-        if member and frame.cluster == member.cluster and frame.life == self.connected[name]:
-            member.received(name, frame.body, frame.recovering)
+        if frame.life != self.connected[name]:
+            return
+        member, bootstrap, body = self._identity.member, self._identity.bootstrap, frame.body
+        if isinstance(body, _SNAPSHOT_MESSAGES) and body.term == FOUNDING_TERM:
+            if bootstrap and name in self._voters and frame.cluster == bootstrap.pledge:
+                bootstrap.on_initial_data(name, body, self._now())
+        elif member and frame.cluster == member.cluster:
+            member.received(name, body, frame.recovering)
 
     def _on_ping(self, name: str, ping: Ping) -> None:
         member = self._identity.member

@@ -29,12 +29,14 @@ from wampha.ledger.context import LedgerContext
 from wampha.ledger.frames import Answer, Append, BadFrameError, Ping, Raft, Reply, State, decode
 from wampha.ledger.incarnation_lock import IncarnationLog
 from wampha.ledger.invariants import Invariants
+from wampha.ledger.journal import Journal
 from wampha.ledger.leadership_transfer import LeadershipTransfers
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.member import Proposals, RaftMember
 from wampha.ledger.membership import MembershipProposals
 from wampha.ledger.peers import Peers
 from wampha.ledger.pysyncobj_adapter import Options, check_library
+from wampha.ledger.storage import Storage
 from wampha.ledger.suspension import Suspension
 from wampha.ledger.timing import Timing
 from wampha.logger import Logger
@@ -69,12 +71,13 @@ class RaftLedger:
         incarnations: IncarnationLog | None = None,
         timing: Timing | None = None,
         options: Options | None = None,
+        journal: Journal | None = None,
     ) -> None:
         """Create the ledger. Raises StartError if the installed pysyncobj is not the supported version.
 
         A node whose name is not among `voters` is an observer. `machine_factory` takes a cluster id, or None, and
         returns an empty state machine. `incarnations` knows which earlier incarnations of this node are dead (protocol
-        rule 27).
+        rule 27). A voter with a `journal` keeps the stored data on disk, and closes the journal in `stop`.
         """
         check_library()
         self._name: Final = name
@@ -92,7 +95,12 @@ class RaftLedger:
             options=options or Options(),
         )
         self._cluster_identity: Final = ClusterIdentity(
-            context, machine_factory=machine_factory, links=links, events=self, incarnations=incarnations
+            context,
+            machine_factory=machine_factory,
+            links=links,
+            events=self,
+            incarnations=incarnations,
+            storage=Storage(journal),
         )
         self._peers: Final = Peers(context, self._cluster_identity, self)
         self._apply_lag = ApplyLag(counters)  # replaced when the cluster changes
@@ -208,6 +216,8 @@ class RaftLedger:
         self._membership.stop()
         if self._member:
             self._member.stop()
+        if journal := self._cluster_identity.storage.journal:
+            journal.close()
 
     # ---- called by the links
 
@@ -285,6 +295,7 @@ class RaftLedger:
     def _tick(self) -> None:
         self.ticking = True
         self._set_timer()
+        self._guarded(self._cluster_identity.tick_journal)
         self._guarded(self._work)
         self._guarded(self._events.ticked)
         self.ticking = False
@@ -480,6 +491,7 @@ class RaftLedger:
             "role": "voter" if self._bootstrap else "observer",
             "cluster": self._cluster_identity.cluster,
             "recovering": engine.recovering if engine and self._bootstrap else self._bootstrap is not None,
+            "storage": self._cluster_identity.storage.status(),
             "leader": engine.leader if engine else None,
             "leading": bool(engine and engine.is_leader),
             "has_leader": bool(engine and engine.has_live_leader(2 * self._timing.election_max_s)),

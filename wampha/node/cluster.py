@@ -20,8 +20,9 @@ from wampha.cluster.links import LinkOwner, Links, configuration_hash, configura
 from wampha.cluster.streams import Gap
 from wampha.config.schema import ClusterSettings, Settings
 from wampha.ledger.base import NodeLedger
+from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.incarnation_lock import IncarnationLock
-from wampha.ledger.journal import Journal
+from wampha.ledger.journal import Journal, VoterRecord
 from wampha.ledger.local import LocalLedger
 from wampha.ledger.pysyncobj_adapter import Options
 from wampha.ledger.raft import RaftLedger
@@ -266,7 +267,7 @@ class ClusterLayer:
     def _local(self) -> LocalLedger:
         machine = self._machine(self._counters)
         machine.set_id_offset(_ID_OFFSET_MIN + self._rng.randrange(_ID_OFFSETS))
-        journal = Journal(Path(self._data_dir), machine, self._clock.wall_ms) if self._data_dir else None
+        journal = self._open_journal(machine, None)
         return LocalLedger(
             machine=machine,
             owner=Owner(self._name, self._rng.getrandbits(63)),
@@ -277,14 +278,23 @@ class ClusterLayer:
             journal=journal,
         )
 
+    def _open_journal(self, machine: Machine, voter: VoterRecord | None) -> Journal | None:
+        if not self._data_dir:
+            return None
+        journal = Journal(DataDirectory(Path(self._data_dir)), machine, self._clock.wall_ms, voter)
+        self._counters.problems.watch(journal.problems)
+        return journal
+
     def _flush_follows(self) -> bool:
         ledger = self.ledger
         return self._parts.delivery.write_batcher.in_chunk or (isinstance(ledger, RaftLedger) and ledger.ticking)
 
     def _raft(self, cluster: ClusterSettings, links: Links) -> RaftLedger:
+        voters = tuple(voter.name for voter in cluster.voters)
+        record = VoterRecord(cluster.name, self._name)
         return RaftLedger(
             name=self._name,
-            voters=tuple(voter.name for voter in cluster.voters),
+            voters=voters,
             address=cluster.advertise,
             machine_factory=self._make_machine,
             clock=self._clock,
@@ -296,6 +306,7 @@ class ClusterLayer:
             incarnations=self.incarnation_lock,
             timing=Timing.of(cluster.election_timeout_s),
             options=self._options,
+            journal=self._open_journal(Machine(Counters()), record) if self._name in voters else None,
         )
 
     def _make_machine(self, cluster: int | None) -> Machine:

@@ -140,6 +140,10 @@ class Decoder:
             raise UnreadableError(f"The snapshot is incomplete. Missing rows by section: {self._missing}.")
         return self._tables
 
+    def partial_tables(self) -> Tables:
+        """Return the rows that were decoded so far, even if pieces are missing."""
+        return self._tables
+
     def _restore_header(self, header: _Facts) -> None:
         assert self._owners is None, "it has a second header"
         if header.newest > self._reads:

@@ -576,11 +576,12 @@ def test_a_voter_advertises_its_address(files: Files) -> None:
     )
 
 
-def test_data_dir_needs_a_standalone_node_with_one_worker(files: Files) -> None:
+def test_data_dir_needs_a_cluster_or_a_single_worker(files: Files) -> None:
     alone = files.write(SMALLEST + "node: {name: a, data_dir: data}\n")
     assert load(alone, {}).node.data_dir == str(files.folder / "data")
-    problem = files.problem(SMALLEST + CLUSTER.replace("{name: a}", "{name: a, data_dir: data}"))
-    assert "node.data_dir: works only on a standalone node; remove it: cluster nodes keep" in problem
+    cluster = CLUSTER.replace(":8072", ":8082").replace(":8073", ":8083")  # a worker takes the port after 8071
+    voter = files.write(SMALLEST + cluster.replace("{name: a}", "{name: a, data_dir: data, workers: 2}"))
+    assert load(voter, {}).node.data_dir == str(files.folder / "data")
     problem = files.problem(SMALLEST + "node: {name: a, data_dir: data, workers: 2}\n")
     assert "node.data_dir: works only with a single worker" in problem
 

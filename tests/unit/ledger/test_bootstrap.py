@@ -6,9 +6,11 @@ import math
 
 import pytest
 
+from tests.simulation.clock import VirtualClock
 from tests.unit.ledger.harness import make_context
 from wampha.ledger.bootstrap import FRESH_PINGS, Bootstrap
 from wampha.ledger.frames import AnyFrame, Found, Go, State
+from wampha.ledger.storage import Storage
 from wampha.ledger.timing import Timing
 
 TIMING = Timing.of()
@@ -23,12 +25,13 @@ class Bench:
         self.sent: list[tuple[str, AnyFrame]] = []
         self.founded: list[tuple[int, float]] = []
         self.dropped = 0
-        self.bootstrap = Bootstrap(make_context(None, name, voters), self, life=1, now=100.0)
+        context = make_context(VirtualClock(), name, voters)
+        self.bootstrap = Bootstrap(context, self, Storage(None), life=1, now=100.0, leader_at=100.0)
 
     def send(self, voter: str, frame: AnyFrame) -> None:
         self.sent.append((voter, frame))
 
-    def on_founded(self, cluster: int, held_until: float) -> None:
+    def on_founded(self, cluster: int, held_until: float, data: object) -> None:
         self.founded.append((cluster, held_until))
 
     def drop_life(self) -> None:

@@ -6,6 +6,7 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Callable
+from io import BytesIO
 from pathlib import Path
 from threading import Thread
 from typing import Any
@@ -18,8 +19,9 @@ from twisted.logger import LogLevel, capturedLogs
 from tests.support.nodes import eventually
 from wampha.errors import StartError
 from wampha.ledger import journal as module
+from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.journal import RETRY_S, Journal
-from wampha.ledger.journal_file import HEAD, Frame, pack
+from wampha.ledger.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
 from wampha.metrics import Counters
 from wampha.state.commands import (
     Clear,
@@ -36,10 +38,12 @@ from wampha.state.commands import (
     RememberCookie,
     Ring,
     Up,
+    encode,
 )
 from wampha.state.cookie_table import PERIOD_S
 from wampha.state.machine import Machine
 
+HEAD = HEADS[1]
 JOE = Identity("realm1", "joe", "ticket", b"proof")
 RING = Ring("prefix", "com.h.", 5, 10_000)
 NOW_MS = 1_700_000_000_000
@@ -55,7 +59,7 @@ class Process:
 
     def __init__(self, directory: Path, wall_ms: Callable[[], int] = lambda: NOW_MS) -> None:
         self.machine = Machine(Counters())
-        self.journal = Journal(directory, self.machine, wall_ms)
+        self.journal = Journal(DataDirectory(directory), self.machine, wall_ms)
         self.index = self.journal.index
         self.owner = Owner("node", self.index + 1)
         self.execute(Up(self.owner, (), "", "", self.machine.reads))
@@ -64,7 +68,7 @@ class Process:
         self.index += 1
         outcome = self.machine.execute(self.index, command)
         if outcome is Outcome.OK:
-            self.journal.add(command)
+            self.journal.add(self.index, command)
         return outcome
 
     def keep(self, *requests: Entrusted | Clear) -> None:
@@ -79,18 +83,18 @@ class Process:
 
     def end(self) -> None:
         self.execute(Leave(self.owner))
-        self.journal.close(self.index)
+        self.journal.close()
 
     def rewrite(self, now: float = 0.0) -> None:
         """Rewrite the journal file, and wait until that has finished."""
-        self.journal._begin_rewrite(self.index)
+        self.journal._begin_rewrite()
         self.settle(now)
 
     def settle(self, now: float = 0.0) -> None:
         while self.journal._encoder:
-            self.journal.ticked(now, self.index)
+            self.journal.ticked(now)
         writer = self.journal._writer
-        soon(lambda: writer.failure or (writer.queued_bytes == 0 and writer.replaced == self.journal._replaced))
+        soon(lambda: writer.failure or writer.finished == writer.submitted)
 
 
 def event(publication: int, topic: str, *, lists: bytes = b"", data: bytes = b"x") -> KeptEvent:
@@ -204,7 +208,7 @@ def test_a_truncated_file_keeps_all_complete_frames(tmp_path: Path) -> None:
         again.end()
 
 
-def test_reading_stops_at_a_corrupted_byte(tmp_path: Path) -> None:
+def test_a_corrupted_last_record_counts_as_a_torn_write(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(retained(1))
     soon(lambda: node.journal._writer.queued_bytes == 0)
@@ -221,42 +225,92 @@ def test_reading_stops_at_a_corrupted_byte(tmp_path: Path) -> None:
     later.end()
 
 
-def test_a_damaged_file_is_copied_before_it_is_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "_TORN_BYTES", 100)
-    node = Process(tmp_path)
-    for number in range(9):
-        node.keep(retained(number, data=b"x" * 100))
-    node.end()
-    data = bytearray((tmp_path / "journal").read_bytes())
-    data[len(HEAD) + 40] ^= 1
-    (tmp_path / "journal").write_bytes(data)
-    with capturedLogs() as logs:
-        later = Process(tmp_path)
-    assert (tmp_path / "journal.damaged").read_bytes() == data
-    assert (tmp_path / "journal.damaged").stat().st_mode & 0o777 == 0o600
-    assert [line["log_level"] for line in logs] == [LogLevel.error]
-    assert content(later.machine)[0] == []
-    later.end()
-
-
-def test_a_damaged_snapshot_is_copied_and_what_follows_is_kept(tmp_path: Path) -> None:
-    node = Process(tmp_path)
-    node.keep(retained(1))
+def journal_with_a_snapshot(directory: Path) -> bytes:
+    """Write events 1 and 2 and a cookie in a snapshot, and then a logout and events 3 to 5 as commands."""
+    node = Process(directory)
+    node.keep(retained(1, "com.1"), retained(2, "com.h.2"))
+    node.remember(b"cookie")
     node.rewrite()
+    node.forget(b"cookie")
+    for number in (3, 4, 5):
+        node.keep(retained(number, f"com.{number}"))
     node.end()
-    data = bytearray((tmp_path / "journal").read_bytes())
-    data[-20] ^= 1  # damage the END frame
+    return (directory / "journal").read_bytes()
+
+
+def frame_starts(data: bytes) -> list[int]:
+    file = BytesIO(data)
+    file.seek(len(HEAD))
+    frames = FrameReader(file)
+    return [len(HEAD), *(frames.offset for _ in frames)]
+
+
+def publications(node: Process) -> list[int]:
+    return [one.publication for one in content(node.machine)[0]]
+
+
+FRAMES = {  # in the order of the file: the retained events that remain without this frame
+    "header": [1, 2, 3, 4, 5],
+    "retained": [3, 4, 5],
+    "history": [1, 2, 3, 4, 5],
+    "cookies": [1, 2, 3, 4, 5],
+    "end": [1, 2, 3, 4, 5],
+    "logout": [1, 2, 3, 4, 5],
+    "event": [1, 2, 4, 5],
+}
+
+
+@pytest.mark.parametrize("byte", [0, 2, 8, 20], ids=["impossible length", "length beyond the end", "kind", "content"])
+@pytest.mark.parametrize("frame", FRAMES)
+def test_a_damaged_file_is_kept_and_its_other_records_are_read(tmp_path: Path, frame: str, byte: int) -> None:
+    data = bytearray(journal_with_a_snapshot(tmp_path))
+    data[frame_starts(data)[list(FRAMES).index(frame)] + byte] ^= 0x40
     (tmp_path / "journal").write_bytes(data)
     with capturedLogs() as logs:
         later = Process(tmp_path)
-    assert (tmp_path / "journal.damaged").read_bytes() == data
     assert [line["log_level"] for line in logs] == [LogLevel.error]
-    later.keep(retained(2))
+    assert [problem.kind for problem in later.journal.problems()] == ["journal_damaged"]
+    assert publications(later) == FRAMES[frame]
+    assert len(later.machine.tables.cookies) == 0, "a lost record may be a logout"
+    later.keep(retained(6, "com.6"))
     later.end()
     with capturedLogs() as logs:
         last = Process(tmp_path)
-    assert ([one.publication for one in content(last.machine)[0]], logs) == ([2], [])
+    assert (publications(last), logs) == ([*FRAMES[frame], 6], [])
     last.end()
+    assert (tmp_path / "journal.damaged").read_bytes() == data
+    assert (tmp_path / "journal.damaged").stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("harm", ["cut in the snapshot", "last two frames", "a block of zeros"])
+def test_damage_is_not_taken_for_a_torn_write(tmp_path: Path, harm: str) -> None:
+    data = bytearray(journal_with_a_snapshot(tmp_path))
+    starts = frame_starts(data)
+    if harm == "cut in the snapshot":
+        del data[starts[2] + 5 :]
+    elif harm == "last two frames":
+        data[starts[-2] - 5 : starts[-2] + 5] = b"0123456789"
+    else:
+        data[starts[5] : starts[6] + 30] = bytes(starts[6] + 30 - starts[5])
+    (tmp_path / "journal").write_bytes(data)
+    with capturedLogs():
+        later = Process(tmp_path)
+    later.end()
+    assert publications(later) == {"last two frames": [1, 2, 3], "a block of zeros": [1, 2, 4, 5]}.get(harm, [1, 2])
+    assert (tmp_path / "journal.damaged").read_bytes() == data
+
+
+def test_a_frame_inside_the_payload_of_a_torn_write_is_not_read(tmp_path: Path) -> None:
+    node = Process(tmp_path)
+    inner = pack(Frame(COMMAND, NOW_MS, encode(Keep(node.owner, 1, 50, 100_000, (retained(7),)))))
+    node.keep(retained(1, data=inner + b"x" * 100))
+    node.end()
+    (tmp_path / "journal").write_bytes((tmp_path / "journal").read_bytes()[:-50])
+    with capturedLogs():
+        later = Process(tmp_path)
+    later.end()
+    assert publications(later) == []
+    assert not (tmp_path / "journal.damaged").exists()
 
 
 @given(st.lists(st.tuples(st.integers(0, 4), st.binary(max_size=40)), max_size=4), st.binary(max_size=30))
@@ -311,7 +365,7 @@ def test_the_file_is_rewritten_when_it_has_grown(tmp_path: Path, monkeypatch: py
     node = Process(tmp_path)
     for number in range(300):
         node.keep(retained(number, data=b"x" * 200))
-        node.journal.ticked(number * RETRY_S, node.index)
+        node.journal.ticked(number * RETRY_S)
         node.settle()
     node.end()
     assert (tmp_path / "journal").stat().st_size < 20_000
@@ -327,7 +381,7 @@ def test_restarts_do_not_postpone_the_rewrite(tmp_path: Path, monkeypatch: pytes
         for number in range(20):
             node.keep(retained(life * 100 + number, data=b"x" * 200))
         node.settle()
-        node.journal.ticked(0.0, node.index)
+        node.journal.ticked(0.0)
         node.settle()
         node.end()
     assert (tmp_path / "journal").stat().st_size < 20_000
@@ -340,13 +394,13 @@ def test_a_rewrite_finishes_under_load(tmp_path: Path, monkeypatch: pytest.Monke
     for number in range(200):
         node.keep(Entrusted("realm1", event(number, f"com.{number}", data=b"x" * 60_000), True, ()))
     soon(lambda: node.journal._writer.queued_bytes == 0)
-    node.journal._begin_rewrite(node.index)
+    node.journal._begin_rewrite()
     while node.journal._encoder:
         node.keep(*[retained(1000 + number, data=b"x" * 1000) for number in range(50)])
-        node.journal.ticked(0.0, node.index)
+        node.journal.ticked(0.0)
         soon(lambda: node.journal._writer.queued_bytes == 0)
     node.settle()
-    assert node.journal._writer.replaced == 1
+    assert node.journal._writer.snapshot_bytes > 0
     node.end()
     later = Process(tmp_path)
     assert content(later.machine) == content(node.machine)
@@ -369,9 +423,9 @@ def test_a_removed_or_changed_file_is_rewritten(tmp_path: Path, harm: str) -> No
     with capturedLogs() as logs:
         node.keep(retained(2, "com.h.b"))
         soon(lambda: node.journal._writer.failure)
-        node.journal.ticked(0.0, node.index)
+        node.journal.ticked(0.0)
         node.settle()
-        node.journal.ticked(1.0, node.index)
+        node.journal.ticked(1.0)
     assert [line["log_level"] for line in logs] == [LogLevel.error, LogLevel.info]
     node.end()
     later = Process(tmp_path)
@@ -398,11 +452,11 @@ def test_a_full_disk_is_logged_once_and_the_data_is_written_later(tmp_path: Path
         soon(lambda: writer.failure is not None)
         node.journal._retry_at = 5.0
         for now in (1.0, 2.0, 3.0):
-            node.journal.ticked(now, node.index)
+            node.journal.ticked(now)
         node.keep(retained(3, "com.h.b"))
-        node.journal.ticked(6.0, node.index)
+        node.journal.ticked(6.0)
         node.settle(6.0)
-        node.journal.ticked(7.0, node.index)
+        node.journal.ticked(7.0)
     assert [line["log_level"] for line in logs] == [LogLevel.error, LogLevel.info]
     assert "No space left" in logs[0]["failure"]
     node.end()
@@ -428,9 +482,9 @@ def test_closing_writes_the_data_that_a_full_disk_missed(tmp_path: Path) -> None
 def test_an_abandoned_rewrite_leaves_nothing_in_the_next_file(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(Entrusted("realm1", event(1, "com.a", data=b"x" * 3000), True, ()))
-    node.journal._begin_rewrite(node.index)
+    node.journal._begin_rewrite()
     for _ in range(2):  # the snapshot's first piece, then the event
-        node.journal.ticked(0.0, node.index)
+        node.journal.ticked(0.0)
     node.keep(Clear("realm1", "exact", "com.a"))
     node.rewrite()
     node.end()
@@ -452,10 +506,10 @@ def test_a_hanging_disk_does_not_block_and_gets_all_data_later(tmp_path: Path, m
     for number in range(100):
         node.keep(retained(number, data=b"x" * 100))
     assert node.journal._gap
-    node.journal.ticked(0.0, node.index)
+    node.journal.ticked(0.0)
     released.append(True)
     node.settle()
-    node.journal.ticked(RETRY_S + 1, node.index)
+    node.journal.ticked(RETRY_S + 1)
     node.settle()
     node.end()
     later = Process(tmp_path)
@@ -476,7 +530,7 @@ def test_the_directory_stays_locked_while_the_disk_hangs(tmp_path: Path, monkeyp
         Process(tmp_path)
     released.append(True)
     monkeypatch.undo()
-    node.journal.close(node.index)
+    node.journal.close()
     Process(tmp_path).end()
 
 
@@ -494,7 +548,7 @@ def test_two_processes_cannot_share_a_directory(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("found", "message"),
     [
-        (b"wampha journal 2\nsomething", "a newer release wrote it"),
+        (b"wampha journal 3\nsomething", "a newer release wrote it"),
         (b"my diary\n", "it is not a Wampha journal"),
     ],
 )

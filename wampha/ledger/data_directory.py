@@ -1,0 +1,98 @@
+"""The file operations in `node.data_dir`. The simulation replaces them with a disk that can fail."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import shutil
+import time
+from pathlib import Path
+from threading import Thread
+from typing import IO, Final, Protocol
+
+
+class Writer(Protocol):
+    def step(self, now: float, *, wait: bool) -> bool:
+        """Run the next file operation. With `wait`, block until one is due. Return False after the last one."""
+
+
+class DataDirectory:
+    """A node's directory, and the thread that writes to it. The file operations block, and raise OSError."""
+
+    def __init__(self, path: Path) -> None:
+        self.path: Final = path
+        self._lock: IO[bytes] | None = None
+        self._thread: Thread | None = None
+
+    def lock(self) -> None:
+        """Create the directory if necessary, and lock it until `unlock` or the end of the process."""
+        self.path.mkdir(mode=0o700, exist_ok=True)
+        self._lock = self.open("lock", "ab")
+        fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def unlock(self) -> None:
+        if self._lock:
+            self._lock.close()
+
+    def check_writable(self) -> None:
+        """Raise OSError if this process may not create files in the directory."""
+        if not os.access(self.path, os.W_OK, effective_ids=True):
+            raise OSError(errno.EACCES, "it is read-only")
+
+    def exists(self, name: str) -> bool:
+        return (self.path / name).exists()
+
+    def open(self, name: str, mode: str) -> IO[bytes]:
+        """Open a binary file. If this creates the file, only the current user can access it."""
+        return open(self.path / name, mode, opener=lambda path, flags: os.open(path, flags, 0o600))
+
+    def sync(self, file: IO[bytes]) -> None:
+        """Make the file's content survive a power failure."""
+        file.flush()
+        os.fdatasync(file.fileno())
+
+    def sync_names(self) -> None:
+        """Make new and renamed files survive a power failure."""
+        descriptor = os.open(self.path, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def is_unchanged(self, name: str, file: IO[bytes], length: int) -> bool:
+        """Return True if `name` still refers to the open `file`, and the file has `length` bytes."""
+        ours = os.fstat(file.fileno())
+        return os.path.samestat(os.stat(self.path / name), ours) and ours.st_size == length
+
+    def rename(self, name: str, new_name: str) -> None:
+        (self.path / name).replace(self.path / new_name)
+
+    def remove(self, name: str) -> None:
+        (self.path / name).unlink(missing_ok=True)
+
+    def keep(self, name: str, second_name: str) -> None:
+        """Give a file a second name, so that it remains when it is replaced. A hard link works even on a full disk."""
+        self.remove(second_name)
+        try:
+            os.link(self.path / name, self.path / second_name)
+        except OSError:  # some file systems have no hard links
+            with self.open(name, "rb") as source, self.open(second_name, "wb") as copy:
+                shutil.copyfileobj(source, copy)
+                self.sync(copy)
+
+    def start(self, writer: Writer) -> None:
+        """Run the writer in a new thread, or raise RuntimeError."""
+
+        def run() -> None:
+            while writer.step(time.monotonic(), wait=True):
+                pass
+
+        self._thread = Thread(target=run, name="wampha_journal", daemon=True)
+        self._thread.start()
+
+    def join(self, within_s: float) -> bool:
+        """Wait until the writer has ended. Return False on timeout."""
+        assert self._thread is not None
+        self._thread.join(within_s)
+        return not self._thread.is_alive()

@@ -1,0 +1,182 @@
+"""Write the journal in a background thread, so that a slow disk cannot block the node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from queue import Empty, SimpleQueue
+from typing import IO, Final
+
+from wampha.ledger.data_directory import DataDirectory
+from wampha.ledger.journal_file import FILE
+from wampha.limits import MIB
+
+FORMER: Final = f"{FILE}.former"  # the last file of the previous generation
+_NEW: Final = f"{FILE}.new"
+_SYNC_S: Final = 1.0  # maximum time between a write and its fdatasync
+_SYNC_NEW_BYTES: Final = 8 * MIB  # sync a new file in such steps, because one long sync looks like a hanging disk
+
+_Data = bytes | bytearray
+
+
+class JournalWriter:
+    """Appends to the journal file, and writes the new file during a rewrite.
+
+    Operations run in the order of the calls. After a failure, appends are dropped until a new file has replaced the old
+    one. Any thread may read the public attributes.
+    """
+
+    def __init__(
+        self, directory: DataDirectory, file: IO[bytes] | None, snapshot_bytes: int, generation: int | None
+    ) -> None:
+        """Start the thread, or raise RuntimeError.
+
+        `file` is the open journal, positioned at its end, or None if the first write is a rewrite. `generation` is that
+        of the existing file, or None in format 1.
+        """
+        self.length = file.tell() if file else 0  # in bytes
+        self.snapshot_bytes = snapshot_bytes  # size of the file up to the end of its snapshot
+        self.failure: str | None = None  # the error that stopped writing
+        self.submitted = self.finished = 0  # operation counts; only one thread changes each
+        self.syncing = False  # the periodic sync is running
+        self.syncs = 0  # the number of finished periodic syncs
+        self._directory: Final = directory
+        self._file = file
+        self._generation = generation
+        self._next: IO[bytes] | None = None
+        self._next_synced = 0  # in bytes
+        self._queued = self._written = 0  # byte counts; only one thread changes each
+        self._unsynced_since: float | None = None
+        self._tasks: Final[SimpleQueue[tuple[Callable[[_Data], None], _Data] | None]] = SimpleQueue()
+        directory.remove(_NEW)  # left over if a process was killed
+        directory.start(self)
+
+    @property
+    def queued_bytes(self) -> int:
+        return self._queued - self._written
+
+    def append(self, data: _Data) -> None:
+        """Queue data to append to the current journal file."""
+        self._queue(self._append, data)
+
+    def begin(self, head: bytes) -> None:
+        """Start the file that will replace the journal, and clear `failure` so that it shows this attempt's result."""
+        self.failure = None
+        self._queue(self._begin, head)
+
+    def fill(self, data: _Data) -> None:
+        """Queue data to append to the file that will replace the journal."""
+        self._queue(self._fill, data)
+
+    def replace(self, generation: int | None) -> None:
+        """Queue the last step of a rewrite: sync the new file, and atomically rename it over the journal.
+
+        If the old file is of another generation, it remains as `journal.former` (protocol rule 62).
+        """
+        self._queue(partial(self._replace, generation), b"")
+
+    def store(self, name: str, data: bytes) -> None:
+        """Queue the atomic replacement of another small file in the directory."""
+        self._queue(partial(self._store, name), data)
+
+    def close(self, within_s: float) -> bool:
+        """Finish the queued writes and stop the thread. Return False on timeout; the thread then continues to write."""
+        self._tasks.put(None)
+        return self._directory.join(within_s)
+
+    def _queue(self, task: Callable[[_Data], None], data: _Data) -> None:
+        self._queued += len(data)
+        self.submitted += 1
+        self._tasks.put((task, data))
+
+    # ---- in the writer thread
+
+    def step(self, now: float, *, wait: bool) -> bool:
+        """Sync the journal if that is due, or else run the next queued operation. Return False after `close`."""
+        left_s = None if self._unsynced_since is None else self._unsynced_since + _SYNC_S - now
+        if left_s is not None and left_s <= 0:
+            self.syncing = True
+            self._guarded(self._sync, b"")
+            self.syncs += 1
+            self.syncing, self._unsynced_since = False, None
+            return True
+        try:
+            task = self._tasks.get(wait, left_s)
+        except Empty:
+            return True
+        if task is None:
+            self._guarded(self._sync, b"")
+            self._close_files()
+            return False
+        self._guarded(*task)
+        self._written += len(task[1])
+        self.finished += 1
+        self._unsynced_since = self._unsynced_since or now
+        return True
+
+    def _guarded(self, task: Callable[[_Data], None], data: _Data) -> None:
+        try:
+            task(data)
+        except OSError as error:
+            self.failure = error.strerror or str(error)
+            self._close_files()
+
+    def _close_files(self) -> None:
+        for file in (self._file, self._next):
+            if file is not None:
+                with suppress(OSError):  # closing retries the failed write
+                    file.close()
+        self._file = self._next = None
+        with suppress(OSError):
+            self._directory.remove(_NEW)
+
+    def _append(self, data: _Data) -> None:
+        if self._file is not None:
+            self._file.write(data)
+            self._file.flush()
+            self.length += len(data)
+
+    def _begin(self, data: _Data) -> None:
+        if self._next is not None:  # an abandoned rewrite: its buffered data must not end up in the new file
+            self._next.close()
+        self._next, self._next_synced = self._directory.open(_NEW, "wb"), 0
+        self._next.write(data)
+
+    def _fill(self, data: _Data) -> None:
+        if self._next is None:
+            return
+        self._next.write(data)
+        if self._next.tell() > self._next_synced + _SYNC_NEW_BYTES:
+            self._directory.sync(self._next)
+            self._next_synced = self._next.tell()
+
+    def _replace(self, generation: int | None, _: _Data) -> None:
+        if self._next is None:
+            return
+        directory = self._directory
+        directory.sync(self._next)
+        if generation != self._generation and directory.exists(FILE):
+            directory.keep(FILE, FORMER)
+        directory.rename(_NEW, FILE)
+        self._generation = generation
+        directory.sync_names()
+        old, self._file, self._next = self._file, self._next, None
+        if old is not None:
+            old.close()
+        self.length = self.snapshot_bytes = self._file.tell()
+        self.failure = None
+
+    def _store(self, name: str, data: _Data) -> None:
+        with self._directory.open(f"{name}.new", "wb") as file:
+            file.write(data)
+            self._directory.sync(file)
+        self._directory.rename(f"{name}.new", name)
+        self._directory.sync_names()
+
+    def _sync(self, _: _Data) -> None:
+        if self._file is None:
+            return
+        self._directory.sync(self._file)
+        if not self._directory.is_unchanged(FILE, self._file, self.length):
+            raise OSError("another process has moved or changed the file")

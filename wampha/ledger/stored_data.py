@@ -1,0 +1,65 @@
+"""The data that survives a restart of all nodes, and how to tell which copy is the newest (protocol rule 61)."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import attrs
+
+from wampha.state.cookie_table import PERIOD_S
+from wampha.state.tables import Tables
+
+# A cluster id is a marker bit, the generation, and random bits. So every member knows the generation, even if it has
+# joined through nodes of an earlier release. Those releases draw ids without the marker, which have generation 0.
+_MARKER: Final = 1 << 63
+_RANDOM_BITS: Final = 29
+_LATEST_CLOCK_S: Final = 1 << 33  # the year 2242; leaves room for as many generations again
+
+
+class Position(NamedTuple):
+    """A point in the history of the stored data. The greater position is the newer one."""
+
+    generation: int  # rises whenever the voters found a cluster
+    log_index: int
+
+
+NO_DATA: Final = Position(0, 0)
+
+
+@attrs.frozen(eq=False, repr=False, kw_only=True)
+class StoredData:
+    """A copy of the retained events, event histories and login cookies."""
+
+    tables: Tables = attrs.Factory(Tables)
+    position: Position = NO_DATA  # the copy has every change up to here
+    last_index: int = 0  # no event has a higher log index; it exceeds the position only after damage
+    time_ms: int = 0  # the wall clock when the copy was last up to date
+    damaged: bool = False
+
+    def expire_cookies(self, now_ms: int) -> bool:
+        """End the cookie periods that have passed since `time_ms`. Return True if that changed the tables."""
+        periods = int((now_ms - self.time_ms) / 1000 / PERIOD_S)
+        if periods <= 0 or not len(self.tables.cookies):
+            return False
+        self.tables.cookies.end_periods(periods)
+        return True
+
+
+def persistent_part(tables: Tables) -> Tables:
+    """Return tables that share the events and cookies of `tables`, but have no nodes, sessions or routes."""
+    part = Tables(newest=tables.newest, cookies=tables.cookies)
+    part.kept.archives.update(tables.kept.archives)
+    return part
+
+
+def next_generation(highest: int, now_ms: int) -> int:
+    """Return a generation above `highest`. The clock makes it exceed those that only a lost disk knew (rule 64)."""
+    return max(highest + 1, min(now_ms // 1000, _LATEST_CLOCK_S))
+
+
+def cluster_id(generation: int, random_bits: int) -> int:
+    return _MARKER | generation << _RANDOM_BITS | random_bits % (1 << _RANDOM_BITS)
+
+
+def generation_of(cluster: int) -> int:
+    return (cluster - _MARKER) >> _RANDOM_BITS if cluster >= _MARKER else 0

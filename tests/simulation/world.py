@@ -12,6 +12,7 @@ from typing import Any
 from tests.simulation.clock import SkewedClock, Timer, VirtualClock
 from tests.simulation.invariants import Invariants, Knowledge
 from tests.simulation.network import Network
+from wampha.ledger.journal import Journal
 from wampha.ledger.pysyncobj_adapter import Options
 from wampha.ledger.raft import RaftLedger
 from wampha.metrics import Counters
@@ -137,6 +138,7 @@ class Host:
             version="1",
             incarnations=SimulatedIncarnationLog(world, name),
             options=Options(**options),
+            journal=world.open_journal(name),
         )
         self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=world.machine_clock(name))
 
@@ -238,7 +240,7 @@ class Host:
         self.world.trace.append(f"{self.world.clock.time:.4f} {self.name} fenced")
 
     def ticked(self) -> None:
-        self.world.invariants.look()
+        self.world.on_tick(self)
         self.rows.ticked()
 
     # ---- looking inside
@@ -328,6 +330,10 @@ class World:
             self.clocks[name] = SkewedClock(self.clock, 1.0 + error, offset)
         return self.clocks[name]
 
+    def open_journal(self, name: str) -> Journal | None:
+        """Return None, because only the machines of `power_failures.DiskWorld` have disks."""
+        return None
+
     def start(self, name: str) -> Host:
         host = self.hosts[name] = Host(self, name, self.options)
         self.network.add(host)
@@ -379,6 +385,9 @@ class World:
     def commands(self) -> list[bytes]:
         """Return all commands that any node has applied, in log order."""
         return self.invariants.commands()
+
+    def on_tick(self, host: Host) -> None:
+        self.invariants.look()
 
     def acknowledged(self, want: Want) -> None:
         """Record that a node sends SUBSCRIBED or REGISTERED."""

@@ -1,0 +1,130 @@
+"""Simulated disks. The real journal code reads and writes them, in virtual time and without a thread."""
+
+from __future__ import annotations
+
+import errno
+from dataclasses import dataclass, field
+from io import BytesIO
+from pathlib import Path
+from random import Random
+from typing import IO, Any, Final, cast
+
+from tests.simulation.clock import VirtualClock
+from wampha.ledger.data_directory import DataDirectory, Writer
+
+STEP_S: Final = 0.05  # a disk runs some operations at this interval
+
+
+@dataclass(eq=False)
+class Inode:
+    """A file's content."""
+
+    data: bytearray = field(default_factory=bytearray)  # remains when the process is killed
+    synced: int = 0  # the number of bytes that are sure to remain after a power failure
+
+
+@dataclass(eq=False)
+class Disk:
+    """A machine's disk. It outlives the machine's processes."""
+
+    files: dict[str, Inode] = field(default_factory=dict)
+    synced_files: dict[str, Inode] = field(default_factory=dict)  # the names as of the directory's last sync
+    full: bool = False
+    hanging: bool = False
+
+    def synced_content(self, name: str) -> bytes:
+        inode = self.synced_files.get(name)
+        return bytes(inode.data[: inode.synced]) if inode else b""
+
+    def cut_power(self, chance: Random) -> None:
+        """Lose all or part of what was not synced. A file can end at any byte."""
+        if chance.random() < 0.5:
+            self.files = dict(self.synced_files)
+        self.synced_files = dict(self.files)
+        for inode in self.files.values():
+            inode.synced = chance.choice([inode.synced, chance.randint(inode.synced, len(inode.data))])
+            del inode.data[inode.synced :]
+
+
+class WrittenFile(BytesIO):
+    """A file that is open for writing."""
+
+    def __init__(self, disk: Disk, inode: Inode) -> None:
+        self.disk, self.inode = disk, inode
+
+    def write(self, data: Any) -> int:
+        self.inode.data += data[: len(data) // 2] if self.disk.full else data
+        if self.disk.full:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return len(data)
+
+    def tell(self) -> int:
+        return len(self.inode.data)
+
+
+class SimulatedDirectory(DataDirectory):
+    """One process's view of a disk."""
+
+    def __init__(self, disk: Disk, clock: VirtualClock, chance: Random) -> None:
+        super().__init__(Path("/data"))
+        self._disk, self._clock, self._chance = disk, clock, chance
+        self._writer: Writer | None = None
+
+    def kill(self) -> None:
+        """Drop the queued writes, as the end of the process does."""
+        self._writer = None
+
+    def lock(self) -> None:
+        pass
+
+    def check_writable(self) -> None:
+        pass
+
+    def exists(self, name: str) -> bool:
+        return name in self._disk.files
+
+    def open(self, name: str, mode: str) -> IO[bytes]:
+        if mode == "rb":
+            return BytesIO(self._disk.files[name].data)
+        assert mode == "wb"
+        self._disk.files[name] = Inode()
+        return WrittenFile(self._disk, self._disk.files[name])
+
+    def sync(self, file: IO[bytes]) -> None:
+        inode = cast(WrittenFile, file).inode
+        inode.synced = len(inode.data)
+
+    def sync_names(self) -> None:
+        self._disk.synced_files = dict(self._disk.files)
+
+    def is_unchanged(self, name: str, file: IO[bytes], length: int) -> bool:
+        return self._disk.files.get(name) is cast(WrittenFile, file).inode and file.tell() == length
+
+    def rename(self, name: str, new_name: str) -> None:
+        self._disk.files[new_name] = self._disk.files.pop(name)
+
+    def remove(self, name: str) -> None:
+        self._disk.files.pop(name, None)
+
+    def keep(self, name: str, second_name: str) -> None:
+        self._disk.files[second_name] = self._disk.files[name]
+
+    def start(self, writer: Writer) -> None:
+        self._writer = writer
+        self._clock.call_later(STEP_S, self._work)
+
+    def join(self, within_s: float) -> bool:
+        while self._writer and not self._disk.hanging:
+            self._step(self._writer)
+        return self._writer is None
+
+    def _work(self) -> None:
+        for _ in range(0 if self._disk.hanging else self._chance.randint(1, 5)):
+            if self._writer:
+                self._step(self._writer)
+        if self._writer:
+            self._clock.call_later(STEP_S, self._work)
+
+    def _step(self, writer: Writer) -> None:
+        if not writer.step(self._clock.time, wait=False):
+            self._writer = None

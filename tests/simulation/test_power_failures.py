@@ -1,0 +1,341 @@
+"""Stored data survives a power failure of all voters (protocol rules 60-69), and each broken rule is noticed."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from typing import Final
+from unittest.mock import patch
+
+import pytest
+from twisted.logger import capturedLogs
+
+from tests.simulation.disk_mutants import MUTANTS
+from tests.simulation.power_failures import (
+    LONG_WAIT_S,
+    PROMISE_S,
+    DiskWorld,
+    Schedule,
+    short_waits,
+    writes_in,
+    writes_on_disk,
+)
+from tests.simulation.world import World
+from wampha.ledger.frames import Append, Found, Go, Piece, Raft, decode
+from wampha.ledger.timing import Timing
+from wampha.state import snapshot
+
+GRACE_S: Final = Timing.of().grace_s
+
+
+@pytest.fixture(autouse=True)
+def _short_waits() -> Iterator[None]:
+    with short_waits():
+        yield
+
+
+def started(*, wall_clock: bool = True) -> DiskWorld:
+    """Return a cluster of three voters with write 1, on topic 0, on all disks."""
+    world = DiskWorld(wall_clock=wall_clock)
+    world.until_serving()
+    write(world)
+    return world
+
+
+def write(world: DiskWorld, count: int = 1, *, topic: int = 0, clears: bool = False) -> None:
+    """Make `count` writes, and wait until the cluster promises to keep them."""
+    assert world.run(3.0, lambda: any(host.leads and host.ledger.serving() for host in world.alive))
+    for _ in range(count):
+        number = world.write(world.leader, topic, clears=clears)
+        assert world.run(1.0, lambda: number in writes_in(world.leader.ledger.tables))  # noqa: B023  # called at once
+    world.run(PROMISE_S + 0.1)
+
+
+def restart(world: DiskWorld, *names: str, within_s: float = GRACE_S + 3) -> float:
+    """Cut the power of all voters, start these or all, and return the time until they serve."""
+    world.cut_power()
+    world.start_all(*names)
+    seconds = world.until_serving(names, within_s)
+    world.run(0.2)
+    return seconds
+
+
+def lose(world: DiskWorld, *kinds: type, to: str | None = None) -> None:
+    """Make the network lose these frames and Raft messages, for one receiver or for all."""
+
+    def passes(sender: str, receiver: str, data: bytes) -> bool:
+        frame = decode(data)
+        return to not in (None, receiver) or not isinstance(frame.body if isinstance(frame, Raft) else frame, kinds)
+
+    world.network.filter = passes if kinds else None
+
+
+def writes_of(world: DiskWorld, name: str) -> list[int]:
+    return writes_in(world.hosts[name].ledger.tables)
+
+
+def ahead_on_one_disk(*, wall_clock: bool) -> DiskWorld:
+    """Return stopped voters, of which only v0 has 30 further writes. Nothing was promised about those."""
+    world = started(wall_clock=wall_clock)
+    for name in ("v1", "v2"):
+        world.break_disk(name, hanging=True)
+    write(world, 30)
+    world.cut_power()
+    return world
+
+
+def others_found_and_write(world: DiskWorld) -> None:
+    """Let v1 and v2 found a cluster without v0 and make one write, which must then survive the return of v0."""
+    lose(world)
+    restart(world, "v1", "v2")
+    write(world)
+    restart(world)
+    assert writes_of(world, "v0") == [1, 32]
+
+
+# ---- scenes that notice a mutant
+
+
+def all_voters_restart_twice() -> None:
+    world = started()
+    for _ in range(2):
+        assert restart(world) < GRACE_S
+        write(world, 3)
+    restart(world)
+    assert writes_of(world, "v0") == [1, 2, 3, 4, 5, 6, 7]
+    world.check_equal_tables()
+
+
+def a_voter_with_old_data_returns() -> None:
+    world = started()
+    world.kill("v0")
+    write(world, clears=True)
+    restart(world, "v0", "v2")
+    assert writes_of(world, "v0") == [1, 2]
+
+
+def an_older_generation_has_a_longer_log() -> None:
+    world = ahead_on_one_disk(wall_clock=True)
+    others_found_and_write(world)
+    assert len(writes_on_disk(world.disks["v0"].synced_content("journal.former"))) == 31
+
+
+def only_the_founder_writes_the_initial_data() -> None:
+    world = ahead_on_one_disk(wall_clock=False)
+    lose(world, Piece)
+    world.start_all()
+    world.run(2.0)
+    others_found_and_write(world)
+
+
+def no_voter_hears_the_founder() -> None:
+    world = ahead_on_one_disk(wall_clock=False)
+    lose(world, Found)
+    world.start_all()
+    world.run(2.0)
+    others_found_and_write(world)
+
+
+def the_only_witness_of_a_generation_loses_its_disk() -> None:
+    world = started()
+    restart(world, "v0", "v1")
+    world.cut_power()
+    world.lose_disk("v1")
+    assert restart(world, "v1", "v2", within_s=LONG_WAIT_S + 3) > LONG_WAIT_S
+
+
+def the_power_fails_while_new_files_are_written() -> None:
+    world = started()
+    world.cut_power()
+    world.start_all()
+    for name in world.voters:  # each disk stops in the middle of its new file
+        disk, journal = world.disks[name], world.journal(name)
+        journal._writer._replace = lambda *_, disk=disk: setattr(disk, "hanging", True)  # type: ignore[method-assign]
+        journal._writer._fill = lambda _: None  # type: ignore[method-assign]
+    assert world.run(2.0, lambda: all(disk.hanging for disk in world.disks.values()))
+    restart(world)
+
+
+def a_restarted_voter_has_not_caught_up() -> None:
+    world = started()
+    late, behind = (host.name for host in world.followers)
+    world.break_disk(behind, hanging=True)
+    write(world)
+    world.kill(late)
+    lose(world, Append, Piece, to=late)
+    world.start(late)
+    world.run(1.5)
+    lose(world)
+    restart(world, late, behind)
+    assert writes_of(world, behind) == [1, 2]
+
+
+def a_disk_is_lost_and_the_other_copy_returns_late() -> None:
+    world = started()
+    world.kill("v2")
+    write(world)
+    world.cut_power()
+    world.lose_disk("v0")
+    world.start_all("v0", "v2")
+    world.run(GRACE_S + 3)
+    world.start("v1")
+    world.until_serving()
+    assert writes_of(world, "v0") == [1, 2]
+
+
+def one_voter_is_gone_and_another_restarts() -> None:
+    world = started()
+    for name in ("v1", "v2"):
+        world.break_disk(name, hanging=True)
+    write(world)
+    world.cut_power("v1", "v2")
+    world.start("v1")
+    assert world.run(GRACE_S, lambda: not world.hosts["v0"].ledger.serving())
+    world.until_serving(["v0", "v1"], LONG_WAIT_S + GRACE_S + 5)
+    assert writes_of(world, "v1") == [1, 2], "the survivor offers its tables"
+
+
+def two_disks_fail_before_a_founding() -> None:
+    world = started()
+    world.cut_power()
+    world.break_disk("v0", hanging=True)
+    world.break_disk("v1", full=True)
+    world.start_all()
+    world.until_serving(seconds=GRACE_S)
+    write(world)
+    assert [[problem.kind for problem in world.journal(name).problems()] for name in world.voters] == [
+        ["journal_unwritable"],
+        ["journal_unwritable"],
+        [],
+    ]
+    for name in ("v0", "v1"):
+        assert writes_on_disk(world.disks[name].synced_content("journal")) == [1], "the old file remains"
+        world.break_disk(name)
+    assert world.run(12.0, lambda: not any(world.journal(name).failure for name in world.voters))
+    restart(world, "v0", "v1")
+    assert writes_of(world, "v0") == [1, 2]
+
+
+NOTICED: Final[dict[str, tuple[Callable[[], None], str]]] = {  # mutant -> the scene, and a part of its error
+    "60-sync": (all_voters_restart_twice, "not on a majority of the disks"),
+    "61-index-alone": (an_older_generation_has_a_longer_log, "lacks the writes [32]"),
+    "62-in-place": (the_power_fails_while_new_files_are_written, "lacks the writes [1]"),
+    "62-without-vote": (a_restarted_voter_has_not_caught_up, "lacks the writes [2]"),
+    "63-first-name": (a_voter_with_old_data_returns, "lacks the writes [2]"),
+    "63-empty-disk": (a_disk_is_lost_and_the_other_copy_returns_late, "before one was lost"),
+    "64-in-memory": (only_the_founder_writes_the_initial_data, "lacks the writes [32]"),
+    "64-clock": (the_only_witness_of_a_generation_loses_its_disk, "generation 2 starts after generation 2"),
+    "65-before-majority": (no_voter_hears_the_founder, "lacks the writes [32]"),
+    "65-merged": (a_voter_with_old_data_returns, "retains {'topic.0': 1} instead of {}"),
+    "66-journal-only": (one_voter_is_gone_and_another_restarts, "the survivor offers its tables"),
+    "67-waits-forever": (one_voter_is_gone_and_another_restarts, "'serving': False"),
+    "68-new-log": (all_voters_restart_twice, "not in log order"),
+    "69-waits-for-disk": (two_disks_fail_before_a_founding, "'serving': False"),
+}
+
+
+@pytest.mark.logs_errors
+@pytest.mark.parametrize("scene", {scene: None for scene, _ in NOTICED.values()})
+def test_the_promise_holds(scene: Callable[[], None]) -> None:
+    scene()
+
+
+@pytest.mark.logs_errors
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_broken_rule_is_noticed(name: str) -> None:
+    scene, error = NOTICED[name]
+    with MUTANTS[name](), pytest.raises(AssertionError, match=re.escape(error)):
+        scene()
+
+
+# ---- further scenes
+
+
+@pytest.mark.logs_errors
+@pytest.mark.parametrize("seed", [0, 3])
+def test_the_promise_holds_in_a_random_schedule(seed: int) -> None:
+    assert Schedule(seed).run(40.0).promised
+
+
+@pytest.mark.parametrize("unsent", [Found, Piece, Go])
+def test_the_others_found_the_cluster_if_the_founder_dies(unsent: type) -> None:
+    world = started()
+    world.cut_power()
+    lose(world, unsent)
+    world.start_all()
+    world.run(1.5)
+    [founder] = [host.name for host in world.alive if host.ledger._bootstrap._founder]
+    world.kill(founder)
+    lose(world)
+    world.until_serving([name for name in world.voters if name != founder], 3 * GRACE_S)
+
+
+def test_a_slow_transfer_outlasts_the_timeout_of_a_pledge() -> None:
+    world = started()
+    write(world, 60)
+    world.network.delays = (0.1, 0.15)
+    with patch.object(snapshot, "_ROWS_MAX", 1):
+        assert restart(world, within_s=10.0) > Timing.of().pledge_s + 1
+    assert not any(host.fences for host in world.alive)
+
+
+def test_a_voter_that_returns_late_takes_the_data_and_warns_about_its_own() -> None:
+    world = ahead_on_one_disk(wall_clock=True)
+    restart(world, "v1", "v2")
+    with capturedLogs() as logs:
+        world.start("v0")
+        world.run(3.0)
+    assert any("may be newer" in line["log_format"] for line in logs)
+    assert writes_on_disk(world.disks["v0"].synced_content("journal")) == [1]
+    assert len(writes_on_disk(world.disks["v0"].synced_content("journal.former"))) == 31
+
+
+@pytest.mark.logs_errors
+def test_a_complete_journal_is_preferred_to_a_longer_damaged_one() -> None:
+    world = started()
+    middle = len(world.disks["v0"].files["journal"].data) + 30
+    write(world, topic=1)
+    world.kill("v2")
+    write(world, topic=2)
+    world.cut_power()
+    world.disks["v0"].files["journal"].data[middle] ^= 1
+    world.start_all("v0", "v2")
+    assert not world.run(GRACE_S + 3, world.hosts["v0"].ledger.serving), "a damaged journal counts as a lost disk"
+    assert world.hosts["v0"].ledger._bootstrap.voter_states(world.clock.time)["v0"].position < (
+        world.hosts["v2"].ledger._bootstrap.voter_states(world.clock.time)["v2"].position
+    )
+    world.start("v1")
+    world.until_serving()
+    assert writes_of(world, "v0") == [1, 2, 3]
+    assert "journal.damaged" in world.disks["v0"].files
+
+
+def test_a_voter_without_a_data_dir_receives_the_initial_data() -> None:
+    world = started()
+    world.cut_power()
+    with patch.object(world, "open_journal", return_value=None):
+        world.start("v0")
+    world.start_all()
+    world.until_serving()
+    assert writes_of(world, "v0") == [1]
+
+
+def test_rule_67_a_cluster_without_disks_is_founded_again_too() -> None:
+    world = World(0)
+    world.until_serving()
+    world.kill("v2")
+    world.kill("v1")
+    world.start("v1")
+    world.run(GRACE_S)
+    assert world.until_serving(["v0", "v1"], LONG_WAIT_S + 5) > LONG_WAIT_S - GRACE_S
+
+
+def test_rule_67_a_long_partition_ends_no_cluster() -> None:
+    world = World(0)
+    world.until_serving()
+    cluster = world.leader.cluster
+    world.network.partition(["v0"], ["v1"], ["v2"])
+    world.run(LONG_WAIT_S + 3)
+    world.network.heal()
+    world.until_serving()
+    assert world.leader.cluster == cluster

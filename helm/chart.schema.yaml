@@ -74,11 +74,16 @@ properties:
     properties:
       enabled: *flag
       existingSecret: *secret
+      mode: {enum: [allow, prefer, require]}
       perNode: *flag
       validityDays: {type: integer, minimum: 1, maximum: 36500}
       certManager: *certManager
   clusterSecret:
-    properties: {existingSecret: *secret, key: {type: string, pattern: "^[A-Za-z0-9._-]+$"}}
+    properties:
+      existingSecret: *secret
+      key: {type: string, pattern: "^[A-Za-z0-9._-]+$"}
+      oldKey: {type: string, pattern: "^[A-Za-z0-9._-]*$"}
+      optional: *flag
   secrets:
     properties:
       env: *fromSecret

@@ -111,6 +111,8 @@ tls:
 peerTls:
   # Use mutual TLS 1.3 between nodes
   enabled: true
+  # `allow`, `prefer` or `require`: the steps to turn TLS on in a running cluster
+  mode: require
   # Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must list all nodes as DNS names (`NAME-0`,
   # `NAME-observer-0`, ...)
   existingSecret: ""
@@ -135,6 +137,10 @@ clusterSecret:
   existingSecret: ""
   # Key in that Secret
   key: secret
+  # Key of the previous secret, which nodes also accept during a rotation
+  oldKey: ""
+  # Also accept nodes without a secret, while you add one to a cluster with `peerTls`
+  optional: false
 
 secrets:
   # Variables for `{env: NAME}`: `NAME: {secret: my-secret, key: ticket}`

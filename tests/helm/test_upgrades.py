@@ -6,6 +6,7 @@ import base64
 from typing import Any, Final
 
 import pytest
+import yaml
 from cryptography import x509
 
 from tests.helm.charts import NAMESPACE, RELEASE, Refused, render
@@ -136,6 +137,34 @@ def test_a_missing_secret_fails_the_installation(values: dict[str, Any], where: 
         upgrade(values, [])
     later = {**values, "secrets": {**values.get("secrets", {}), "mustExist": False}}
     assert upgrade(later, [])
+
+
+def cluster_secrets(objects: list[Object]) -> list[str]:
+    """Return the values of the cluster secrets that a voter's configuration names, from the generated Secret."""
+    (voters,) = of_kind(objects, "StatefulSet")
+    variables = {each["name"]: each for each in voters["spec"]["template"]["spec"]["containers"][0]["env"]}
+    (text,) = find(objects, "Secret", "router-wampha-node-config")["data"].values()
+    given = yaml.safe_load(base64.b64decode(text))["cluster"]["secret"]
+    names = [each["env"] for each in (given if isinstance(given, list) else [given])]
+    data = find(objects, "Secret", "router-wampha-cluster")["data"]
+    return [data[variables[name]["valueFrom"]["secretKeyRef"]["key"]] for name in names]
+
+
+def test_each_step_of_a_rotation_and_of_turning_on_tls_keeps_a_secret_of_the_step_before() -> None:
+    plain, second = {"enabled": False}, {"key": "second"}
+    objects = render({"peerTls": plain})
+    steps = [cluster_secrets(objects)]
+    for tls, secret in (
+        (plain, {**second, "oldKey": "secret"}),
+        (plain, second),
+        ({"mode": "allow"}, second),
+        ({}, second),
+    ):
+        objects = upgrade({"peerTls": tls, "clusterSecret": secret}, of_kind(objects, "Secret"))
+        steps.append(cluster_secrets(objects))
+    old, new = steps[0][0], steps[-1][0]
+    assert old != new
+    assert steps == [[old], [new, old], [new], [new], [new]]
 
 
 def test_an_existing_secret_is_used() -> None:

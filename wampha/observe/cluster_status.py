@@ -7,6 +7,7 @@ from typing import Any, Final, Protocol
 
 from wampha.errors import Unavailable
 from wampha.names.workers import has_workers
+from wampha.observe.workers import merge_cluster_status
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Clock, Ledger
 from wampha.state.commands import Owner
@@ -102,14 +103,8 @@ class ClusterStatus:
             "missing": missing,
             "nodes": [report for _, report in sorted(self._reports.items())],
         }
-        self._cached = _merge_workers(status) if has_workers((*self._reports, *missing)) else status
+        self._cached = merge_cluster_status(status) if has_workers((*self._reports, *missing)) else status
         self._cached_at = self._clock.now()
         callbacks, self._callbacks[:] = list(self._callbacks), []
         for callback in callbacks:
             callback(self._cached)
-
-
-def _merge_workers(status: dict[str, Any]) -> dict[str, Any]:
-    from wampha.observe.workers import merge_cluster_status  # noqa: PLC0415 - most nodes have no workers
-
-    return merge_cluster_status(status)

@@ -42,9 +42,23 @@ tls:
   certificate: {env: WAMPHA_PEER_CERTIFICATE}
   key: {env: WAMPHA_PEER_KEY}
   ca: /etc/wampha-tls/peers/ca.crt
+  {{- if has .Values.peerTls.mode (list "allow" "prefer") }}
+  mode: {{ .Values.peerTls.mode }}
+  {{- end }}
 {{- end }}
-{{- if or (not .Values.peerTls.enabled) .Values.clusterSecret.existingSecret }}
+{{- if include "wampha.hasClusterSecret" . }}
+{{- if or .Values.clusterSecret.oldKey .Values.clusterSecret.optional }}
+secret:
+  - {env: WAMPHA_CLUSTER_SECRET}
+  {{- if .Values.clusterSecret.oldKey }}
+  - {env: WAMPHA_CLUSTER_SECRET_OLD}
+  {{- end }}
+  {{- if .Values.clusterSecret.optional }}
+  - null
+  {{- end }}
+{{- else }}
 secret: {env: WAMPHA_CLUSTER_SECRET}
+{{- end }}
 {{- end }}
 {{- end -}}
 

@@ -93,9 +93,13 @@ spec:
 - name: WAMPHA_PEER_KEY
   value: /etc/wampha-tls/peers/{{ include "wampha.peerTlsPair" . }}.key
 {{- end }}
-{{- if or (not .Values.peerTls.enabled) .Values.clusterSecret.existingSecret }}
+{{- if include "wampha.hasClusterSecret" . }}
 - name: WAMPHA_CLUSTER_SECRET
   valueFrom: {secretKeyRef: {name: {{ include "wampha.clusterSecret" . }}, key: {{ .Values.clusterSecret.key }}}}
+{{- with .Values.clusterSecret.oldKey }}
+- name: WAMPHA_CLUSTER_SECRET_OLD
+  valueFrom: {secretKeyRef: {name: {{ include "wampha.clusterSecret" $ }}, key: {{ . | quote }}}}
+{{- end }}
 {{- end }}
 {{- include "wampha.secretEnvironment" .Values.secrets.env }}
 {{- with .Values.extraEnv }}

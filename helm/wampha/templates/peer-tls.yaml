@@ -45,8 +45,9 @@ data:
   {{- end }}
   {{- toYaml $kept | nindent 2 }}
 {{- end }}
-{{- if and (not .Values.peerTls.enabled) (not .Values.clusterSecret.existingSecret) }}
-{{- $old := lookup "v1" "Secret" .Release.Namespace (include "wampha.clusterSecret" .) | default dict -}}
+{{- if and (include "wampha.hasClusterSecret" .) (not .Values.clusterSecret.existingSecret) }}
+{{- $old := lookup "v1" "Secret" .Release.Namespace (include "wampha.clusterSecret" .) | default dict }}
+---
 apiVersion: v1
 kind: Secret
 metadata:
@@ -54,5 +55,7 @@ metadata:
   labels: {{- include "wampha.labels" . | nindent 4 }}
 type: Opaque
 data:
-  {{ .Values.clusterSecret.key }}: {{ get ($old.data | default dict) .Values.clusterSecret.key | default (randAlphaNum 48 | b64enc) }}
+  {{- range $key := list .Values.clusterSecret.key .Values.clusterSecret.oldKey | compact | uniq }}
+  {{ $key | quote }}: {{ get ($old.data | default dict) $key | default (randAlphaNum 48 | b64enc) }}
+  {{- end }}
 {{- end }}

@@ -138,6 +138,10 @@ class RaftLedger:
         return self._cluster_identity.owner
 
     @property
+    def cluster_id(self) -> int | None:
+        return self._cluster_identity.cluster
+
+    @property
     def life(self) -> int:
         return self._cluster_identity.life
 

@@ -161,7 +161,7 @@ class LinkMessageDispatcher(LinkOwner):
         return raft.life, raft.owner.incarnation
 
     def serving_cluster(self) -> int | None:
-        return self._raft.status()["cluster"] if self._raft.serving() else None
+        return self._raft.cluster_id if self._raft.serving() else None
 
     def is_member(self, owner: Owner) -> bool:
         return owner in self._parts.ledger.tables.up

@@ -384,6 +384,7 @@ class Node:
                 "voters": [voter.name for voter in cluster.voters] if cluster else [],
             },
             page=page_address(self.settings),
+            data_dir=self.settings.node.data_dir,
             show_clients=self.settings.monitoring is not None and self.settings.monitoring.show_clients,
             router=self.router,
             ledger=self.ledger,

@@ -114,6 +114,7 @@ class Network:
         self._addresses: Final = itertools.count(1)
         self._lock: Final = threading.Lock()
         self._dropped: dict[tuple[str, str], float] = {}  # (from, to) -> share of packets that are dropped
+        self._bytes_max: dict[tuple[str, str], int] = {}  # (from, to) -> size of the largest packet that passes
         self.hosts: Final[dict[str, Host]] = {}
         try:
             self._make_switch()
@@ -194,18 +195,26 @@ class Network:
             self._dropped.update(dict.fromkeys(pairs, share))
             self._set_rules()
 
-    def heal(self) -> None:
-        """Undo all cuts and losses."""
+    def limit_packets(self, bytes_max: int, *pairs: tuple[str, str]) -> None:
+        """Silently drop larger packets from the first to the second of each pair, like a tunnel with a small MTU."""
         with self._lock:
+            self._bytes_max.update(dict.fromkeys(pairs, bytes_max))
+            self._set_rules()
+
+    def heal(self) -> None:
+        """Undo all cuts, losses and size limits."""
+        with self._lock:
+            self._bytes_max.clear()
             self._dropped.clear()
             self._set_rules()
 
     def _set_rules(self) -> None:
         """Apply all rules in one transaction, so that a partition is never half in effect."""
+        conditions = [(pair, _chance(share)) for pair, share in self._dropped.items() if share > 0]
+        conditions += [(pair, f"meta length > {size} ") for pair, size in self._bytes_max.items()]
         rules = "\n".join(
-            f"ether type ip ip saddr {self[a].address} ip daddr {self[b].address} {_chance(share)}drop"
-            for (a, b), share in self._dropped.items()
-            if share > 0
+            f"ether type ip ip saddr {self[a].address} ip daddr {self[b].address} {condition}drop"
+            for (a, b), condition in conditions
         )
         text = (
             "table bridge faults {\n}\ndelete table bridge faults\n"

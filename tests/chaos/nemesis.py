@@ -15,7 +15,7 @@ from tests.checkers.history import Fault, Gap, History
 
 _MARGIN_S: Final = 1.0  # a log line may be written later than its event
 _LINK_LINE: Final = re.compile(
-    r"^(\S+) \[\S+\] (?:data link to ([\w.-]+) .*?is (up|down)|.* frames?\S* .*?(to|from) ([\w.-]+) are lost: .*)$",
+    r"^(\S+) \[\S+\] (?:data link to ([\w.-]+) .*?is (up|down)|.* frames?\S* .*?(to|from) ([\w.-]+) are lost: (.*))$",
     re.MULTILINE,
 )
 
@@ -94,6 +94,11 @@ class Nemesis:
         self.cluster.network.lose(share, *pairs)
         return now
 
+    def limit_packets(self, bytes_max: int, *pairs: tuple[str, str]) -> None:
+        """Drop the packets above this size from the first to the second of each pair."""
+        self.history.add(Fault("cut", time.monotonic(), math.inf, links=pairs))
+        self.cluster.network.limit_packets(bytes_max, *pairs)
+
     def heal(self) -> float:
         """Remove all network faults, and return the time."""
         began = time.monotonic()
@@ -122,20 +127,22 @@ class Nemesis:
         """
         told = {node.name: _told_of_links(node) for node in self.cluster}
         for name, lines in told.items():
-            for at, peer, what in lines:
-                if what not in ("to", "from"):
+            for place, (at, peer, what) in enumerate(lines):
+                if what in ("up", "down"):
                     continue
-                source, target = (name, peer) if what == "to" else (peer, name)
+                source, target = (peer, name) if what == "from" else (name, peer)
                 downs = [_last(told[one], two, "down", at) for one, two in ((name, peer), (peer, name)) if one in told]
+                if what == "stalled":  # the messages were already waiting at the break before the last
+                    downs += [when for when, other, state in lines[:place] if (other, state) == (peer, "down")][-2:]
                 ups = [later for later, other, state in lines if (other, state) == (peer, "up") and later >= at]
                 self.history.add(Gap(source, target, min([at, *downs]) - _MARGIN_S, min(ups, default=at) + _MARGIN_S))
 
 
 def _told_of_links(node: HostNode) -> list[tuple[float, str, str]]:
-    """Parse a log's data link events: time, peer, and `up`, `down`, or `to` or `from` for lost frames."""
+    """Parse a log's data link events: time, peer, and `up`, `down`, or `to`, `from` or `stalled` for lost frames."""
     return [
-        (_monotonic(stamp), peer or other, state or way)
-        for stamp, peer, state, way, other in _LINK_LINE.findall(node.log())
+        (_monotonic(stamp), peer or other, "stalled" if "breaks each time" in why else state or way)
+        for stamp, peer, state, way, other, why in _LINK_LINE.findall(node.log())
     ]
 
 

@@ -175,6 +175,10 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_link_up", "0x60", peer="router-wampha-2")],
         [series("wampha_link_up", "1x20 0x4 1x40", peer="router-wampha-2")],
     ),
+    "WamphaLinkFlapping": (
+        [series("wampha_link_resumes_total", "0+1x60"), series("wampha_nodes", "3x60")],
+        [series("wampha_link_resumes_total", "0x30 49x30"), series("wampha_nodes", "50x60")],  # one pause of this node
+    ),
     "WamphaLinksRefused": (
         [series("wampha_links_refused_total", "0+2x60")],
         [series("wampha_links_refused_total", "0x20 3x40")],
@@ -206,6 +210,10 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
     "WamphaAuthFailures": (
         [series("wampha_auth_failures_total", "0+300x60", method="ticket")],
         [series("wampha_auth_failures_total", "0+15x60", method="ticket")],
+    ),
+    "WamphaProblem": (
+        [series("wampha_problems", "1x60", kind="link_refused")],
+        [series("wampha_problems", "1x60", kind="slow_clients"), series("wampha_problems", "1x4", kind="link_refused")],
     ),
 }
 

@@ -249,4 +249,4 @@ def test_what_is_kept_of_frames_sent_is_bounded(batches, operations) -> None:
             assert end.stream._ring_bytes <= 200 or len(end.stream._ring) == 1
     network.heal()
     for end in network.ends:
-        assert not end.stream._ring or end.stream._acked < end.stream.sent
+        assert not end.stream._ring or end.stream.acked < end.stream.sent

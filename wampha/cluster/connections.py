@@ -97,10 +97,6 @@ class Connections:
         """All links whose connection still exists, oldest first."""
         return tuple(self._links)
 
-    @property
-    def dials_with_tls(self) -> bool:
-        return self._encryption is not None and self._encryption.dials
-
     def tenure(self) -> Tenure | None:
         """Sample this node's lease, and return its tenure. Call this at least every 0.5 s."""
         return self._tenure.sample(self._node.serving_cluster())
@@ -132,7 +128,7 @@ class Connections:
         return dialled.addCallback(_unwrap_link)
 
     def _encrypted(self, factory: _Acceptor, *, dials: bool) -> Any:
-        if self._encryption is None or (dials and not self.dials_with_tls):
+        if self._encryption is None or (dials and not self._encryption.dials):
             return factory
         return self._encryption.wrap(factory, dials=dials)
 

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import enum
 import random
-from collections.abc import Collection, Container, Mapping
-from typing import Any, Final, Protocol
+from collections.abc import Collection, Container, KeysView, Mapping
+from typing import Any, Final
 
 import attrs
 from twisted.internet import defer
-from twisted.internet.endpoints import HostnameEndpoint, serverFromString
+from twisted.internet.endpoints import HostnameEndpoint, TCP4ClientEndpoint, serverFromString
 from twisted.python.failure import Failure
 
 from wampha.cluster.handshake import Channel, Membership
+from wampha.cluster.last_addresses import Connector, LastAddresses, is_ip_address
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.routing.ports import Cancellable, Clock
 
@@ -21,6 +22,7 @@ _PAUSE_MAX_S: Final = 1.0
 _PAUSE_GROWTH: Final = 1.6
 CONNECT_TIMEOUT_S: Final = 2.0
 _DIAL_REQUEST_TICKS: Final = 4  # 2 s; a peer that knows this node's address has dialled by then
+_DIAL_REQUEST_INTERVAL_TICKS: Final = 16  # 8 s; the status forgets a refusal that is not repeated
 
 
 class TcpEndpoints:
@@ -32,6 +34,8 @@ class TcpEndpoints:
     def client(self, address: str) -> Any:
         """Return an endpoint that dials `host:port` after a fresh DNS lookup. Raise ValueError if malformed."""
         host, port = split_address(address)
+        if is_ip_address(host):  # needs no resolver thread, which stuck lookups may occupy; IPv6 works too
+            return TCP4ClientEndpoint(self._reactor, host, port, timeout=CONNECT_TIMEOUT_S)
         return HostnameEndpoint(self._reactor, host, port, timeout=CONNECT_TIMEOUT_S)
 
     def server(self, description: str) -> Any:
@@ -123,14 +127,6 @@ class Dialer:
         self._pause_s = min(_PAUSE_MAX_S, self._pause_s * _PAUSE_GROWTH)
 
 
-class Connector(Protocol):
-    @property
-    def dials_with_tls(self) -> bool: ...
-
-    def dial(self, address: str, name: str, channel: Channel) -> defer.Deferred[Any]:
-        """Make one attempt to connect to the peer `name` at `address`."""
-
-
 @attrs.define(eq=False, repr=False, kw_only=True)
 class Contacts:
     """Tracks the addresses of peers, and runs a dialer for each peer and channel that this node must dial.
@@ -142,6 +138,9 @@ class Contacts:
     node that waits to be dialled sends a dial request: it connects to the peer, which refuses the connection and dials
     the source address. This needs certificates. A dialer sends its proof of the secret first, and an unauthenticated
     peer must not be able to request that proof.
+
+    Without certificates the peer only refuses the request. That still reveals settings that differ, such as a voter
+    list in which this node is missing, so that the peer would never dial.
     """
 
     _membership: Membership
@@ -158,8 +157,28 @@ class Contacts:
     # peer that must dial this node -> ticks without a link
     _awaited: dict[str, int] = attrs.field(init=False, factory=dict)
 
+    _last_addresses: LastAddresses = attrs.field(init=False)
+
     def __attrs_post_init__(self) -> None:
         self._addresses = dict(self._voters)
+        self._last_addresses = LastAddresses(self._connections, self._clock)
+
+    def peers(self) -> KeysView[str]:
+        """Return the names of all voters and other members."""
+        return self._addresses.keys()
+
+    def on_linked(self, name: str, ip_address: str) -> None:
+        """Remember the IP address of a peer that completed a handshake, for a DNS outage."""
+        if name in self._addresses:
+            self._last_addresses.remember(self._addresses[name], ip_address)
+
+    def describe_missing(self, name: str) -> str:
+        """Return a message for the operator about a peer without a link."""
+        own = self._membership
+        if not own.dials(own.name, name):
+            return f"has no link to {name}, which must connect to this node at {own.address}"
+        error = self._refusals.last_error(name)
+        return f"has no link to {name}" + (f": {error}" if error else "")
 
     def start(self) -> None:
         self._active = True
@@ -187,12 +206,12 @@ class Contacts:
         address = self._addresses[name]
         if name in self._requested_from:
             address = f"[{self._requested_from[name]}]:{split_address(address)[1]}"
-        return self._connections.dial(address, name, channel)
+        return self._last_addresses.dial(address, name, channel)
 
     def tick(self, linked: Container[str]) -> None:
-        """Ask each peer that should dial this node, but is not in `linked`, to do so. This needs TLS.
+        """Ask each peer that should dial this node, but is not in `linked`, to do so.
 
-        Call this every 0.5 s. Requests go out after 2, 4, 8, 16 seconds without a link, and so on.
+        Call this every 0.5 s. Requests go out after 2, 4 and 8 seconds without a link, and then every 8 seconds.
         """
         own = self._membership
         self._awaited = {
@@ -200,10 +219,10 @@ class Contacts:
             for name in self._addresses
             if name != own.name and name not in linked and not own.dials(own.name, name)
         }
-        may_request = self._active and self._connections.dials_with_tls
         for name, ticks in tuple(self._awaited.items()):
-            if may_request and ticks >= _DIAL_REQUEST_TICKS and ticks.bit_count() == 1:
-                request = defer.maybeDeferred(self._connections.dial, self._addresses[name], name, Channel.CONTROL)
+            due = ticks in (_DIAL_REQUEST_TICKS, 2 * _DIAL_REQUEST_TICKS) or ticks % _DIAL_REQUEST_INTERVAL_TICKS == 0
+            if due and self._active:
+                request = defer.maybeDeferred(self._last_addresses.dial, self._addresses[name], name, Channel.CONTROL)
                 request.addErrback(lambda _: None)  # the peer is down, and will dial when it starts
 
     def on_dial_request(self, name: str, host: str) -> None:

@@ -25,6 +25,7 @@ from wampha.twisted_internals import TlsTransport
 _RECORD_TYPES: Final = (21, 22)  # a TLS connection starts with an alert record or a handshake record
 _Codes = SSL.X509VerificationCodes
 _UNSIGNED: Final = "is not signed by a CA in cluster.tls.ca"
+_CHECK_CA: Final = "check that both nodes have valid certificates from a CA in the other's cluster.tls.ca"
 _VERIFY_ERRORS: Final = {
     _Codes.ERR_CERT_HAS_EXPIRED: "has expired",
     _Codes.ERR_CERT_NOT_YET_VALID: "is not valid yet, according to this node's clock",
@@ -177,7 +178,7 @@ class EncryptedTransport(TlsTransport):
             return None
         text = error_text(reason.value)
         if "alert" in text:
-            return RefusedByPeer(f"{Refusal.TLS.value} at the peer ({text})")
+            return RefusedByPeer(f"{Refusal.TLS.value} at the peer ({text}); {_CHECK_CA}")
         return HandshakeRefused(Refusal.TLS, self.certificate_error or text)
 
 

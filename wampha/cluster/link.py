@@ -57,6 +57,8 @@ class PacedWriter:
             piece = self._source.take(_PIECE_BYTES)
             if not piece:
                 return
+            if len(piece) > self._link.largest_write_bytes:  # noqa: PLR1730 - faster than max()
+                self._link.largest_write_bytes = len(piece)
             self._write(piece)
 
     def finish(self) -> None:
@@ -97,6 +99,7 @@ class State(enum.Enum):
 
 
 _TLS_HANDSHAKE: Final = 0x16  # the first byte of a connection that begins with TLS (RFC 8446, section 5.1)
+_TLS_TIMEOUT: Final = "during TLS; if the peer is running, check the MTU: certificates need large packets"
 _IS_OPEN: Final = State.OPEN  # module names are faster than enum members on the hot path
 _IS_CLOSED: Final = State.CLOSED
 
@@ -152,6 +155,8 @@ class Link(Protocol):
         self._silent_ticks = 0
         self._closing_ticks = 0
         self.hung_up = False  # the peer closed the open link, or its process exited
+        self.reset_reason = ""  # set if this node ended the open link
+        self.largest_write_bytes = 0  # helps to diagnose a path that drops large packets
 
     def __repr__(self) -> str:
         channel = self.handshake.channel.value if self.handshake.channel else "?"
@@ -163,6 +168,11 @@ class Link(Protocol):
         channel = self.handshake.channel
         assert channel is not None, "no hello was accepted yet"
         return channel
+
+    @property
+    def host(self) -> str:
+        """The peer's IP address, or an empty string for a Unix socket."""
+        return self.address.rpartition(":")[0]
 
     @property
     def is_responsive(self) -> bool:
@@ -329,7 +339,7 @@ class Link(Protocol):
                 self.transport.abortConnection()
         elif self.state is State.HANDSHAKING:
             if self.age_ticks * TICK_S > self._limits.link_handshake_timeout_s:
-                self._refuse(HandshakeRefused(Refusal.TIMEOUT))
+                self._refuse(HandshakeRefused(Refusal.TIMEOUT, "" if self._can_write else _TLS_TIMEOUT))
         elif self._silent_ticks > _SILENT_TICKS_MAX:
             self.reset(f"the peer sent nothing for {_SILENT_TICKS_MAX * TICK_S:g} s")
         elif self._carrier is not None:
@@ -356,6 +366,7 @@ class Link(Protocol):
         """Report `reason` to `on_broken`, then close at once and discard queued data. Do nothing if already closed."""
         if self.state is State.CLOSED:
             return
+        self.reset_reason = reason
         self._events.on_broken(self, reason)
         self.abort()
 

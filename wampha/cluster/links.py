@@ -22,6 +22,7 @@ from wampha.cluster.connections import Connections, Identified, RoundTrips, roun
 from wampha.cluster.control_links import ControlLinks
 from wampha.cluster.dialer import Contacts, TcpEndpoints
 from wampha.cluster.encryption import Encryption
+from wampha.cluster.flapping import Flapping
 from wampha.cluster.handshake import (
     BATCHES_SINCE,
     Channel,
@@ -65,6 +66,7 @@ __all__ = ("Links", "configuration_hash", "configuration_terms")
 _LASTED_TICKS: Final = 2  # a link that stayed open this long resets the dialer's backoff
 _ESCAPE: Final = codecs.getencoder("unicode_escape")  # loaded now, because no file descriptor may be free later
 _EARLY_S: Final = 0.1  # the interval between the ledger ticks of an idle node
+_NO_MISMATCH: Final = (Refusal.GARBAGE, Refusal.DIRECTION, Refusal.DEAD, Refusal.TIMEOUT, Refusal.CROWD)
 _SETTLE_S: Final = 0.05  # how often `confirm` checks for acknowledgements
 
 
@@ -111,6 +113,8 @@ class Links:
         self._node: Final = node
         self._rng: Final = rng or random.SystemRandom()
         self._refusals: Final = RefusalLog()
+        self._flapping: Final = Flapping()
+        counters.problems.watch(lambda: self._refusals.problems(omitted=self._contacts.peers() - self._up.keys()))
         self._connections: Final = Connections(
             membership=self._membership,
             node=node,
@@ -240,18 +244,21 @@ class Links:
         return next(filter(None, map(self._refusals.recent_refusal, down)), None)
 
     def status(self) -> dict[str, dict[str, Any]]:
-        """Return the link status of each voter and each connected peer, by name.
+        """Return the link status of each voter, member and connected peer, by name.
 
-        For a peer that is down, `refusal` describes a recent refusal in either direction. `round_trip_s` is the
-        shortest round-trip time.
+        For a peer that is down, `refusal` describes a recent refusal in either direction. `fault` describes a link
+        that is missing, or that is up but flapping or stalled. `round_trip_s` is the shortest round-trip time.
         """
         queued = self._streams.queued_bytes()
         behind = {owner.name for owner in self.behind}
-        names = (self._membership.voters | set(self._up)) - {self._membership.name}
+        faults = self._streams.faults()
+        names = (self._contacts.peers() | self._up.keys()) - {self._membership.name}
         return {
             name: {
                 "up": name in self._up,
                 "refusal": None if name in self._up else self._refusals.recent_refusal(name),
+                "fault": self._flapping.fault(name)
+                or (faults.get(name) if name in self._up else self._contacts.describe_missing(name)),
                 "behind": name in behind,
                 "queue_bytes": queued.get(name, 0) + self._control.queued_bytes(name),
                 "round_trip_s": self._round_trips[name].shortest_s if name in self._round_trips else None,
@@ -322,6 +329,8 @@ class Links:
             return  # a handler for the older link's loss changed this node's identity
         self._current[name, link.channel] = link
         self._counters.add("link_connects")
+        self._flapping.on_open(link)
+        self._contacts.on_linked(name, link.host)
         self._log.info(
             "{channel} link to {name} at {address} is up", channel=link.channel.value, name=name, address=link.address
         )
@@ -331,7 +340,7 @@ class Links:
             link.carry(self._streams.attach(link.peer, handshake.incarnation, link, batches=batches))
         else:
             self._control.on_open(name, link)
-            self._refusals.clear_errors(name)
+            self._refusals.clear_errors(name, link.host)
             self._contacts.keep_connected(name, Channel.DATA)
         self._report_up(name, link)
 
@@ -362,6 +371,7 @@ class Links:
             return
         link.abort()
         self._counters.add("link_losses")
+        self._flapping.on_lost(link)
         name, channel = key
         self._log.info("{channel} link to {name} is down", channel=channel.value, name=name)
         if channel is Channel.DATA:
@@ -377,15 +387,18 @@ class Links:
         """Count and log a failed handshake. A dial request is no failure: it only makes this node dial the peer."""
         own, dialled = self._membership, link.handshake.expects
         if isinstance(error, DialRequested):
-            self._contacts.on_dial_request(error.name, link.address.rpartition(":")[0])
+            self._contacts.on_dial_request(error.name, link.host)
             return
-        if dialled and not own.dials(own.name, dialled):
-            return
-        self._counters.add("links_refused")
         ours, name = isinstance(error, HandshakeRefused), link.handshake.claimed
-        if name in own.voters - {own.name}:
+        if dialled and not own.dials(own.name, dialled) and not _is_mismatch(error):
+            return  # the expected answer to this node's dial request
+        if isinstance(error, HandshakeRefused) and error.reason is Refusal.DIRECTION:
+            return  # a dial request without a certificate
+        self._counters.add("links_refused")
+        if dialled or _is_mismatch(error) or (name and not ours):
             verb = "refuses" if ours else "is refused by"
-            self._refusals.record_refusal(name, f"{verb} {name}: {_printable(error)}")
+            peer = _printable(name) if name else f"a node at {link.host}"
+            self._refusals.record_refusal(_printable(name) or link.host, f"{verb} {peer}: {_printable(error)}")
         if link.handshake.expects:
             verdict = "is refused" if ours else "refuses this node"
             self._refusals.log_error(link.handshake.expects, f"{link.address} {verdict}: {_printable(error)}")
@@ -433,6 +446,8 @@ class Links:
     def _tick(self) -> None:
         self._tick_at = max(self._tick_at, self._clock.now() - TICK_S / 2) + TICK_S
         self._refusals.tick()
+        self._flapping.tick()
+        self._streams.tick()
         self._contacts.tick({name for name, channel in self._current if channel is Channel.CONTROL})
         for link in self._connections.all:
             link.tick()
@@ -444,6 +459,11 @@ class Links:
                 self._round_trips[name].update(*seen)
 
 
-def _printable(error: LinkRefused) -> str:
+def _is_mismatch(error: LinkRefused) -> bool:
+    """Return True if a refusal shows settings or certificates that do not fit, and not a port scan or a delay."""
+    return any(str(error).startswith(reason.value) for reason in Refusal if reason not in _NO_MISMATCH)
+
+
+def _printable(error: LinkRefused | str) -> str:
     """Truncate and escape an error message for a single log line, because it may contain text from a peer."""
     return _ESCAPE(str(error)[:800])[0].decode("ascii")

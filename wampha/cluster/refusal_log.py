@@ -1,15 +1,26 @@
-"""Logs failed and refused connections between nodes, without repeating the same message."""
+"""Logs failed and refused connections between nodes without repetition, and remembers them for the status."""
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Container, Iterator
+from typing import Final, NamedTuple
 
 from wampha.cluster.handshake import Refusal
 from wampha.logger import Logger
+from wampha.problems import Problem
 
 _QUIET_TICKS: Final = 120  # one minute between two log lines for the same host and reason
 _STRANGERS_MAX: Final = 256
-_RECENT_TICKS: Final = 10  # 5 s; a refused node has retried by then
+_RECENT_TICKS: Final = 40  # 20 s; a refused node has retried by then, even with a dial request
+_PERSISTENT_TICKS: Final = 3  # a node keeps retrying for longer than this, unlike a port scanner
+
+
+class _Refused(NamedTuple):
+    """A series of refusals between this node and one peer."""
+
+    message: str  # of the last one
+    first_tick: int
+    last_tick: int
 
 
 class RefusalLog:
@@ -18,12 +29,15 @@ class RefusalLog:
     def __init__(self) -> None:
         self._errors: Final[dict[str, str]] = {}  # dialled peer -> the last logged error
         self._strangers: Final[dict[tuple[str, Refusal | None], int]] = {}  # (host, reason) -> tick of the log line
-        self._refusals: Final[dict[str, tuple[str, int]]] = {}  # voter -> (message, tick) of the last refusal
+        self._refusals: Final[dict[str, _Refused]] = {}  # by the peer's name, or else its host; oldest first
         self._ticks = 0
 
     def tick(self) -> None:
         """Advance the clock that expires recorded refusals and limits the log rate. Call this every 0.5 s."""
         self._ticks += 1
+        for peer, refused in tuple(self._refusals.items()):
+            if self._ticks - refused.last_tick >= _RECENT_TICKS:
+                del self._refusals[peer]
 
     def log_error(self, name: str, message: str) -> None:
         """Log why dialling a peer failed, unless the previous attempt failed with the same message."""
@@ -31,19 +45,33 @@ class RefusalLog:
             self._errors[name] = message
             self._log.warn("peer {name} at {sentence}", name=name, sentence=message)
 
-    def clear_errors(self, name: str) -> None:
+    def last_error(self, name: str) -> str | None:
+        """Return the address and the reason of the last failed attempt to dial a peer that has not connected since."""
+        return self._errors.get(name)
+
+    def clear_errors(self, name: str, host: str) -> None:
         """Forget a peer's last error and refusal. Call this when the peer has connected."""
         self._errors.pop(name, None)
         self._refusals.pop(name, None)
+        self._refusals.pop(host, None)
 
-    def record_refusal(self, name: str, message: str) -> None:
-        """Remember for status reports that this node refused the voter `name`, or was refused by it."""
-        self._refusals[name] = (message, self._ticks)
+    def record_refusal(self, peer: str, message: str) -> None:
+        """Remember that this node refused a peer or was refused by it. `peer` is its name if known, or its host."""
+        earlier = self._refusals.pop(peer, None)
+        self._refusals[peer] = _Refused(message, earlier.first_tick if earlier else self._ticks, self._ticks)
+        if len(self._refusals) > _STRANGERS_MAX:
+            del self._refusals[next(iter(self._refusals))]
 
     def recent_refusal(self, name: str) -> str | None:
-        """Return the refusal that was recorded for this voter in the last 5 s, if any."""
-        message, tick = self._refusals.get(name, (None, 0))
-        return message if self._ticks - tick < _RECENT_TICKS else None
+        """Return the refusal that was recorded for this peer in the last 20 s, if any."""
+        refused = self._refusals.get(name)
+        return refused.message if refused else None
+
+    def problems(self, omitted: Container[str]) -> Iterator[Problem]:
+        """Yield a problem for each peer that is refused again and again, except for the peers in `omitted`."""
+        for peer, refused in sorted(self._refusals.items()):
+            if peer not in omitted and refused.last_tick - refused.first_tick >= _PERSISTENT_TICKS:
+                yield Problem("link_refused", refused.message, peer)
 
     def log_refused(self, address: str, reason: Refusal | None, message: str) -> None:
         """Log a refused incoming connection, at most once per minute for each host and reason."""

@@ -9,6 +9,7 @@ connection with a `Resume`:
     received  the number of the last message that I received from you
     first     the number of the oldest message that I can still send
     origin    the id of my first stream to you; a changed value means that I forgot you
+    frame_bytes_max   the largest frame that I accept
 
     DOWN -- connect --> CONNECTING -- peer's Resume --> FLOWING
      ^------------ disconnect ---'------------------------'
@@ -80,7 +81,9 @@ class Stream:
         self.offset = 0  # the bytes of the first ready chunk that `take` has already returned
         self.ack_due = False  # send an acknowledgement before the next keep-alive
         self._new_id: Final = new_id
-        self._frame_bytes_max: Final = frame_bytes_max
+        self._own_frame_bytes_max: Final = frame_bytes_max
+        self.frame_bytes_max = frame_bytes_max  # for sending: the smaller of this node's and the peer's limit
+        self.oversize = 0  # the size of a dropped frame; until the caller resets this, `seal` encodes nothing
         self._ring_bytes_max: Final = ring_bytes_max
         self.gathered: Final[list[Any]] = []  # new messages that `seal` has not encoded yet
         # Sending. A chunk is (number of its last message, whole frames). Sending and keeping it share one bytes object.
@@ -88,7 +91,7 @@ class Stream:
         self._origin: Final = self._id
         self.sent = 0  # number of the last message
         self._written = 0  # the last message of the newest chunk that was written, even in part
-        self._acked = 0  # the last message that the peer acknowledged
+        self.acked = 0  # the last message that the peer acknowledged
         self._discarded = 0  # the last message that is no longer kept
         self._announced = 1  # `first` in this node's last `Resume`
         self._batches = False
@@ -103,7 +106,7 @@ class Stream:
         self._unacked_bytes = 0
 
     def __repr__(self) -> str:
-        numbers = f"sent={self.sent} acked={self._acked} received={self.received} queued_bytes={self.queued_bytes}"
+        numbers = f"sent={self.sent} acked={self.acked} received={self.received} queued_bytes={self.queued_bytes}"
         return f"<Stream to {self.peer.name!r} {self.state.name} {numbers}>"
 
     # ---- sending
@@ -115,7 +118,10 @@ class Stream:
             self.refused += 1
 
     def seal(self) -> int:
-        """Number, encode and queue the new messages. Return how many were dropped as unencodable or too large."""
+        """Number, encode and queue the new messages. Return how many were dropped as unencodable or too large.
+
+        The messages after one that is too large stay in `gathered`, so that the report of its loss can precede them.
+        """
         messages = tuple(self.gathered)
         self.gathered.clear()
         return sum(
@@ -124,6 +130,9 @@ class Stream:
         )
 
     def _enqueue(self, messages: Sequence[Relayed]) -> int:
+        if self.oversize:
+            self.gathered.extend(messages)
+            return 0
         encode = encode_batch if self._batches else encode_envelopes
         try:
             data = encode(self._target, self.sent + 1, messages)
@@ -132,7 +141,8 @@ class Stream:
         size, count = len(data), len(messages)
         if count > 1 and not 0 < size <= _BATCH_BYTES_MAX:
             return self._enqueue(messages[: count // 2]) + self._enqueue(messages[count // 2 :])
-        if not 0 < size <= self._frame_bytes_max + LENGTH_BYTES:
+        if not 0 < size <= self.frame_bytes_max + LENGTH_BYTES:
+            self.oversize = size
             return count
         self.sent += count
         self._ready.append((self.sent, data))
@@ -142,6 +152,11 @@ class Stream:
     def unsent_bytes(self) -> int:
         """Return how many queued bytes were never written to any connection. This scans the whole queue."""
         return sum(len(data) for last, data in self._ready if last > self._written)
+
+    def oldest_bytes(self) -> int:
+        """Return the size of the oldest unacknowledged chunk, or 0 if the peer has acknowledged all of them."""
+        chunks = self._ring or self._ready
+        return len(chunks[0][1]) if chunks else 0
 
     def take(self, bytes_max: int) -> bytes:
         """Remove and return up to `bytes_max` bytes to send. The result is empty if nothing is ready."""
@@ -180,22 +195,22 @@ class Stream:
 
     def is_settled(self, number: int) -> bool:
         """Return True if the peer acknowledged all messages up to `number`, or the stream was given up since."""
-        return self._acked >= number or self.state is _BROKEN
+        return self.acked >= number or self.state is _BROKEN
 
     def _confirm(self, received: int) -> None:
         if received > self._written:
             raise FrameError(f"the peer acknowledged message {received}, but only {self._written} were sent")
-        self._acked = max(self._acked, received)
+        self.acked = max(self.acked, received)
 
     def give_up(self) -> Loss:
         """Discard all unacknowledged messages, and drop new ones until a reconnect. Return the most that were lost."""
         self.sent += len(self.gathered)
-        loss = Loss(self.sent - self._acked)
+        loss = Loss(self.sent - self.acked)
         self.gathered.clear()
         self._ready.clear()
         self._ring.clear()
         self._ring_bytes = self.queued_bytes = self.offset = 0
-        self._discarded = self._acked = self.sent
+        self._discarded = self.acked = self.sent
         self.refused = 0
         self._id = self._new_id()
         self.state = State.BROKEN
@@ -211,7 +226,7 @@ class Stream:
         self._announced = self._discarded + 1
         self._written = max(self._written, self._discarded)  # the peer continues counting from this number
         self._last_ack, self._unacked_bytes, self.ack_due = self.received, 0, False
-        return Resume(self._id, self._peer_id, self.received, self._announced, self._origin)
+        return Resume(self._id, self._peer_id, self.received, self._announced, self._origin, self._own_frame_bytes_max)
 
     def disconnect(self) -> None:
         """Queue all unacknowledged messages again, for the next connection. Call this when the connection is lost."""
@@ -233,6 +248,7 @@ class Stream:
             raise FrameError("the peer sent a second Resume frame")
         outgoing, incoming = self._resume_sending(resume), self._resume_receiving(resume)
         self.state = State.FLOWING
+        self.frame_bytes_max = min(self._own_frame_bytes_max, resume.frame_bytes_max or self._own_frame_bytes_max)
         return outgoing, incoming
 
     def _resume_sending(self, resume: Resume) -> Loss | None:
@@ -240,8 +256,8 @@ class Stream:
         forgot = self._peer_origin not in (0, resume.origin)
         self._peer_origin = resume.origin
         if forgot:  # the peer may have delivered the written messages, so never resend them (P4)
-            lost = max(lost, self._written - self._acked)
-            self._acked = self._written
+            lost = max(lost, self._written - self.acked)
+            self.acked = self._written
             self._skip_to(self._written)
             return Loss(lost)
         if resume.heard == self._id:
@@ -249,7 +265,7 @@ class Stream:
             lost += max(0, self._discarded - resume.received)
             self._skip_to(resume.received)
         else:  # the peer continues from the `first` that this node announced
-            self._acked = max(self._acked, self._announced - 1)
+            self.acked = max(self.acked, self._announced - 1)
         return Loss(lost) if lost else None
 
     def _skip_to(self, received: int) -> None:

@@ -3,6 +3,9 @@
 A stream starts when the ledger lists the peer, or with the first link. Without a link it waits for `WAIT_MAX_S`. Then
 it drops its messages, and the calls that use it fail. It ends when either incarnation ends (protocol rule 29).
 
+A link only counts as restored when the peer acknowledges data. If it reconnects but breaks again at the same message,
+the stream drops its messages after `WAIT_MAX_S` too. A single slow connection loses nothing, however long it takes.
+
 The message numbers outlive a stream, because the peer may reconnect and resend messages that already arrived. If this
 node forgets the numbers too, the peer sees that in the next `Resume` and resends nothing.
 """
@@ -17,6 +20,7 @@ from typing import Final, Protocol
 from wampha.cluster.channels import DataCarrier, DataReceiver, StreamLink
 from wampha.cluster.control_links import Flusher
 from wampha.cluster.frames import FrameError, encode_message
+from wampha.cluster.link import TICK_S
 from wampha.cluster.stream import Loss, State, Stream
 from wampha.limits import Limits
 from wampha.logger import Logger
@@ -31,6 +35,7 @@ from wampha.state.commands import Owner
 WAIT_MAX_S: Final = 2.75
 _BROKEN: Final = State.BROKEN  # a module name is faster than an enum member on the hot path
 
+LOSS_SHOWN_S: Final = 300.0  # the status shows a loss this long if the next large message would be lost too
 GONE_MAX: Final = 200  # abandoned streams whose numbers are kept; the ledger remembers as many dead incarnations
 
 
@@ -75,6 +80,19 @@ class _Entry:
     flowed = False
     loss_reported = False  # a loss was reported since the last resume
     gap_counted = False  # a gap was counted since the last resume; later dropped messages belong to it
+    ticked_at: int | None = None  # `stream.acked` at the last tick, if messages were unacknowledged
+    resumed_at: int | None = None  # the same at the last resume
+    waiting_ticks: int = 0  # since the peer last acknowledged a message, while others waited
+
+    @property
+    def position(self) -> int | None:
+        """The number of the last acknowledged message if later ones are unacknowledged, or else None."""
+        return self.stream.acked if self.stream.oldest_bytes() else None
+
+    @property
+    def stalled(self) -> bool:
+        """True if messages have waited for `WAIT_MAX_S`, and the peer has acknowledged none of them."""
+        return self.waiting_ticks * TICK_S >= WAIT_MAX_S and self.ticked_at == self.stream.acked
 
     @property
     def ended(self) -> bool:
@@ -128,7 +146,7 @@ class Streams:
         """Queue a message for the incarnation `owner`. Return False if it is unreachable or the message unsendable.
 
         While the data link is down, the message stays queued for up to `WAIT_MAX_S`. Events are only encoded in
-        `flush`, so an event that is too large or cannot be encoded returns True, and is logged and dropped later.
+        `flush`, so an event that is too large or cannot be encoded returns True, and is dropped later.
         """
         stream = self._streams.get(owner)
         if stream is None or stream.state is _BROKEN:
@@ -137,7 +155,7 @@ class Streams:
         message = relayed
         if relayed.__class__ is not Forward:
             try:
-                message = encode_message(relayed, self._limits.link_frame_bytes_max)
+                message = encode_message(relayed, stream.frame_bytes_max)
             except FrameError as error:
                 self._log.warn("{error}", error=error)
                 self._counters.add("forwards_unsendable")
@@ -219,14 +237,37 @@ class Streams:
 
     def _seal(self, stream: Stream) -> None:
         """Encode the messages newly added to the stream, then check the size of its send queue."""
-        count = len(stream.gathered)
+        before = stream.sent
         dropped = stream.seal()
-        self._counts["forwards_sent"] += count - dropped
+        self._counts["forwards_sent"] += stream.sent - before
         if dropped:
             self._counters.add("forwards_unsendable", dropped)
             self._log.warn("dropped {count} event(s) for another node: too large, or not encodable", count=dropped)
+            self._clock.call_later(0, self._report_oversize, stream)
         if stream.queued_bytes > self._high_water_bytes:
             self._on_high_water(stream)
+
+    def _report_oversize(self, stream: Stream) -> None:
+        """Report each event that was too large for a frame as a gap, and send the messages that waited behind it."""
+        while stream.oversize and self._streams.get(stream.peer) is stream:
+            name, waiting = stream.peer.name, stream.gathered[:]
+            reason = (
+                f"an event of {stream.oversize} bytes exceeds the link's frame limit of {stream.frame_bytes_max}; "
+                "raise limits.link_frame_bytes_max to the same value on all nodes"
+            )
+            stream.gathered.clear()
+            stream.oversize = 0
+            self._counters.add("link_gaps")
+            self._counters.add("link_frames_lost")
+            self._log.warn("{frames} to {name} are lost: {why}", frames="1 frame(s)", name=name, why=reason)
+            self._show_loss(name, reason)
+            self._report_gap(Gap(self._name, name, 1))  # may forward an event on this stream
+            stream.gathered.extend(waiting)
+            self._seal(stream)
+            self._mark_unflushed(stream)
+
+    def _show_loss(self, name: str, reason: str) -> None:
+        self._counters.problems.report("link_loss", f"lost messages to {name}: {reason}", name, for_s=LOSS_SHOWN_S)
 
     def update_behind(self) -> None:
         """Find the slow peers that have caught up, and schedule `on_relieved` to resume their senders."""
@@ -303,8 +344,48 @@ class Streams:
         if outgoing is not None:
             self._report_outgoing_loss(entry, outgoing, "the link reconnected, but the frames could not be resent")
         entry.gap_counted = False
-        if entry.link is not None:
+        previous, entry.resumed_at = entry.resumed_at, entry.position
+        if entry.link is None:
+            return
+        if entry.stalled and previous is not None and previous == entry.resumed_at:
+            self._give_up_stalled(entry, entry.link)
+        else:
             entry.link.flush()
+
+    def _give_up_stalled(self, entry: _Entry, link: StreamLink) -> None:
+        """Drop the messages that a whole connection failed to deliver. The next `Resume` informs the peer.
+
+        The later messages are dropped too: TCP would combine them into large packets, which may be the cause.
+        """
+        size, name = entry.stream.oldest_bytes(), entry.stream.peer.name
+        reason = (
+            f"the link breaks each time a frame of {size} bytes is sent; check the MTU of the network path, any "
+            f"firewall on it, and limits.link_frame_bytes_max on {name}"
+        )
+        loss = entry.stream.give_up()
+        link.reset("the peer received nothing over the previous connection")
+        self._show_loss(name, reason)
+        self._report_given_up(entry, loss, reason)
+
+    def tick(self) -> None:
+        """Measure how long each stream has waited for an acknowledgement. Call this every 0.5 s."""
+        for entry in self._entries.values():
+            previous, entry.ticked_at = entry.ticked_at, entry.position
+            waits = previous is not None and previous == entry.ticked_at
+            entry.waiting_ticks = entry.waiting_ticks + 1 if waits else 0
+
+    def faults(self) -> dict[str, str]:
+        """Describe each stream to a live peer that delivers nothing at present, by the peer's name."""
+        found = {}
+        for peer, entry in self._entries.items():
+            if entry.stream.state is _BROKEN and entry.member and not entry.ended:
+                found[peer.name] = f"has no data link to {peer.name}, and drops its messages for that node"
+            elif entry.stalled and not entry.ended:
+                found[peer.name] = (
+                    f"{peer.name} has not acknowledged a frame of {entry.stream.oldest_bytes()} bytes for "
+                    f"{entry.waiting_ticks * TICK_S:.0f} s; check the network and that node's load"
+                )
+        return found
 
     def detach(self, peer: Owner) -> None:
         """Detach a closed link. Wait for a reconnect, unless the stream is given up or the peer dead or replaced."""
@@ -398,6 +479,7 @@ class Streams:
     def _end_stream(self, entry: _Entry) -> None:
         entry.stream.give_up()
         entry.cancel_timer()
+        self._counters.problems.clear("link_loss", entry.stream.peer.name)  # a restart may have fixed the cause
         self.update_behind()
         self._park(entry)
 

@@ -85,7 +85,9 @@ class Lifecycle(LedgerListener):
             return None
         missing = set(self._voters) - {self._name, *self._links.connected()}
         if not missing:
-            return "the voters have no leader yet"
+            links = self._links.status()
+            faults = (links[voter]["fault"] for voter in self._voters if voter != self._name)
+            return next(filter(None, faults), "the voters have no leader yet")
         refusal = self._links.refusal()
         return f"no link to {', '.join(sorted(missing))}" + (f"; it {refusal}" if refusal else "")
 

@@ -91,9 +91,14 @@ def node_problems(node: Status) -> Iterator[Problem]:
 
 def _link_problems(node: Status) -> Iterator[Problem]:
     for peer, link in sorted(node.get("links", {}).items()):
-        if not link.get("up"):
-            if not node.get("waits_for"):  # otherwise `reasons` already reports the missing link
-                yield Problem("link_down", link.get("refusal") or f"has no link to {peer}", peer)
+        refusal, fault, waits_for = link.get("refusal"), link.get("fault"), node.get("waits_for") or ""
+        if message := refusal or fault:
+            if message not in waits_for:  # otherwise `reasons` already has it
+                kind = "link_refused" if refusal else "link_faulty" if link.get("up") else "link_down"
+                yield Problem(kind, message, peer)
+        elif not link.get("up"):
+            if not waits_for:
+                yield Problem("link_down", f"has no link to {peer}", peer)
         elif link.get("behind"):
             message = f"{peer} reads too slowly, so the data that {node.get('name')} sends to it queues up"
             yield Problem("link_behind", message, peer)
@@ -120,7 +125,9 @@ def cluster_problems(status: Status) -> list[dict[str, Any]]:
 def _absence(name: str, status: Status) -> str:
     """Explain why a member or voter has no entry in the cluster status."""
     if name in status.get("missing", ()):
-        return "did not respond in time"
+        asking: Status = next((node for node in status["nodes"] if node["name"] == status["node"]), {})
+        linked = asking.get("links", {}).get(name, {}).get("up", True)
+        return "did not respond in time" + ("" if linked else f", because {status['node']} has no link to it")
     if name in joining_nodes(status):
         return "this voter is running, but is not ready for clients yet"
     if any(node.get("links", {}).get(name, {}).get("refusal") for node in status["nodes"]):

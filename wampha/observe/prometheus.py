@@ -194,7 +194,14 @@ GAUGES: Final[tuple[Family, ...]] = (
         "log lines lost since the last successful write, for example because the disk is full",
         _from_status("log_lines_lost"),
     ),
-    Family("wampha_link_up", "1 if the links to the peer are up", _from_links("up"), ("peer",)),
+    Family(
+        "wampha_link_up",
+        "1 if the links to the peer work; 0 for a voter or member whose links are missing, flapping or stalled",
+        lambda reading: [
+            ((peer,), float(link["up"] and not link.get("fault"))) for peer, link in reading.status["links"].items()
+        ],
+        ("peer",),
+    ),
     Family("wampha_link_queue_bytes", "bytes queued for the peer", _from_links("queue_bytes"), ("peer",)),
     Family(
         "wampha_link_behind",

@@ -95,6 +95,7 @@ def _links(name: str, statuses: Sequence[Status]) -> dict[str, Any]:
             known["up"] = known["up"] and link["up"]
             known["behind"] = known["behind"] or link["behind"]
             known["refusal"] = known.get("refusal") or link.get("refusal")
+            known["fault"] = known.get("fault") or link.get("fault")
             known["queue_bytes"] += link["queue_bytes"]
     return dict(sorted(found.items()))
 

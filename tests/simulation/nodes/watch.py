@@ -61,6 +61,9 @@ class Watch:
         self._claims: dict[int, int] = {}  # cluster -> highest claim
         self._status: dict[str, dict[str, Any]] = {}
         self._open_gaps: dict[tuple[str, str], list[h.Gap]] = {}
+        self._breaks: dict[
+            tuple[str, str], list[float]
+        ] = {}  # (reporting node, peer) -> times at which data links broke
         self.down: dict[
             tuple[str, str], float
         ] = {}  # (reporting node, peer) -> time since which their data link is down
@@ -173,15 +176,18 @@ class Watch:
                 if name != process.name:
                     self._gap(process.name, name)
         elif line.startswith("{frames} to {name}"):
-            self._gap(process.name, event["name"])
+            gap = self._gap(process.name, event["name"])
+            if "breaks each time" in event["why"]:  # the messages were already waiting at the break before the last
+                gap.begin = self._breaks[process.name, event["name"]][-2]
         elif line.startswith("{frames} from {name}"):
             self._gap(event["name"], process.name)
         elif event.get("channel") == "data" and line.endswith("is down"):
             self.down[process.name, event["name"]] = self._world.timeline.time
+            self._breaks.setdefault((process.name, event["name"]), []).append(self._world.timeline.time)
         elif event.get("channel") == "data" and line.endswith("is up"):
             self._up(process.name, event["name"])
 
-    def _gap(self, source: str, target: str) -> None:
+    def _gap(self, source: str, target: str) -> h.Gap:
         """Record a gap that starts when the link went down, and ends when it is up again."""
         now = self._world.timeline.time
         gap = h.Gap(source, target, min(self.down.get(pair, now) for pair in ((source, target), (target, source))), now)
@@ -189,6 +195,7 @@ class Watch:
         if (source, target) in self.down:
             gap.end = math.inf
             self._open_gaps.setdefault((source, target), []).append(gap)
+        return gap
 
     def _up(self, source: str, target: str) -> None:
         self.down.pop((source, target), None)

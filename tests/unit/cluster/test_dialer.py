@@ -7,11 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 from twisted.internet.defer import Deferred
+from twisted.internet.error import DNSLookupError
 
 from tests.unit.cluster.harness import VOTERS, Peer, settle
 from wampha.clock import ReactorClock
 from wampha.cluster.dialer import Contacts
 from wampha.cluster.handshake import Channel, Membership
+from wampha.cluster.last_addresses import ADDRESSES_MAX, SHORT_WAIT_S, LastAddresses
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.state.commands import Owner
 
@@ -93,7 +95,7 @@ def test_observers_missing_from_a_new_member_table_are_no_longer_dialled(network
 def contacts(clock):
     """Return a function that builds a node's `Contacts` and the list of its attempts as (address, Deferred)."""
 
-    def make(name, *, request_dials=True):
+    def make(name):
         def connect(address, *_):
             attempts.append((address, Deferred()))
             return attempts[-1][1]
@@ -106,7 +108,7 @@ def contacts(clock):
             voters=VOTERS,
             clock=ReactorClock(clock),
             rng=random.Random(1),
-            connections=SimpleNamespace(dial=connect, dials_with_tls=request_dials),
+            connections=SimpleNamespace(dial=connect),
             refusals=RefusalLog(),
         )
         made.start()
@@ -115,21 +117,14 @@ def contacts(clock):
     return make
 
 
-def test_dial_requests_are_sent_after_2_4_8_and_16_seconds(contacts):
+def test_dial_requests_are_sent_after_2_and_4_seconds_and_then_every_8(contacts):
     made, attempts = contacts("n1")
     asked_at = []
-    for tick in range(1, 41):
+    for tick in range(1, 51):
         made.tick({"n3"})
         asked_at += [(tick / 2, address) for address, _ in attempts]
         attempts.clear()
-    assert asked_at == [(seconds, "two:1") for seconds in (2, 4, 8, 16)]
-
-
-def test_no_dial_requests_are_sent_without_tls(contacts):
-    made, attempts = contacts("n1", request_dials=False)
-    for _ in range(40):
-        made.tick(())
-    assert attempts == []
+    assert asked_at == [(seconds, "two:1") for seconds in (2, 4, 8, 16, 24)]
 
 
 def test_a_dial_request_overrides_the_address_until_dialling_fails(contacts, clock):
@@ -149,3 +144,36 @@ def test_dial_requests_from_peers_that_this_node_does_not_dial_are_ignored(conta
     made.on_dial_request("n2", "10.0.0.7")
     made.on_dial_request("stranger", "10.0.0.7")
     assert attempts == []
+
+
+# ---- DNS outages
+
+
+def test_a_peer_is_dialled_at_its_last_address_only_while_dns_fails(contacts, clock):
+    made, attempts = contacts("n2")
+    made.on_linked("n1", "10.0.0.7")
+    for error in (ConnectionRefusedError(), DNSLookupError(), ConnectionRefusedError(), ConnectionRefusedError()):
+        attempts[-1][1].errback(error)
+        if attempts[-1][1].called:
+            clock.advance(1)
+    assert [address for address, _ in attempts] == ["one:1", "one:1", "[10.0.0.7]:1", "one:1", "one:1"]
+
+
+def test_attempts_alternate_between_a_short_and_a_full_wait_for_dns(contacts, clock):
+    made, attempts = contacts("n2")
+    made.on_linked("n1", "10.0.0.7")
+    made.keep_connected("n1", Channel.DATA)
+    clock.advance(SHORT_WAIT_S)
+    assert [address for address, _ in attempts[1:]] == ["one:1", "[10.0.0.7]:1"]
+    attempts[-1][1].errback(ConnectionRefusedError())
+    clock.pump([1, 10])
+    assert [address for address, _ in attempts[3:]] == ["one:1"], "a slow DNS server may know a new address"
+    made.stop()
+    assert len(attempts) == 4 and clock.getDelayedCalls() == []
+
+
+def test_the_number_of_remembered_addresses_is_limited(clock):
+    addresses = LastAddresses(None, ReactorClock(clock))
+    for number in range(ADDRESSES_MAX + 1):
+        addresses.remember(f"observer-{number}:1", "10.0.0.7")
+    assert len(addresses._known) == ADDRESSES_MAX

@@ -275,7 +275,7 @@ def test_data_is_not_dialled_while_control_is_down(network, clock):
         near.abortConnection()
     before = len(network.dials)
     settle(clock, 5)
-    assert len(network.dials) - before <= 13  # two dialers would make 18 or more
+    assert network.dials[before:].count("one:1") <= 13  # two dialers would make 18 or more
     network.down.clear()
     two.take()
     dials = len(network.dials)

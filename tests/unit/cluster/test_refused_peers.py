@@ -190,7 +190,7 @@ def test_the_status_of_both_nodes_shows_which_one_refuses(network, clock):
     assert two.links.status()["n1"]["refusal"] == f"is refused by n1: {Refusal.PROOF.value}" == two.links.refusal()
     assert one.links.status()["n2"]["refusal"].startswith(f"refuses n2: {Refusal.PROOF.value}")
     two.links.stop()
-    settle(clock, 10)
+    settle(clock, 25)
     assert one.links.status()["n2"]["refusal"] is None is one.links.refusal()
 
 

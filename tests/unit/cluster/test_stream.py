@@ -29,7 +29,7 @@ def new(ring_bytes_max: int = MIB) -> Stream:
 def flowing(ring_bytes_max: int = MIB) -> Stream:
     """Return a stream that is connected to a new peer."""
     stream = new(ring_bytes_max)
-    assert stream.connect() == Resume(7, 0, 0, 1, 7)
+    assert stream.connect() == Resume(7, 0, 0, 1, 7, 2 * MIB)
     assert stream.resume(Resume(100, 0, 0, 1, 100)) == (None, None)
     return stream
 
@@ -94,7 +94,7 @@ def test_a_reconnect_can_resume_in_the_middle_of_a_chunk():
     send(stream, 1)
     stream.disconnect()
     send(stream, 1)
-    assert stream.connect() == Resume(7, 100, 0, 1, 7)
+    assert stream.connect() == Resume(7, 100, 0, 1, 7, 2 * MIB)
     assert stream.resume(Resume(100, 7, 3, 1, 100)) == (None, None)
     assert taken(stream) == [4, 5, 6, 7]
 
@@ -211,7 +211,7 @@ def test_giving_up_reports_unacknowledged_messages_and_later_the_refused_ones():
     assert (stream.state, stream.queued_bytes) == (State.BROKEN, 0)
     append(stream, forward())
     append(stream, forward())
-    assert stream.connect() == Resume(8, 100, 0, 9, 7)  # a new stream id, so the peer ends its calls too
+    assert stream.connect() == Resume(8, 100, 0, 9, 7, 2 * MIB)  # a new stream id, so the peer ends its calls too
     assert stream.resume(Resume(100, 7, 4, 1, 100)) == (Loss(2), None)
     send(stream, 1)
     assert taken(stream) == [9]
@@ -241,8 +241,8 @@ def test_refused_messages_are_reported_even_if_the_peer_already_knows():
     stream = flowing()
     stream.give_up()
     append(stream, forward())
-    assert stream.connect() == Resume(8, 100, 0, 2, 7)
-    assert stream.connect() == Resume(8, 100, 0, 2, 7)  # the peer read the first one, its answer never came
+    assert stream.connect() == Resume(8, 100, 0, 2, 7, 2 * MIB)
+    assert stream.connect() == Resume(8, 100, 0, 2, 7, 2 * MIB)  # the peer read the first one, its answer never came
     assert stream.resume(Resume(100, 8, 1, 1, 100)) == (Loss(1), None)
 
 
@@ -356,7 +356,10 @@ def test_an_unencodable_event_gets_no_number_and_blocks_no_other():
         forward(),
     ):
         append(stream, message)
-    assert stream.seal() == 2
+    assert stream.seal() == 1
+    assert stream.oversize > 3 * MIB and len(stream.gathered) == 4
+    stream.oversize = 0
+    assert stream.seal() == 1
     assert taken(stream) == [1, 2, 3, 4]
 
 

@@ -22,6 +22,7 @@ class FakeNode:
         self.calls: list[str] = []
         self.linked: set[str] = set()
         self.refusal: str | None = None
+        self.fault: str | None = None
         self.is_serving = self.recovering = self.open_to_clients = self.rejecting = False
         self.clock = FakeClock()
         self.counters = Counters()
@@ -29,7 +30,14 @@ class FakeNode:
         self.lifecycle = Lifecycle(
             name="a",
             voters=voters,
-            links=cast(Any, SimpleNamespace(connected=lambda: self.linked, refusal=lambda: self.refusal))
+            links=cast(
+                Any,
+                SimpleNamespace(
+                    connected=lambda: self.linked,
+                    refusal=lambda: self.refusal,
+                    status=lambda: {"b": {"fault": None}, "c": {"fault": self.fault}},
+                ),
+            )
             if voters
             else None,
             ledger=cast(Any, self),
@@ -148,6 +156,8 @@ def test_the_node_reports_why_it_does_not_serve(node: FakeNode) -> None:
     assert node.lifecycle.waits_for() == "no link to b, c; it is refused by b: the secrets differ"
     node.linked = {"b", "c"}
     assert node.lifecycle.condition() == "joining: the voters have no leader yet"
+    node.fault = "the control link to c connects, but broke 3 times in a row"
+    assert node.lifecycle.waits_for() == node.fault
     assert FakeNode(voters=()).lifecycle.waits_for() is None
     assert FakeNode(voters=()).lifecycle.condition() == "joining: it is starting"
 

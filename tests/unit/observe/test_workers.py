@@ -34,7 +34,7 @@ def report(name: str, **changes: Any) -> dict[str, Any]:
 
 
 def link(*, up: bool = True, queue_bytes: int = 1) -> dict[str, Any]:
-    return {"up": up, "behind": False, "queue_bytes": queue_bytes, "round_trip_s": None, "refusal": None}
+    return {"up": up, "behind": False, "queue_bytes": queue_bytes, "round_trip_s": None, "refusal": None, "fault": None}
 
 
 def test_worker_totals_are_added_and_cluster_values_are_not() -> None:

@@ -1,0 +1,72 @@
+"""Detects links that connect but keep breaking, such as over a network path that drops large packets."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from wampha.cluster.handshake import Channel
+from wampha.cluster.link import Link
+from wampha.logger import Logger
+
+_BREAKS: Final = 3  # a pause of a node or a single outage breaks a link once or twice
+_CALM_TICKS: Final = 20  # 10 s without a break or a reconnect end a series
+
+
+@dataclass
+class _Series:
+    """Consecutive breaks of one channel to one peer."""
+
+    ends: tuple[object, ...] = ()  # the two incarnations of the last connection
+    details: str = ""  # about the last break
+    breaks: int = 0
+    calm_ticks: int = 0
+
+
+class Flapping:
+    """Counts how often each link breaks and reconnects. A restart of either node is no break."""
+
+    _log = Logger(namespace="wampha.cluster")
+
+    def __init__(self) -> None:
+        self._series: Final[dict[tuple[str, Channel], _Series]] = {}  # by peer name and channel
+
+    def on_lost(self, link: Link) -> None:
+        series = self._series.setdefault((link.peer.name, link.channel), _Series())
+        cause = link.reset_reason or "the connection was closed"
+        series.details = f"last time, {cause}, and this node's largest write was {link.largest_write_bytes} bytes"
+        series.ends, series.calm_ticks = _ends(link), 0
+
+    def on_open(self, link: Link) -> None:
+        series = self._series.get((link.peer.name, link.channel))
+        if series is not None and series.ends == _ends(link):
+            series.breaks += 1
+            series.calm_ticks = 0
+            if series.breaks == _BREAKS:
+                self._log.warn("{fault}", fault=_describe(link.peer.name, link.channel, series))
+
+    def tick(self) -> None:
+        """Forget the links that have calmed down. Call this every 0.5 s."""
+        for key, series in tuple(self._series.items()):
+            series.calm_ticks += 1
+            if series.calm_ticks >= _CALM_TICKS:
+                del self._series[key]
+
+    def fault(self, name: str) -> str | None:
+        """Return a message for the operator if a link to this peer is flapping."""
+        for channel in Channel:
+            series = self._series.get((name, channel))
+            if series is not None and series.breaks >= _BREAKS:
+                return _describe(name, channel, series)
+        return None
+
+
+def _ends(link: Link) -> tuple[object, ...]:
+    return link.peer, link.life, link.handshake.incarnation
+
+
+def _describe(name: str, channel: Channel, series: _Series) -> str:
+    return (
+        f"the {channel.value} link to {name} connects, but broke {series.breaks} times in a row ({series.details}); "
+        "check the network between the nodes, and its MTU if only small packets pass"
+    )

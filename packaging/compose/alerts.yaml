@@ -101,14 +101,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "events or calls were lost between {{ $labels.instance }} and another node"
-          action: A link was down for too long to resume. Check the network between the nodes, and their load.
+          action: A link delivered nothing for too long, or a frame was too large. The sender's log has the cause. Check the network between the nodes, its MTU, and their load.
       - alert: WamphaLinkDown
         expr: wampha_link_up{job="wampha"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no link to {{ $labels.peer }}"
-          action: If the peer is running, the logs of both nodes explain why the link is refused. Otherwise the cluster will soon remove the peer.
+          summary: "{{ $labels.instance }} has no working link to {{ $labels.peer }}"
+          action: Run wampha status for the cause. If the peer is running, the link is refused, unreachable, flapping or stalled. Otherwise the cluster will soon remove the peer.
+      - alert: WamphaLinkFlapping
+        expr: increase(wampha_link_resumes_total{job="wampha"}[10m]) / clamp_min(wampha_nodes{job="wampha"} - 1, 1) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "links of {{ $labels.instance }} keep breaking and reconnecting"
+          action: No message was lost in these breaks, but a longer one causes a gap. The log names the peers. Check the network, firewalls with short timeouts, and the nodes' load.
       - alert: WamphaLinksRefused
         expr: rate(wampha_links_refused_total{job="wampha"}[5m]) > 0.05
         for: 5m
@@ -162,3 +168,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize }} failed logins per second with {{ $labels.method }}"
           action: The audit log (wampha.audit) shows the authids and addresses. Look for a client with an old secret, or a password-guessing attack.
+      - alert: WamphaProblem
+        expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|slow_clients|link_down|link_faulty"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports a problem of kind {{ $labels.kind }}"
+          action: Run wampha status, or open the dashboard. Both give the cause and the remedy.

@@ -50,4 +50,4 @@ def test_a_node_does_other_work_between_the_removals_of_large_nodes(monkeypatch:
         world.kill(host.name)
         world.leader.ledger.propose(Leave(host.ledger.owner), lambda outcome: None)
     assert world.run(0.3, lambda: len(times) == 3)
-    assert all(later - earlier > 0.009 for earlier, later in pairwise(times))
+    assert all(later - earlier > 0.04 for earlier, later in pairwise(times))

@@ -40,7 +40,6 @@ COMMAND: Final = b"\x00"  # first byte of a command entry, the only kind that pe
 NO_OP: Final = b"\x01"  # first byte of a new leader's first entry
 COMMAND_BYTES_MAX: Final = 1 << 18
 SUCCESS: Final = 0  # a result code of pysyncobj
-_APPLY_PAUSE_S: Final = 0.01  # at least; the first tick or frame after it continues
 
 
 class Engine:
@@ -66,9 +65,9 @@ class Engine:
         self.on_applied: Callable[[int, bytes, Any], None] | None = None  # gets each command's index, bytes and result
         self.campaigning = False  # True during `campaign`
         self.holding = False  # proposed commands stay queued instead of entering the log
+        self.applying = True  # if False, committed entries wait
         self.batching_term = -1  # the term whose leader accepts several commands in one message
         self._candidate_since = -NEVER_S
-        self._applies_from = -NEVER_S  # the end of the pause that `pause_applying` began
         self._me: Final = Peer(name) if name in voters else None
         self._others: Final = {voter: Peer(voter) for voter in voters if voter != name}
         self._transport: Final = LinkTransport(self._me, self._others.values(), self._outgoing)
@@ -197,10 +196,6 @@ class Engine:
         """True if entries remain to be applied or sent, so that another tick is needed soon."""
         return (self.applied < self.committed and self.may_apply()) or self._leader.has_unsent
 
-    def pause_applying(self) -> None:
-        """Apply no entries for a moment. Call this after a long batch, so that pings and clients are handled next."""
-        self._applies_from = self._now() + _APPLY_PAUSE_S
-
     def uncommitted(self) -> set[ResultCallback]:
         """Return the callbacks of this node's proposals that a live leader has put into its log in this term."""
         return self._replica.uncommitted() if self.has_live_leader(self._timing.election_max_s) else set()
@@ -302,7 +297,7 @@ class Engine:
         return repair in self._repairs
 
     def may_apply(self) -> bool:
-        return self._now() >= self._applies_from and not self.has_many_changes()
+        return self.applying and not self.has_many_changes()
 
     def apply(self, index: int, entry: bytes) -> Any:
         if entry[:1] != COMMAND:

@@ -115,6 +115,7 @@ class RaftLedger:
             reads=self.machine.reads,
         )
         self._ticker: Final = PostponedTimer(clock, self._tick)
+        self._apply_pause: Final = PostponedTimer(clock, self._resume_applying)
         self._processing_call: Cancellable | None = None
         self._running = False
         self._leadership_transfers: Final = LeadershipTransfers()
@@ -215,6 +216,7 @@ class RaftLedger:
     def stop(self) -> None:
         self._running = False
         self._ticker.cancel()
+        self._apply_pause.cancel()
         if self._processing_call is not None:
             self._processing_call.cancel()
         self._membership.stop()
@@ -433,12 +435,19 @@ class RaftLedger:
             self._schedule_processing()
 
     def _report_changes(self, member: RaftMember) -> None:
+        """Report the changes of the tables. After many, pause the log for a tick to handle pings and clients first."""
         many = member.machine.has_many_changes()
         changes = member.machine.take_changes()
         if changes:
             self._guarded(self._events.applied, changes)
         if many:
-            member.engine.pause_applying()
+            member.engine.applying = False
+            self._apply_pause.set(self._timing.tick_s)
+
+    def _resume_applying(self) -> None:
+        if self._member:
+            self._member.engine.applying = True
+            self._schedule_processing()
 
     def _reset_if_broken(self, member: RaftMember, *, serving: bool) -> bool:
         """Discard this node's state and rejoin if a protocol invariant is violated. Return True if one was."""

@@ -89,7 +89,6 @@ class Tables:
     cookies: Cookies = attrs.Factory(Cookies)
     # Realm -> ids of its routes for meta events of subscriptions or registrations. Other realms have no entry.
     watched: dict[str, set[int]] = attrs.Factory(dict)
-    _routes_by_id: dict[int, Route] = attrs.Factory(dict)
     _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # registration id -> (realm, match, procedure)
     # Indexes by incarnation, so that removing a dead node's rows does not scan the rows of all nodes.
     _owned_routes: dict[Owner, dict[int, Route]] = attrs.Factory(lambda: defaultdict(dict))  # by id
@@ -117,7 +116,8 @@ class Tables:
         return index
 
     def subscription(self, realm: str, subscription: int) -> Route | None:
-        route = self._routes_by_id.get(subscription)
+        """Look up a route by its id, in each node's index. One index of all routes would block long when it grows."""
+        route = next((owned[subscription] for owned in self._owned_routes.values() if subscription in owned), None)
         return route if route is not None and route.realm == realm else None
 
     def registered(self, realm: str, registration: int) -> Registration | None:
@@ -141,26 +141,28 @@ class Tables:
 
     def add_route(self, route: Route) -> None:
         """Add a route that has no owners yet. Its id, and its (realm, match, topic), must be unused."""
-        assert route.id not in self._routes_by_id, "two rows have the same id"
         if route.realm not in self.routes:
             self.routes[route.realm] = PatternIndex()
         self.routes[route.realm].add(route.match, route.topic, route)
-        self._routes_by_id[route.id] = route
         if route.topic[:1] in _META_INITIALS and _is_meta_route(route):
             self.watched.setdefault(route.realm, set()).add(route.id)
 
     def add_route_owner(self, route: Route, owner: Owner, index: int) -> None:
         """Record that the log entry at `index` added the node `owner` to the route."""
+        owned = self._owned_routes[owner]
+        assert route.id not in owned, "two rows have the same id"
         route.owners[owner] = index
-        self._owned_routes[owner][route.id] = route
+        owned[route.id] = route
 
     def remove_route_owner(self, owner: Owner, routes: Sequence[Route]) -> None:
         """Remove the node `owner` from these routes, and drop those that no other node has."""
         owned = self._owned_routes[owner]
         for route in routes:
-            del route.owners[owner], owned[route.id]
-            if not route.owners:
-                del self._routes_by_id[route.id]
+            del owned[route.id]
+            if len(route.owners) > 1:
+                del route.owners[owner]
+            else:
+                route.owners.clear()  # faster than hashing and comparing the owner
                 index = self.routes[route.realm]
                 index.remove(route.match, route.topic)
                 if not index.size:

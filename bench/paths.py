@@ -124,6 +124,7 @@ def start(folder: Path) -> list[int]:
         }
         (folder / name).write_text(json.dumps(settings))
         options: Any = tap.Options()
+        options.parent = {}  # the options of `twistd` itself
         options["config"] = str(folder / name)
         tap.makeService(options).startService()
     reactor.startRunning(installSignalHandlers=False)

@@ -1,0 +1,163 @@
+"""Measure how long a node is blocked when a third of a large cluster dies: `python -m bench.deaths`.
+
+One real node is the only voter. The other members exist only in its log: this program proposes their commands and
+records their pings. Each client has a session and five topics of its own. The dead nodes' clients then fail over.
+
+The figures are CPU times of event-loop iterations, with garbage collection. The exit status is 1 if one exceeds 150 ms.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import json
+import os
+import socket
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from itertools import count, islice
+from pathlib import Path
+from typing import Any, Final
+
+from bench.paths import EVERYTHING, reactor, run_and_exit
+from wampha import tap
+from wampha.ledger.raft import RaftLedger
+from wampha.state.commands import VERSION, AddRoute, Command, Outcome, Owner, Report, Up
+from wampha.state.session_updates import Join, Transport
+
+GOAL_MS: Final = 150
+TOPICS: Final = 5  # of each client
+CLIENTS_PER_REPORT: Final = 40
+IN_FLIGHT: Final = 2000  # commands, as in a real cluster
+TRANSPORT: Final = Transport("websocket", "json", "tcp4:192.0.2.1:50000")
+
+
+def start(directory: Path) -> RaftLedger:
+    """Start a cluster of one voter, and return its ledger."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+    settings = {
+        "node": {"name": "n0"},
+        "log": {"level": "error"},
+        "monitoring": None,
+        "realms": [{"name": "realm1", "roles": [{"name": "anonymous", "permissions": [EVERYTHING]}]}],
+        "listeners": [{"endpoint": f"unix:{directory}/socket", "auth": {"anonymous": {"role": "anonymous"}}}],
+        "cluster": {
+            "name": "deaths",
+            "listen": f"tcp:{port}:interface=127.0.0.1",
+            "advertise": f"127.0.0.1:{port}",
+            "secret": "known to this node only",
+            "voters": [{"name": "n0", "address": f"127.0.0.1:{port}"}],
+        },
+    }
+    (directory / "node.yaml").write_text(json.dumps(settings))
+    options: Any = tap.Options()
+    options.parent = {}  # the options of `twistd` itself
+    options["config"] = str(directory / "node.yaml")
+    tap.makeService(options).startService()
+    reactor.startRunning(installSignalHandlers=False)
+    gc.unfreeze()
+    ledger = next(each for each in gc.get_objects() if type(each) is RaftLedger)
+    gc.freeze()
+    return ledger
+
+
+class Cluster:
+    """The real node's ledger, and the members that this program plays."""
+
+    def __init__(self, ledger: RaftLedger, nodes: int) -> None:
+        self.ledger: Final = ledger
+        self.alive = [Owner(f"n{number}", number) for number in range(1, nodes)]
+        self.iterations_ms: list[float] = []
+        self._numbers: Final = count(1)  # of route commands
+        self._reports: Final[Counter[Owner]] = Counter()
+        self._outcomes: Final[list[Outcome]] = []
+
+    def run(self, until: Callable[[], bool]) -> None:
+        """Run the event loop, and time each iteration."""
+        while not until():
+            member = self.ledger._member
+            if member and member.book:
+                for owner in self.alive:
+                    member.book.record_ping(owner, self.ledger.applied, reactor.seconds())
+            began = time.thread_time()
+            reactor.runUntilCurrent()
+            reactor.doIteration(0.001)
+            self.iterations_ms.append((time.thread_time() - began) * 1000)
+
+    def commit(self, commands: Iterator[Command]) -> None:
+        """Put the commands through the log."""
+        while batch := list(islice(commands, IN_FLIGHT)):
+            self._outcomes.clear()
+            for command in batch:
+                self.ledger.propose(command, self._outcomes.append)
+            self.run(until=lambda: len(self._outcomes) == len(batch))
+            assert set(self._outcomes) == {Outcome.OK}, set(self._outcomes)
+
+    def connect(self, clients: Sequence[int]) -> Iterator[Command]:
+        """Yield the commands that add these clients to the live members in turn."""
+        for turn, first in enumerate(range(0, len(clients), CLIENTS_PER_REPORT)):
+            owner, group = self.alive[turn % len(self.alive)], clients[first : first + CLIENTS_PER_REPORT]
+            self._reports[owner] += 1
+            joins = (Join(each, "realm1", f"client-{each}", "user", "ticket", "static", TRANSPORT) for each in group)
+            yield Report(owner, self._reports[owner], tuple(joins))
+            for client in group:
+                for topic in range(TOPICS):
+                    uri = f"com.example.client.{client:08}.{topic}"
+                    yield AddRoute(owner, next(self._numbers), "realm1", "exact", uri, client, 1_700_000_000_000)
+
+    def report(self, phase: str) -> float:
+        """Print the longest iterations since the last report, and return the longest."""
+        longest, self.iterations_ms = sorted(self.iterations_ms, reverse=True)[:3], []
+        tables = self.ledger.tables
+        rows = f"{len(tables.up):3} nodes {len(tables.session_table):9,} clients"
+        rows += f" {sum(map(len, tables.routes.values())):11,} routes"
+        print(f"{phase:20}{rows}   longest, ms:", *(f"{each:4.0f}" for each in longest), flush=True)
+        return longest[0]
+
+
+def measure(cluster: Cluster, clients: int, deaths: int) -> float:
+    """Run all phases, and return the longest iteration in milliseconds."""
+    ledger = cluster.ledger
+    cluster.run(until=ledger.serving)
+    cluster.commit(Up(owner, (), "", "0", VERSION) for owner in cluster.alive)
+    cluster.commit(cluster.connect(range(1, clients + 1)))
+    longest = [cluster.report("clients connect")]
+
+    began = time.thread_time()
+    gc.collect()
+    cluster.iterations_ms.append((time.thread_time() - began) * 1000)
+    longest.append(cluster.report("a full collection"))
+
+    dead, cluster.alive = cluster.alive[:deaths], cluster.alive[deaths:]
+    homeless = [session for owner in dead for session in ledger.tables.session_table.owned(owner)]
+    cluster.run(until=lambda: len(ledger.tables.up) == len(cluster.alive) + 1)
+    longest.append(cluster.report(f"{deaths} nodes die"))
+
+    cluster.commit(cluster.connect(homeless))
+    return max(*longest, cluster.report("clients fail over"))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m bench.deaths", description=__doc__)
+    parser.add_argument("--nodes", type=int, default=50)
+    parser.add_argument("--clients", type=int, default=300_000)
+    parser.add_argument("--deaths", type=int, default=16)
+    options = parser.parse_args()
+    if not 0 < options.deaths < options.nodes - 1:
+        parser.error("--deaths must be at least 1, and at least 2 less than --nodes.")
+
+    def run() -> None:
+        with tempfile.TemporaryDirectory() as directory:
+            longest_ms = measure(Cluster(start(Path(directory)), options.nodes), options.clients, options.deaths)
+        print(f"The longest iteration took {longest_ms:.0f} ms; the goal is {GOAL_MS} ms.", flush=True)
+        if longest_ms > GOAL_MS:
+            os._exit(1)
+
+    run_and_exit(run)
+
+
+if __name__ == "__main__":
+    main()

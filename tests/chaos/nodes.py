@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import signal
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -46,6 +48,15 @@ class HostNode(NodeProcess):
         """Open a session on this node, from its own host."""
         with self.host.inside():
             return super().session(transport, serializer, realm)
+
+    def kill(self) -> None:
+        """Kill the node together with its workers, as if their machine had failed, and wait for the node's exit."""
+        if self.running():
+            children = Path(f"/proc/{self.pid}/task/{self.pid}/children").read_text().split()
+            for pid in (self.pid, *map(int, children)):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+        super().kill()
 
     def votes(self) -> int:
         """Count the log lines in which this node starts voting, as a founder or after a restart."""

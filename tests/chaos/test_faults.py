@@ -67,7 +67,7 @@ def test_nodes_are_paused() -> None:
 
 
 def test_clients_come_and_go_while_nodes_are_killed() -> None:
-    check(availability.run(2, 4.0, 3, "abc"))
+    check(availability.run(availability.Plan(2, 4.0, 3, "abc")))
 
 
 def test_all_clients_of_a_node_fail_over() -> None:

@@ -25,6 +25,7 @@ from wampha.transport.frames import (
     rawsocket_message,
 )
 from wampha.transport.listener_context import Service
+from wampha.transport.write_batching import PORTION
 
 MAGIC: Final = 0x7F
 _HANDSHAKE: Final = 4  # bytes
@@ -75,7 +76,11 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
 
     def _read_frames(self, data: bytes, at: int) -> None:
         end = len(data)
-        while end - at >= _PREFIX:
+        for _ in PORTION:
+            if end - at < _PREFIX:
+                if at < end:
+                    self._keep(data[at:], _PREFIX - (end - at))
+                return
             kind = data[at]
             length = RAWSOCKET_PREFIX.unpack_from(data, at)[0] & RAWSOCKET_LENGTH_MAX
             if kind > RAWSOCKET_PONG or length > self._receives_max:
@@ -96,10 +101,10 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
                     self._answer_ping(data[body:at])
                 self.count_extra_frame()
             if not self.flowing:
-                self.hold_rest(data[at:])
-                return
-        if at < end:
-            self._keep(data[at:], _PREFIX - (end - at))
+                break
+        else:
+            self.service.write_batcher.end_portion(self)
+        self.hold_rest(data[at:])
 
     def _answer_ping(self, payload: bytes) -> None:
         """Echo the payload in a PONG. If that would exceed the size that the client accepts, send ABORT and close."""

@@ -36,6 +36,7 @@ from wampha.transport.frames import (
 )
 from wampha.transport.http_responses import HTTP_VERSION_HINT, PATHS, UPGRADE_HINT, denial, path_of, switching
 from wampha.transport.liveness import through_proxy
+from wampha.transport.write_batching import PORTION
 
 try:
     from websockets.speedups import apply_mask
@@ -329,7 +330,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         """
         end, first = len(data), self._first
         masked: bytes | memoryview = data
-        while end - at >= MASKED_HEADER_MIN and data[at] == first and self.flowing:
+        for _ in PORTION:
+            if end - at < MASKED_HEADER_MIN or data[at] != first or not self.flowing:
+                break
             length = data[at + 1] - MASKED
             body = at + MASKED_HEADER_MIN
             if length > 125:  # 126 and 127 announce a longer length
@@ -346,6 +349,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
                 return end
             self.route(apply_mask(masked[body:after], data[body - 4 : body]))
             at = after
+        else:
+            if self.flowing:
+                self.service.write_batcher.end_portion(self)
         if not self.flowing:
             if self.phase is not Phase.OPEN:
                 return at

@@ -18,6 +18,10 @@ _CLIENTS_MAX: Final = 2000  # clients written per iteration: about 20 ms of syst
 _FRESH_MAX: Final = 1000  # share for newly queued clients, so that a large fan-out does not delay other traffic
 LARGE: Final = 64 * KIB  # writing this many bytes costs as much as writing to one more client
 _RECEIVERS_MAX: Final = 20_000  # receivers per chunk before its connection is paused: about 3 ms
+# Frames per connection and iteration: about 10 ms. One read can hold 6,500. A TLS record holds fewer than this limit,
+# so no message is still held when the next record closes the connection.
+_FRAMES_MAX: Final = 2000
+PORTION: Final = (None,) * _FRAMES_MAX  # looping over a tuple is the cheapest way to count
 _FEW: Final = 4
 _RESUMED_MAX: Final = 8  # paused connections resumed per iteration
 
@@ -86,6 +90,11 @@ class WriteBatcher:
             return lambda: None
         source.stop_flow()
         return partial(self.resume_later, source)
+
+    def end_portion(self, source: InputSource) -> None:
+        """Pause a connection that has handled a full `PORTION` of frames, and resume it after the next poll."""
+        source.stop_flow()
+        self._reactor.callLater(0, self.resume_later, source)
 
     def resume_later(self, source: InputSource) -> None:
         """Resume a paused connection in a later iteration, after the postponed output is written."""

@@ -56,6 +56,25 @@ def test_a_long_message_waits_while_the_node_does_not_serve() -> None:
     assert conversation.received == [LONG, ["behind"]]
 
 
+@pytest.mark.parametrize(("transport", "frame"), [("rawsocket", raw_frame), ("websocket", ws_frame)])
+@pytest.mark.parametrize("count", [4000, 5000])
+def test_a_read_full_of_short_messages_takes_several_iterations(
+    transport: str, frame: Callable[[bytes], bytes], count: int
+) -> None:
+    bench = Bench()
+    sender = getattr(bench, f"open_{transport}")()
+    sender.protocol.dataReceived(b"".join(frame(b"[%d]" % number) for number in range(count)))
+    (conversation,) = bench.router.conversations
+    bench.turn()  # the timers of the same iteration
+    assert len(conversation.received) == 2000
+    for _ in range(4):
+        before = len(conversation.received)
+        bench.turn()
+        assert len(conversation.received) - before <= 2000
+    assert conversation.received == [[number] for number in range(count)]
+    assert sender.reading
+
+
 class Stream:
     """A client whose bytes have all arrived. The test makes Twisted's reads, and the connection may read ahead."""
 

@@ -9,6 +9,8 @@ import random
 from collections.abc import Callable, Iterable
 from typing import Any
 
+import msgspec
+
 from tests.simulation.clock import SkewedClock, Timer, VirtualClock
 from tests.simulation.invariants import Invariants, Knowledge
 from tests.simulation.network import Network
@@ -76,7 +78,7 @@ class Want:
 
     def __init__(self, host: Host, key: RowKey, session: int) -> None:
         self.host, self.key, self.session = host, key, session
-        self.row = key if key.table == ROUTES else key._replace(session=session)
+        self.row = key if key.table == ROUTES else msgspec.structs.replace(key, session=session)
         self.owner = host.ledger.owner
         self.acknowledged = False
 

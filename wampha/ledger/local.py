@@ -83,10 +83,29 @@ class LocalLedger:
                 self._journal.add(index, command)
             self._report_changes()
         else:
-            self._unreported = True
-            if self._report_timer is None and not self._flush_follows():
-                self._report_timer = self._clock.call_later(0, self._on_report_timer)
+            self._report_later()
         outcome(result)
+
+    def add_route(self, add: AddRoute) -> int:
+        """Apply the command without checking its number. Return the subscription id, or 0 after `leave`."""
+        if not self._serving:
+            return 0
+        self.applied = self.safe = index = self.applied + 1
+        if watched := add.realm in self.tables.watched:
+            self._report_later()
+        return self.machine.routes.add(index, add, watched)
+
+    def remove_route(self, remove: RemoveRoute) -> None:
+        """Apply the command without checking its number."""
+        self.applied = self.safe = self.applied + 1
+        if watched := remove.realm in self.tables.watched:
+            self._report_later()
+        self.machine.routes.remove(remove, watched)
+
+    def _report_later(self) -> None:
+        self._unreported = True
+        if self._report_timer is None and not self._flush_follows():
+            self._report_timer = self._clock.call_later(0, self._on_report_timer)
 
     def flush(self) -> None:
         """Report the batched changes of routes and registrations. Errors are logged, not raised.

@@ -14,7 +14,7 @@ from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Protocol
 
 import attrs
 import msgspec
@@ -56,7 +56,7 @@ class TableRow(msgspec.Struct, frozen=True, gc=False):
     added: int  # index of the entry that added it
 
 
-class RowKey(NamedTuple):
+class RowKey(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
     """Identifies one of this node's routes or callees. `table` says which of the two, as a key of `TABLES`."""
 
     table: str
@@ -77,13 +77,13 @@ class _Routes:
 
     @staticmethod
     def add(owner: Owner, row: _Row, created: int) -> Command:
-        _, realm, match, topic, _ = row.key
-        return AddRoute(owner, row.flight, realm, match, topic, row.session, created)
+        key = row.key
+        return AddRoute(owner, row.flight, key.realm, key.match, key.uri, row.session, created)
 
     @staticmethod
     def remove(owner: Owner, row: _Row) -> Command:
-        _, realm, match, topic, _ = row.key
-        return RemoveRoute(owner, row.flight, realm, match, topic, row.session)
+        key = row.key
+        return RemoveRoute(owner, row.flight, key.realm, key.match, key.uri, row.session)
 
 
 class _Registrations:
@@ -185,7 +185,7 @@ class Rows:
         self._ledger: Final = ledger
         self._clock: Final = clock
         self._counters: Final = counters
-        self._rows: dict[tuple[str, str, str, str, int], _Row] = {}  # by `RowKey`
+        self._rows: dict[RowKey, _Row] = {}
         # Keys to check in the next tick, oldest first. A plain dict would get slower at finding its first key with each
         # removal.
         self._due: OrderedDict[RowKey, None] = OrderedDict()
@@ -200,9 +200,14 @@ class Rows:
         # Pending removals: keys that the table may still show, and other tokens from `expect_removal`.
         self._removals: Final[dict[Hashable, None]] = {}
         self._awaiting: list[tuple[set[Hashable], Callable[[], None]]] = []  # (removals to wait for, callback)
+        self._kinds: frozenset[type] = _OF_ROWS  # the changes that `applied` checks
         self._stopped = False
 
     # ---- requests from the broker and dealer
+
+    def ignore_routes(self) -> None:
+        """Keep the routes that `LocalRoutes` adds. Otherwise `applied` would remove them as unwanted."""
+        self._kinds = _OF_REGISTRATIONS
 
     def want(self, key: RowKey, value: Want, watcher: Watcher, session: int = 0) -> None:
         """Add this node's route or callee `key` to the tables. For a route, `session` is the subscriber that asks.
@@ -277,18 +282,18 @@ class Rows:
 
     def applied(self, changes: Sequence[Any]) -> None:
         """After a log batch changed this node's routes or callees, remove unwanted ones and report revoked ones."""
-        owner = self._ledger.owner
-        for change in [change for change in changes if type(change) in _OF_ROWS and change.owner == owner]:
+        owner, kinds = self._ledger.owner, self._kinds
+        for change in [change for change in changes if type(change) in kinds and change.owner == owner]:
             kind = type(change)
             if kind in _OF_ROUTES:
-                key = (ROUTES, change.realm, change.match, change.topic, 0)
+                key = RowKey(ROUTES, change.realm, change.match, change.topic)
             else:
-                key = (REGISTRATIONS, change.realm, change.match, change.procedure, change.session)
+                key = RowKey(REGISTRATIONS, change.realm, change.match, change.procedure, change.session)
             row = self._rows.get(key)
             if row is None:
                 if kind not in _ADDED:
                     continue  # an unwanted row was removed
-                row = self._rows[key] = _Row(RowKey(*key), self._generation)
+                row = self._rows[key] = _Row(key, self._generation)
             if kind is RegistrationRemoved and change.reason:
                 row.reason = change.reason
             # `_decided` checks a row that is in flight, and has already checked one that was added as wanted.

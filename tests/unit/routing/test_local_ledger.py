@@ -79,6 +79,55 @@ def test_everything_is_answered_within_the_request() -> None:
     assert node.counters["rows_doubted"] == 0
 
 
+def test_a_route_lasts_from_its_first_subscriber_to_its_last() -> None:
+    node = Alone()
+    first, second = Peer(node), Peer(node)
+    subscription = first.subscribed("com.topic")
+    assert second.subscribed("com.topic") == subscription
+    first.unsubscribe(subscription)
+    assert node.ledger.tables.subscription("realm1", subscription) is not None
+    second.unsubscribe(subscription)
+    assert node.ledger.tables.routes == {}
+    assert Peer(node).subscribed("com.topic") > subscription
+
+
+def test_meta_events_cover_exactly_the_changes_while_their_subscriber_listens() -> None:
+    node = Alone()
+    client, watcher = Peer(node), Peer(node)
+    early = client.subscribed("com.early")
+    watching = watcher.subscribed("wamp.subscription.", match="prefix")
+    late = client.subscribed("com.late")
+    for subscription in (late, early):
+        node.clock.advance(1)
+        client.unsubscribe(subscription)
+    node.clock.advance(1)
+    events = [(event.details["topic"].rpartition(".")[2], event.payload.args()[1]) for event in watcher.take()]
+    assert events[0][1]["id"] == late
+    assert events[1:] == [
+        ("on_subscribe", late),
+        ("on_unsubscribe", late),
+        ("on_delete", late),
+        ("on_unsubscribe", early),
+        ("on_delete", early),
+    ]
+    client.take()
+    watcher.unsubscribe(watching)
+    node.clock.advance(1)
+    client.subscribed("com.unwatched")
+    assert node.ledger.machine.take_changes() == []
+
+
+def test_a_read_waits_for_the_removal_of_a_route_that_waits_for_its_meta_events() -> None:
+    node = Alone()
+    client, watcher = Peer(node), Peer(node)
+    watcher.subscribed("wamp.subscription.on_unsubscribe")
+    client.unsubscribe(client.subscribed("com.topic"))
+    client.take()
+    client.call("wamp.subscription.lookup", Payload.of(["com.topic"]))
+    node.clock.advance(0.2)
+    assert client.one().payload.args() == [None]
+
+
 def test_welcome_is_sent_before_the_tables_show_the_session() -> None:
     node = Alone()
     shown: list[tuple[type, int]] = []

@@ -18,6 +18,7 @@ from wampha.routing import replies
 from wampha.routing.access.entitlement import Entitlement
 from wampha.routing.pending_requests import Adoption, PendingRequests
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.local_routes import LocalRoutes
 from wampha.routing.pubsub.retention import Retention
 from wampha.routing.pubsub.subscription_events import SubscriptionEvents
 from wampha.routing.reconciler import ROUTES, SUBSCRIBERS, RowKey, Rows
@@ -145,6 +146,7 @@ class Subscriptions:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._rows: Final = rows
+        self._routes: Final = LocalRoutes(ports, rows) if ports.standalone else rows
         self._pending_requests: Final = pending_requests
         self._retention: Final = retention
         self._clock: Final = ports.clock
@@ -178,10 +180,10 @@ class Subscriptions:
         if subscription is None:
             self._check_limits(session, key, is_new=True)
             subscription = self._subscriptions[key] = Subscription(self, key)
-            self._rows.want(key, SUBSCRIBERS, subscription, session.id)
+            self._routes.want(key, SUBSCRIBERS, subscription, session.id)
             confirmed = subscription.id != 0  # a standalone node's ledger decides at once
         else:
-            confirmed = subscription.id != 0 and subscription.id == self._rows.confirmed_id(subscription.key)
+            confirmed = subscription.id != 0 and subscription.id == self._routes.confirmed_id(subscription.key)
             if not (confirmed and session in subscription.members):  # a repeated SUBSCRIBE gets the same id
                 self._check_limits(session, key, is_new=False)
         # Patterns that also match application topics, such as the empty prefix, never wait for meta events.
@@ -193,7 +195,7 @@ class Subscriptions:
         request = PendingSubscribe(session, subscribe.request, subscription, retained=retained)
         subscription.add_pending(request)
         if not is_new and not held:
-            self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
+            self._routes.want(subscription.key, SUBSCRIBERS, subscription, session.id)
         self._pending_requests.enter(request)
         if held:
             request.held = subscription
@@ -210,7 +212,7 @@ class Subscriptions:
         for each in list(_held(session.pending_requests)):
             subscription, each.held = each.held, None
             if each.open and subscription is not None and self._is_current(subscription):
-                self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
+                self._routes.want(subscription.key, SUBSCRIBERS, subscription, session.id)
 
     def adopt(self, session: Session, followed: Followed, adoption: Adoption) -> None:
         """Recreate the subscription of a session that migrates here. The old node keeps its copy in the meantime."""
@@ -220,13 +222,13 @@ class Subscriptions:
             subscription = self._subscriptions[key] = Subscription(self, key)
         if followed.point:
             subscription.record_retained(session, followed.point)
-        if subscription.id and subscription.id == self._rows.confirmed_id(subscription.key):
+        if subscription.id and subscription.id == self._routes.confirmed_id(subscription.key):
             adoption.answer(None)
             self._add_subscriber(session, subscription, retained=False, moves=True)
             return
         adoption.begin(subscription.withdraw)
         subscription.add_pending(adoption)
-        self._rows.want(subscription.key, SUBSCRIBERS, subscription, session.id)
+        self._routes.want(subscription.key, SUBSCRIBERS, subscription, session.id)
 
     def acknowledge(self, subscription: Subscription, row_id: int) -> None:
         """Send SUBSCRIBED for each pending request and start delivery. All serving nodes have the route (rule 22)."""
@@ -350,7 +352,7 @@ class Subscriptions:
         self.by_id.pop(subscription.id, None)
         del self._subscriptions[subscription.key]
         if not self._subscription_events.has_listeners():
-            self._rows.withdraw(subscription.key, session=session_id)
+            self._routes.withdraw(subscription.key, session=session_id)
             return
         self._withdrawing[subscription.key] += 1
         self._rows.expect_removal(subscription.key)
@@ -364,7 +366,7 @@ class Subscriptions:
         if key in self._subscriptions:
             self._rows.removal_done(key)  # a session has subscribed again meanwhile
         else:
-            self._rows.withdraw(key, session=session_id)
+            self._routes.withdraw(key, session=session_id)
 
     def _is_current(self, subscription: Subscription) -> bool:
         return self._subscriptions.get(subscription.key) is subscription

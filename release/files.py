@@ -9,7 +9,6 @@ The build uses an export of the commit, so untracked files never enter a release
 
 from __future__ import annotations
 
-import gzip
 import hashlib
 import os
 import re
@@ -83,11 +82,8 @@ def build_image(engine: str, source: Path, output: Path) -> None:
     labels = ("--build-arg", f"VERSION={__version__}", "--build-arg", f"REVISION={run('git', 'rev-parse', 'HEAD')}")
     run(engine, "build", *labels, *options, "--tag", IMAGE, source)
     architecture = run(engine, "image", "inspect", "--format", "{{.Architecture}}", IMAGE)
-    archive = source.parent / "image.tar"
-    run(engine, "save", "--output", archive, IMAGE)
-    name = f"wampha-image-{__version__}-{architecture}.tar.gz"
-    with archive.open("rb") as plain, gzip.open(output / name, "wb", compresslevel=6) as compressed:
-        shutil.copyfileobj(plain, compressed)
+    # The archive stays uncompressed, because podman 4.3 (Debian 12) cannot load it after gzip.
+    run(engine, "save", "--output", output / f"wampha-image-{__version__}-{architecture}.tar", IMAGE)
 
 
 def write_checksums(output: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import re
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -308,6 +309,22 @@ def test_a_complete_journal_is_preferred_to_a_longer_damaged_one() -> None:
     world.until_serving()
     assert writes_of(world, "v0") == [1, 2, 3]
     assert "journal.damaged" in world.disks["v0"].files
+
+
+def test_an_old_backup_counts_only_if_it_is_the_only_journal() -> None:
+    world = started()
+    backup = copy.deepcopy(world.disks["v0"].files["journal"])
+    write(world)
+    for others_keep_theirs, expected in ((True, [1, 2]), (False, [1])):
+        world.cut_power()
+        for name in () if others_keep_theirs else world.voters:
+            world.lose_disk(name)
+        for files in (world.disks["v0"].files, world.disks["v0"].synced_files):
+            files["journal"] = backup
+        with capturedLogs() as logs:
+            restart(world)
+        assert writes_of(world, "v1") == expected
+        assert any("to restore a backup" in line["log_format"] for line in logs) is others_keep_theirs
 
 
 def test_a_voter_without_a_data_dir_receives_the_initial_data() -> None:

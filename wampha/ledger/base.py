@@ -26,4 +26,4 @@ class NodeLedger(Ledger, Protocol):
         """Stop serving for good, commit a `Leave` command, and call `done()` within two seconds (protocol rule 5)."""
 
     def stop(self) -> None:
-        """Cancel all timers immediately. A standalone node also closes its journal, which may block for 3 s."""
+        """Cancel all timers immediately. Also close the journal, if any, which may block for 3 s."""

@@ -8,8 +8,12 @@ import os
 import shutil
 import time
 from pathlib import Path
-from threading import Thread
+from threading import Thread, Timer
 from typing import IO, Final, Protocol
+
+from wampha.logger import Logger
+
+_SLOW_START_S: Final = 15.0  # loading takes about a second for 50 MB
 
 
 class Writer(Protocol):
@@ -20,18 +24,27 @@ class Writer(Protocol):
 class DataDirectory:
     """A node's directory, and the thread that writes to it. The file operations block, and raise OSError."""
 
+    _log = Logger(namespace="wampha.ledger")
+
     def __init__(self, path: Path) -> None:
         self.path: Final = path
         self._lock: IO[bytes] | None = None
         self._thread: Thread | None = None
+        self._slow_start: Final = Timer(_SLOW_START_S, self._log_slow_start)  # the event loop does not run yet
+        self._slow_start.daemon = True
 
     def lock(self) -> None:
-        """Create the directory if necessary, and lock it until `unlock` or the end of the process."""
+        """Create the directory if necessary, and lock it until `unlock` or the end of the process.
+
+        Log a warning if `start` does not follow soon. Raises RuntimeError if no thread is available for that.
+        """
+        self._slow_start.start()
         self.path.mkdir(mode=0o700, exist_ok=True)
         self._lock = self.open("lock", "ab")
         fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def unlock(self) -> None:
+        self._slow_start.cancel()
         if self._lock:
             self._lock.close()
 
@@ -88,6 +101,7 @@ class DataDirectory:
             while writer.step(time.monotonic(), wait=True):
                 pass
 
+        self._slow_start.cancel()
         self._thread = Thread(target=run, name="wampha_journal", daemon=True)
         self._thread.start()
 
@@ -96,3 +110,11 @@ class DataDirectory:
         assert self._thread is not None
         self._thread.join(within_s)
         return not self._thread.is_alive()
+
+    def _log_slow_start(self) -> None:
+        self._log.warn(
+            "node.data_dir: still loading {path} after {seconds:.0f} s; unless the journal is very large, the disk "
+            "hangs; repair it, or start this node with another directory",
+            path=self.path,
+            seconds=_SLOW_START_S,
+        )

@@ -169,11 +169,9 @@ class Journal:
             raise StartError(f"node.data_dir: {self.path} cannot be read: {error} {_ADVICE}") from None
         if data.damaged:
             self._directory.keep(FILE, DAMAGED)
-            loss = (
-                "The cluster uses another voter's data if that is more complete"
-                if self.voter
-                else "Some retained events or history may be missing or outdated, and all login cookies are forgotten"
-            )
+            loss = "Some stored events may be missing or outdated, and all login cookies are forgotten"
+            if self.voter:
+                loss += ", unless another voter has the data"
             self.damage = (
                 f"{self.path} was damaged after byte {frames.offset}, and only its intact records were read. {loss}. "
                 f"Check the disk. The original is saved as {self.path.with_name(DAMAGED)}"

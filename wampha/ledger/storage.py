@@ -8,8 +8,10 @@ from typing import Any, Final
 from wampha.ledger.journal import Journal
 from wampha.ledger.member import RaftMember
 from wampha.ledger.stored_data import NO_DATA, Position, StoredData, generation_of, persistent_part
+from wampha.logger import Logger
 from wampha.state.commands import Outcome
 from wampha.state.machine import Machine
+from wampha.state.tables import Tables
 
 
 class Storage:
@@ -17,6 +19,8 @@ class Storage:
 
     Without a journal, the voter offers nothing, agrees to every founder and never waits for a disk.
     """
+
+    _log = Logger(namespace="wampha.ledger")
 
     def __init__(self, journal: Journal | None) -> None:
         self.journal: Final = journal
@@ -62,8 +66,7 @@ class Storage:
     def adopt(self, data: StoredData) -> None:
         """Write a new cluster's initial data, and offer it from now on (protocol rule 65)."""
         if self.journal:
-            self.offer = data
-            self.journal.restart(data.tables, *data.position)
+            self._replace(self.journal, data.tables, data)
 
     def follow(self, member: RaftMember) -> None:
         """Write the member's tables, and each later change, to the journal (protocol rules 60, 62).
@@ -75,8 +78,17 @@ class Storage:
         if member.engine.on_applied is None:
             member.engine.on_applied = partial(_record, self.journal, member.machine)
         if self.journal.tables is not member.tables:
-            self.offer = StoredData(position=_position(member))  # releases the loaded tables
-            self.journal.restart(member.tables, *self.offer.position)
+            self._replace(self.journal, member.tables, StoredData(position=_position(member)))
+
+    def _replace(self, journal: Journal, tables: Tables, offer: StoredData) -> None:
+        if journal.tables is None and self.offer.position > NO_DATA and tables is not self.offer.tables:
+            self._log.info(
+                "replacing {path} with the cluster's data; to restore a backup instead, stop all voters, leave a "
+                "journal on only one of them, and start all",
+                path=journal.path,
+            )
+        self.offer = offer
+        journal.restart(tables, *offer.position)
 
     def offer_tables(self, member: RaftMember, now_ms: int) -> None:
         """Offer the tables of the cluster that the voter is leaving (protocol rule 66)."""

@@ -12,6 +12,7 @@ from twisted.logger import capturedLogs
 
 from tests.unit.ledger.test_journal import JOE, NOW_MS, Process, content, publications, retained, soon
 from wampha.errors import StartError
+from wampha.ledger import data_directory
 from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.initial_data import initial_data
 from wampha.ledger.journal import Journal, VoterRecord
@@ -172,6 +173,14 @@ def test_a_read_only_directory_is_refused(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(os, "access", lambda *_, **__: False)  # permissions don't restrict root
     with pytest.raises(StartError, match="it is read-only; make it writable for the node's user"):
         Voter(tmp_path)
+
+
+def test_a_disk_that_hangs_at_startup_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(data_directory, "_SLOW_START_S", 0.0)
+    with capturedLogs() as logs:
+        monkeypatch.setattr(DataDirectory, "check_writable", lambda _: soon(lambda: logs))
+        Voter(tmp_path).end()
+    assert "the disk hangs; repair it" in logs[0]["log_format"]
 
 
 def test_a_full_disk_keeps_the_old_file_and_delays_no_founding(tmp_path: Path) -> None:

@@ -13,8 +13,9 @@ from tests.simulation.runs import repeat
 from tests.simulation.world import Host, World
 from wampha.ledger.raft import RaftLedger
 
-PING, REPLY, RAFT, FORWARDED, PLACED = 2, 3, 1, 6, 7  # tags of frames, and of messages in that of Raft
-FIELDS: Final = {PING: 10, REPLY: 11}  # how many the first release knows, with the tag
+RAFT, PING, REPLY, STATE, FOUND = 1, 2, 3, 5, 6  # tags of frames
+FORWARDED, PLACED = 6, 7  # tags of Raft messages
+FIELDS: Final = {PING: 10, REPLY: 11, STATE: 6, FOUND: 3}  # how many the first release knows, with the tag
 FIELDS_OF_RAFT: Final = {FORWARDED: 3, PLACED: 5}
 MANY: Final = 30
 

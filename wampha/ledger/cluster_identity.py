@@ -168,6 +168,7 @@ class ClusterIdentity:
     def _enter(self, cluster: int, *, recovering: bool, held_until: float, data: StoredData | None = None) -> None:
         self._exit()
         machine = self._machine_factory(cluster)
+        machine.report_for(self._context.name)
         self.member = RaftMember(
             self._context, self, machine, cluster=cluster, recovering=recovering, held_until=held_until
         )

@@ -19,7 +19,7 @@ from bench.measure import CLUSTER_NODES
 from bench.process import RouterProcess
 from bench.routers import REPOSITORY, Wampha
 
-SETTLE_S = 8.0  # nodes compare their configurations and exchange keys after they start
+SETTLE_S = 15.0  # a node runs its periodic work less often after ten quiet seconds
 
 
 def _start(stack: ExitStack, checkout: Path) -> list[RouterProcess]:

@@ -45,6 +45,8 @@ _LIFECYCLE_CHANGES: Final = frozenset((*_MEMBER_CHANGES, LeaderChanged))
 # ids, and wampy.js encodes ids above 2^32 as floats in CBOR.
 _ID_OFFSET_MIN: Final = 1 << 31
 _ID_OFFSETS: Final = 1 << 30
+_IDLE_AFTER_TICKS: Final = 100  # 10 s
+_IDLE_STEP_TICKS: Final = 8  # the router takes a gap of more than a second for a pause of the process
 
 
 class LedgerListener(Protocol):
@@ -86,8 +88,10 @@ class LedgerEventDispatcher(LedgerEvents):
     _name: str  # of this node
     _parts: NodeParts
     _links: Links | None
+    _quiet_ticks: int = attrs.field(default=0, init=False)  # since the last input, log entry or change of the lease
 
     def applied(self, changes: Sequence[Change]) -> None:
+        self._quiet_ticks = 0
         self._parts.router.applied(changes)
         for change in [
             change for change in changes if type(change) in _LIFECYCLE_CHANGES
@@ -107,6 +111,7 @@ class LedgerEventDispatcher(LedgerEvents):
         self._parts.lifecycle.member_changed(change)
 
     def installed(self) -> None:
+        self._quiet_ticks = 0
         if self._links:
             self._links.replace_members(self._others())
         for owner in self._parts.ledger.tables.up:
@@ -125,9 +130,11 @@ class LedgerEventDispatcher(LedgerEvents):
             self._links.set_address(name, tables.nodes[incarnations[-1]].address if incarnations else None)
 
     def on_safe_advanced(self) -> None:
+        self._quiet_ticks = 0
         self._parts.router.on_safe_advanced()
 
     def serving_changed(self, serving: bool) -> None:
+        self._quiet_ticks = 0
         self._parts.router.serving_changed(serving)
         self._parts.lifecycle.serving_changed(serving)
 
@@ -136,11 +143,21 @@ class LedgerEventDispatcher(LedgerEvents):
         self._parts.lifecycle.fenced(reason)
 
     def ticked(self) -> None:
-        try:
+        """Run the periodic work of the router and the links. An idle cluster member skips most of the router's.
+
+        After ten seconds without input or log entries, only slow timeouts remain. Leases and heartbeats are unaffected.
+        """
+        if self._links is None:
             self._parts.router.ticked()
+            return
+        write_batcher = self._parts.delivery.write_batcher
+        self._quiet_ticks = 0 if write_batcher.had_input else self._quiet_ticks + 1
+        write_batcher.had_input = False
+        try:
+            if self._quiet_ticks < _IDLE_AFTER_TICKS or not self._quiet_ticks % _IDLE_STEP_TICKS:
+                self._parts.router.ticked()
         finally:  # send the ledger's heartbeats even if the router failed
-            if self._links:
-                self._links.on_ledger_tick()
+            self._links.on_ledger_tick()
 
 
 @attrs.define(eq=False, repr=False, slots=False)

@@ -55,13 +55,14 @@ class WriteBatcher:
         self._flush_timer: Any = None
         self._continuation: Any = None  # the scheduled call of `_continue`
         self.in_chunk = False  # a chunk is being handled, and `flush` will follow
+        self.had_input = False  # a chunk was handled since the node last cleared this
         self._source: InputSource | None = None  # the connection of that chunk, until it is paused
         self._reached = 0  # receivers of that chunk's messages
         self._paused: Final[deque[InputSource]] = deque()
 
     def begin(self, source: InputSource | None = None) -> None:
         """Start handling a read from `source`. Output is only queued until the caller calls `flush`, which it must."""
-        self.in_chunk = True
+        self.in_chunk = self.had_input = True
         self._source = source
         self._reached = 0
 

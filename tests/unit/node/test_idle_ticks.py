@@ -1,0 +1,41 @@
+"""An idle cluster member runs the router's periodic work less often, but never that of its links."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from unittest.mock import Mock
+
+import pytest
+from twisted.internet.task import Clock
+
+from wampha.node.cluster import LedgerEventDispatcher
+from wampha.transport.write_batching import WriteBatcher
+
+
+@pytest.mark.parametrize(
+    "wake",
+    [
+        lambda _, write_batcher: write_batcher.begin(),
+        lambda events, _: events.applied([]),
+        lambda events, _: events.on_safe_advanced(),
+        lambda events, _: events.serving_changed(False),
+    ],
+)
+def test_the_router_ticks_less_often_until_input_or_the_ledger_wakes_it(
+    wake: Callable[[LedgerEventDispatcher, WriteBatcher], None],
+) -> None:
+    parts, links = Mock(), Mock()
+    parts.delivery.write_batcher = write_batcher = WriteBatcher(Clock())
+    events = LedgerEventDispatcher("a", parts, links)
+
+    def router_ticks(count: int) -> int:
+        parts.router.ticked.reset_mock()
+        for _ in range(count):
+            events.ticked()
+        return int(parts.router.ticked.call_count)
+
+    assert router_ticks(99) == 99
+    assert router_ticks(80) == 10
+    wake(events, write_batcher)
+    assert router_ticks(99) == 99
+    assert links.on_ledger_tick.call_count == 278

@@ -192,6 +192,12 @@ def _grant_to_those_who_lag(original: Any, self: LeaseBook, owner: Any, applied:
     return original(self, owner, 1 << 60, *rest)
 
 
+@_wrapped("13-horizon", LeaseBook, "grant")
+def _leases_outlast_the_horizon(original: Any, self: LeaseBook, *args: Any) -> Any:
+    with patch.dict(vars(self._timing), horizon_s=self._timing.lease_s):
+        return original(self, *args)
+
+
 @_wrapped("14-booking", LeaseBook, "grant")
 def _grants_are_not_booked(original: Any, self: LeaseBook, owner: Any, *rest: Any) -> Any:
     end = self.records[owner].end if owner in self.records else -math.inf
@@ -218,6 +224,21 @@ _replaced(
     lambda self, now: self.quorum_time(now) + self._timing.lease_s if self.may_grant(now) else -math.inf,
 )
 _replaced("17-step-down", LeaseBook, "must_step_down", lambda self, now: False)
+_replaced("18-inherited", LeaseBook, "has_short_leases", lambda self, now: True)
+_replaced("18-unreported", LeaseBook, "has_short_leases", lambda self, now: False)
+
+
+@_wrapped("18-any-release", LeaseBook, "__init__")
+def _every_predecessor_has_short_leases(original: Any, self: LeaseBook, **kwargs: Any) -> None:
+    original(self, **{**kwargs, "short_leases": True})
+
+
+@_wrapped("18-any-term", RaftMember, "sync_lease_book")
+def _a_report_of_any_term_counts(original: Any, self: RaftMember) -> None:
+    if self._short_leases_term is not None and self.engine.is_leader:
+        self._short_leases_term = self.engine.term - 1
+    original(self)
+
 
 # ---- the barrier: rules 20-22
 
@@ -232,6 +253,12 @@ def _holders_are_not_waited_for(original: Any, self: LeaseBook, owner: Any, tabl
 def _a_young_leader_waits_for_nobody(original: Any, self: LeaseBook, owner: Any, tables: Any, now: float) -> Any:
     record = self.records.get(owner)
     return owner not in self.dying and record is not None and record.end > now
+
+
+@_wrapped("20b-short", LeaseBook, "__init__")
+def _a_new_leader_waits_for_one_grant_only(original: Any, self: LeaseBook, **kwargs: Any) -> None:
+    original(self, **kwargs)
+    self._inherited_end = self.since + lease_module.K * self._timing.granted_s
 
 
 @_wrapped("20c-unwaited", LeaseBook, "_may_hold")

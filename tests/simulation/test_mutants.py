@@ -22,6 +22,7 @@ from tests.simulation.world import World
 from tests.support.core import Cluster
 from tests.unit.ledger import test_bootstrap as bootstrap
 from tests.unit.ledger import test_election as election
+from tests.unit.ledger import test_engine as engine
 from tests.unit.routing import test_cluster as routing
 from tests.unit.routing import test_reconciler as rows
 from tests.unit.routing import test_shared as shared
@@ -93,6 +94,7 @@ NOTICED: dict[str, Scene] = {
     "12-own-lease": witnesses.a_new_leader_is_cut_off_at_once,
     "12-start": witnesses.a_new_leader_cannot_commit_yet,
     "13-applied": witnesses.who_returns_hears_no_entries,
+    "13-horizon": witnesses.a_deposed_leader_keeps_granting,
     "14-booking": seed(0),
     "15-arrival": witnesses.the_answer_to_a_ping_takes_long,
     "15-match": witnesses.an_old_answer_reaches_a_new_incarnation,
@@ -100,15 +102,20 @@ NOTICED: dict[str, Scene] = {
     "17-step-down": lambda: (
         cluster.TestMinority().test_an_isolated_leader_serves_no_longer_than_its_own_short_lease_and_steps_down()
     ),
+    "18-any-release": witnesses.a_deposed_leader_of_the_first_release_keeps_granting,
+    "18-any-term": witnesses.a_deposed_leader_of_the_first_release_keeps_granting,
+    "18-inherited": witnesses.a_lease_of_the_first_release_outlasts_the_next_leader,
+    "18-unreported": witnesses.the_leader_and_another_node_die,
     "20a-holders": seed(0),
     "20b-young": witnesses.a_holder_and_the_leader_vanish_together,
+    "20b-short": witnesses.a_deposed_leader_keeps_granting,
     "20c-unwaited": witnesses.the_old_leader_is_cut_off_and_replaced_at_once,
     "20c-as-others": lambda: cluster.TestFailover().test_the_death_of_the_leader_is_over_within_a_second(),
     "21-falls": witnesses.the_former_leader_returns_without_what_was_claimed,
     "21-sent": lambda: cluster.TestProposals().test_a_command_of_a_follower_is_applied_everywhere_and_acknowledged(3),
     "22-claim": seed(0),
     "22-flight": lambda: rows.test_rule_22_a_row_is_not_confirmed_while_its_removal_is_in_flight(rows.Bench()),
-    "22-lease": seed(1),
+    "22-lease": lambda: rows.test_rule_22_no_row_is_confirmed_while_the_node_does_not_serve(rows.Bench()),
     "24-due": witnesses.a_node_that_applies_nothing,
     "25-forgotten": witnesses.an_up_of_a_dead_incarnation_surfaces,
     "25-recovering": lambda: restarts.TestOpening().test_a_restarted_voter_serves_soon_and_votes_after_the_embargo(),
@@ -141,8 +148,8 @@ NOTICED: dict[str, Scene] = {
     "38-cycle": lambda: shared.test_round_robin_cycles_in_log_order(shared.Place("bca")),
     "38-once": lambda: shared.test_random_tries_every_other_callee_before_it_gives_up(shared.Place("bca")),
     "38-lost": lambda: shared.test_a_call_that_is_not_repeatable_ends_with_outcome_unknown(shared.Place("bca")),
-    "40-votes": seed(8),
-    "40-match": seed(8),
+    "40-votes": election.test_rule_40_a_recovering_voter_neither_asks_nor_answers,
+    "40-match": lambda: engine.TestAnswers().test_rule_40_a_restarted_peer_has_match_index_zero(),
     "41-answers": lambda: restarts.TestOpening().test_h1_answers_of_a_recovering_voter_let_an_old_leader_commit_nothing(
         True
     ),

@@ -6,7 +6,8 @@ Each run raises AssertionError if, and only if, its rule is disabled.
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -155,6 +156,68 @@ def a_holder_and_the_leader_vanish_together() -> None:
     acknowledge(world, world.hosts["v0"] if world.hosts["v0"].alive else world.hosts["v1"], "a.topic")
 
 
+def _depose_with_the_observer(world: World, successor: Host) -> Host:
+    """Partition the leader and the observer w0 right after a majority confirmed it. Elect `successor` and return it.
+
+    The former leader keeps renewing the observer's lease for as long as rule 13 allows.
+    """
+    former = world.leader
+    assert world.run(1.0, lambda: world.clock.time - former.member.book.quorum_time(world.clock.time) < 0.005)
+    _apart(world, former.name, "w0")
+    return _elect(world, successor)
+
+
+def _elect(world: World, host: Host) -> Host:
+    host.engine.campaign(0)
+    assert world.run(0.1, lambda: host.leads and host.member.book is not None)
+    return host
+
+
+@contextmanager
+def _of_the_first_release(host: Host) -> Iterator[None]:
+    """Make this leader grant leases up to F after its quorum time, and never report short leases."""
+    book = host.member.book
+    timing = Timing.of()
+    vars(timing)["horizon_s"] = F
+    with patch.object(book, "_timing", timing), patch.object(book, "has_short_leases", lambda now: False):
+        yield
+
+
+def a_deposed_leader_keeps_granting() -> None:
+    """Rules 13, 20 (b): the new leader waits for the longest lease that its partitioned predecessor can grant."""
+    world = a_cluster(observers=1)
+    acknowledge(world, _depose_with_the_observer(world, world.followers[0]), "a.topic")
+
+
+def a_deposed_leader_of_the_first_release_keeps_granting() -> None:
+    """Rule 18: the wait is short only if the leader of the preceding term allowed it."""
+    world = a_cluster(observers=1)
+    older, successor = world.followers[:2]
+    with _of_the_first_release(_elect(world, older)):
+        world.run(2.0)
+        acknowledge(world, _depose_with_the_observer(world, successor), "a.topic")
+
+
+def a_lease_of_the_first_release_outlasts_the_next_leader() -> None:
+    """Rule 18: a leader that still waits for long leases must not let its successor shorten the wait."""
+    world = a_cluster(voters=5, observers=1)
+    first = _elect(world, world.followers[0])
+    with _of_the_first_release(first):
+        world.run(2.0)
+        second = _depose_with_the_observer(world, world.followers[0])
+        world.run(0.2)
+        acknowledge(world, _elect(world, _other(world, first, second)), "a.topic")
+
+
+def the_leader_and_another_node_die() -> None:
+    """Rule 18: failover takes less than a second."""
+    world = a_cluster(observers=1)
+    survivor = world.followers[0]
+    world.kill(world.leader.name)
+    world.kill("w0")
+    assert acknowledge(world, survivor, "a.topic") < 1.0
+
+
 def the_former_leader_returns_without_what_was_claimed() -> None:
     """Rule 21: the new leader did not wait for the old one (rule 20 c), whose return must not lower the claim."""
     world = a_cluster()
@@ -244,6 +307,7 @@ def a_former_process_runs_on() -> None:
         ghost = world.hosts["w0"]
         held = IncarnationLock(Path(folder), "w0")
         held.add(ghost.ledger.owner.incarnation)
+        held._writers[-1].join()
         _ghost(world, "w0")
         successor = IncarnationLock(Path(folder), "w0")
         world.incarnations["w0"] = list(successor.predecessors)

@@ -156,6 +156,7 @@ class Reply(Frame, frozen=True, tag=3):
     quorate: bool
     held: Seconds = 0.0  # how long the leader delayed this reply
     groups: bool = False  # the leader accepts `Forwarded.more`
+    short_leases: bool = False  # the next leader may wait for `Timing.horizon_s` instead of the longest lease (rule 18)
 
 
 class Claim(Frame, frozen=True, tag=4):

@@ -31,9 +31,20 @@ class LeaseBook:
     """The leases that one leader has granted in one term. Each term starts with an empty book (protocol rule 12)."""
 
     def __init__(
-        self, *, timing: Timing, name: str, voters: tuple[str, ...], term: int, now: float, held_until: float
+        self,
+        *,
+        timing: Timing,
+        name: str,
+        voters: tuple[str, ...],
+        term: int,
+        now: float,
+        held_until: float,
+        short_leases: bool = False,
     ) -> None:
-        """Before the time `held_until`, grant no lease and don't announce what all nodes applied (protocol rule 54)."""
+        """Before the time `held_until`, grant no lease and don't announce what all nodes applied (protocol rule 54).
+
+        `short_leases` is True if the leader of the preceding term reported `has_short_leases` to this node.
+        """
         self._timing: Final = timing
         self._held_until: Final = held_until
         # Other voter -> the latest of this leader's timestamps that it has echoed in this term.
@@ -44,6 +55,9 @@ class LeaseBook:
         self.voter_recoveries: Final = VoterRecoveries()
         self.term: Final = term
         self.since: Final = now
+        self._inherits_short_leases: Final = short_leases
+        # All leases of earlier leaders have expired at this time (rule 20 b).
+        self._inherited_end: Final = now + K * (timing.horizon_s if short_leases else timing.lease_s)
         self._silent_since = now  # applies to nodes that have never pinged this leader
         self._applied_history: Final[deque[tuple[float, int]]] = deque()  # (time, leader's applied index)
         self.start: int | None = None  # an index at or after this leader's first command, once that is applied
@@ -108,7 +122,7 @@ class LeaseBook:
             return 0.0
         if applied < max(self.start or 0, self.claim, self._required_index(now)):
             return 0.0
-        left = min(self.quorum_time(now) + self._timing.lease_s - asked, self._timing.granted_s)
+        left = min(self.quorum_time(now) + self._timing.horizon_s - asked, self._timing.granted_s)
         if left <= 0:
             return 0.0
         record = self.records[owner]
@@ -117,7 +131,12 @@ class LeaseBook:
 
     def next_end(self, now: float) -> float:
         """Return the time at which the first of the unexpired leases ends, or infinity if there is none."""
-        return min((record.end for record in self.records.values() if record.end > now), default=math.inf)
+        ends = (self._inherited_end, *(record.end for record in self.records.values()))
+        return min((end for end in ends if end > now), default=math.inf)
+
+    def has_short_leases(self, now: float) -> bool:
+        """Return True if no lease remains that a leader of an earlier release may have granted (protocol rule 18)."""
+        return self._inherits_short_leases or now >= self._inherited_end
 
     # ---- barrier
 
@@ -165,10 +184,9 @@ class LeaseBook:
         record = self.records.get(owner)
         if record and record.end > now:
             return True
-        age = now - self.since
         if record is None and owner.name == tables.previous_leader:
-            return age < K * self._timing.leader_lease_s
-        return age < self._timing.stretched_lease_s
+            return now - self.since < K * self._timing.leader_lease_s
+        return now < self._inherited_end
 
     # ---- death
 

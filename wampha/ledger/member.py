@@ -141,6 +141,7 @@ class RaftMember:
         self._leader_at = self._now()  # the last time this node was the leader, or the time it joined
         self.safe = 0  # the highest index that a leader has claimed (rule 21)
         self._echo: tuple[int, float] | None = None  # (term, timestamp) of the leader's last reply
+        self._short_leases_term: int | None = None  # the last term whose leader reported short leases (rule 18)
 
     @property
     def tables(self) -> Tables:
@@ -209,6 +210,7 @@ class RaftMember:
                 term=engine.term,
                 now=now,
                 held_until=self._held_until,
+                short_leases=self._short_leases_term == engine.term - 1,
             )
             self._context.counters.add("elections_won")
             self.lease_end = -math.inf
@@ -298,6 +300,7 @@ class RaftMember:
             quorate=book.quorate(now),
             held=max(0.0, now - asked),
             groups=True,
+            short_leases=book.has_short_leases(now),
         )
 
     def _life_to_restore(self, book: LeaseBook, voter: str, ping: Ping, now: float) -> int | None:
@@ -332,6 +335,8 @@ class RaftMember:
             self.record_delay(round_trip_s)
         if reply.groups:
             self.engine.batching_term = reply.term
+        if reply.short_leases:
+            self._short_leases_term = reply.term
         first = self._echo is None or self._echo[0] != reply.term
         self._echo = (reply.term, reply.stamp)
         return first

@@ -62,6 +62,14 @@ class Timing:
         """
         return min(self.lease_s, self.election_min_s + 2 * self.ping_s)
 
+    @cached_property
+    def horizon_s(self) -> float:
+        """H: no lease ends later than this after a majority last confirmed its leader (protocol rule 13).
+
+        The confirmation is normally at most one ping old, so this does not shorten a lease. Earlier releases use F.
+        """
+        return min(self.lease_s, self.granted_s + self.ping_s)
+
     @property
     def stretched_lease_s(self) -> float:
         """The longest lease plus a margin for clock drift. After this time, a lease has expired on every node."""

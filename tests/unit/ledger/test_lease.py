@@ -77,15 +77,15 @@ class TestGrants:
         book.record_ping(owner, applied, now)
         return book.grant(owner, applied, table, now, now)
 
-    def test_rule_13_a_lease_ends_at_most_one_lease_time_after_the_quorum_time(self) -> None:
+    def test_rule_13_a_lease_ends_at_most_at_the_horizon_after_the_quorum_time(self) -> None:
         book = a_book()
-        book.record_echo("b", 4.8, 5.0)
+        book.record_echo("b", 4.95, 5.0)
         assert self.grant(book, B, START, tables(ME, B), 5.0) == G
-        assert self.grant(book, B, START, tables(ME, B), 4.8 + F - 0.2) == pytest.approx(0.2)
+        assert self.grant(book, B, START, tables(ME, B), 4.95 + TIMING.horizon_s - 0.2) == pytest.approx(0.2)
 
     def test_rule_13_a_lease_counts_from_the_request(self) -> None:
         book = a_book()
-        book.record_echo("b", 4.8, 5.0)
+        book.record_echo("b", 4.95, 5.0)
         book.record_ping(B, START, 5.0)
         assert book.grant(B, START, tables(ME, B), 5.1, 5.0) == G
         assert book.records[B].end == pytest.approx(5.0 + K * G)

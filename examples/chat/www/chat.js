@@ -21,7 +21,8 @@ $("login").onsubmit = (event) => {
 };
 
 // This runs after the login and after each failover. Subscribe first, so that no message falls into a gap.
-async function onJoin(session, { role, node }) {
+async function onJoin(session, { user: name, role, node }) {
+  user.value = name; // a login may change the name, for example to lower case
   await session.subscribe("chat.on.message", ([message]) => show(message));
   await session.subscribe("chat.on.restart", loadHistory); // the backend's node may have died during a delivery
   loadHistory();

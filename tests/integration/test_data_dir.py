@@ -56,6 +56,15 @@ def test_logins_retained_events_and_histories_outlive_a_restart(tmp_path: Path) 
                 events = session.call("wamp.subscription.get_events", [subscription])[0]
                 assert [event["args"][0] for event in events] == [f"{height + 1} m" for height in range(number + 1)]
                 session.publish("com.sea.height", [f"{number + 2} m"], acknowledge=True, retain=True)
+        node.stop()
+        journal.write_bytes(journal.read_bytes().replace(b"1 m", b"9 m"))
+        node.expect_log("was damaged after byte")
+        node.launch().wait_until_serving()
+        assert [problem["kind"] for problem in node.status()["problems"]] == ["journal_damaged"]
+        assert log_in(door, cookie)[0] == "ticket"
+        with node.session() as session:
+            session.subscribe("com.sea.height", get_retained=True)
+            assert session.next(36)[4] == ["3 m"]
 
 
 def test_a_cluster_keeps_its_retained_events_when_all_voters_are_killed(tmp_path: Path) -> None:

@@ -49,6 +49,11 @@ def has_been_closed(transport: Any) -> bool:
     return _has_event(transport, _PEER_CLOSED)
 
 
+def has_been_reset(transport: Any) -> bool:
+    """Return True if a write to the connection would fail. Data that was received earlier can still be read."""
+    return _has_event(transport, select.POLLHUP)
+
+
 def has_unread_data(transport: Any) -> bool:
     """Return True if the kernel has received data, or a close, that this process has not read. False if unknown."""
     return _has_event(transport, select.POLLIN)

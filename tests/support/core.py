@@ -272,6 +272,8 @@ class RecorderClient:
         self.brought: Any = None  # the client's cookie
         self.kind = ("websocket", "json")
         self.examined: list[Callable[[bool], None]] | None = None  # pending probe callbacks, if a test collects them
+        self.stopped_sending = False
+        self.input_waits = False
         self.left = False  # the client has closed, but the router was not notified yet
 
     def send_frames(self, frames: list[bytes]) -> None:
@@ -284,6 +286,8 @@ class RecorderClient:
         raise AssertionError("nothing here can fail")
 
     def send(self, message: Any) -> None:
+        if self.stopped_sending:
+            return
         assert not self.finished, f"{message} behind the end"
         self.sent.append(message)
 
@@ -293,6 +297,13 @@ class RecorderClient:
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         self.send(Reconnect(message, clean))
         self.finished = True
+
+    def stop_sending(self, message: str) -> None:
+        self.close_for_reconnect(message, clean=True)
+        self.stopped_sending, self.group = True, None
+
+    def has_input(self) -> bool:
+        return self.input_waits
 
     def certificate(self) -> Any:
         return self.shown

@@ -56,6 +56,12 @@ class Client(Protocol):
         `message` if the transport can carry it.
         """
 
+    def stop_sending(self, message: str) -> None:
+        """Close like a clean `close_for_reconnect`, but handle the client's messages until it closes too."""
+
+    def has_input(self) -> bool:
+        """Return True if the node has received messages from the client that it has not handled yet."""
+
     def certificate(self) -> Certificate | None:
         """Return the verified certificate from the client's TLS handshake, or None."""
 

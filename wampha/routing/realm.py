@@ -39,6 +39,8 @@ from wampha.routing.readindex import ReadIndex
 from wampha.routing.realm_rules import RealmRules, ResumptionRules
 from wampha.routing.reconciler import Rows
 from wampha.routing.resume.session_state import SessionState
+from wampha.routing.rpc.away_callees import AwayCallees
+from wampha.routing.rpc.call_holds import CallHolds
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.rpc.holders import Holders
@@ -71,6 +73,8 @@ class RealmServices(NamedTuple):
     rows: Rows
     pending_requests: PendingRequests
     calls: Calls
+    call_holds: CallHolds
+    away_callees: AwayCallees
     event_store_writer: EventStoreWriter
     session_updates: SessionUpdates
     holders: Holders
@@ -140,6 +144,8 @@ class Realm:
             uris=uris,
             offers=self.offers,
             calls=services.calls,
+            holds=services.call_holds,
+            away=services.away_callees,
             procedures=self.procedures,
             timeout_unit_s=rules.timeout_unit_s,
             queue_max=rules.call_queue_max,
@@ -208,6 +214,7 @@ class Realm:
             self._apply_limits(session)
         self.uris.adapt(strict=rules.strict_uris)
         self.subscriptions.adapt(filtered=rules.filtered)
+        self.offers.finish_retiring()  # nothing checks their permissions again
         self.offers.reserve(rules.auth_procedures)
         self.retention.adapt(rules.histories)
         self.broker.has_histories = self.retention.has_histories
@@ -256,9 +263,7 @@ class Realm:
         if bounds == session.bounds:
             return
         session.bounds = bounds
-        if session.rate_limiter is not None:
-            session.rate_limiter.release()
-            session.rate_limiter = None
+        self.lift_rate_limit(session)
         if bounds.messages_per_s:
             session.rate_limiter = RateLimiter(
                 per_s=bounds.messages_per_s,
@@ -267,6 +272,13 @@ class Realm:
                 outbox=self._outbox,
                 counters=self._counters,
             )
+
+    @staticmethod
+    def lift_rate_limit(session: Session) -> None:
+        """Remove the session's rate limit, and resume its connection if the limit has paused it."""
+        if session.rate_limiter is not None:
+            session.rate_limiter.release()
+            session.rate_limiter = None
 
     def receive(self, session: Session, message: Any) -> None:
         """Handle a message from an open session, and answer a refused request with ERROR.
@@ -319,17 +331,6 @@ class Realm:
             if owner in self._behind:
                 raise NodeBehind(owner)
 
-    def settled(self, session: Session) -> bool:
-        """Remove the session's registrations. Return True if no request, event, or call from or to it is pending."""
-        self.offers.retire(session)
-        return not (
-            session.removals
-            or session.pending_requests
-            or session.invocations
-            or session.calls
-            or self.broker.holds_up(session)
-        )
-
     def adopt(
         self, session: Session, session_state: SessionState, former: Owner, decided: Callable[[int, bool], None]
     ) -> None:
@@ -363,8 +364,7 @@ class Realm:
 
     def leave(self, session: Session, *, moves: bool = False) -> None:
         """Remove all of a session's state from this realm. `moves` is True if the session continues on another node."""
-        if session.rate_limiter is not None:
-            session.rate_limiter.release()
+        self.lift_rate_limit(session)
         for pending_request in list(session.pending_requests):
             pending_request.withdraw()
         self.subscriptions.leave(session, moves=moves)

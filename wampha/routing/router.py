@@ -21,6 +21,8 @@ from wampha.routing.realm_rules import RealmRules, RealmTemplate
 from wampha.routing.realms import Realms
 from wampha.routing.reconciler import Rows
 from wampha.routing.relay import Relay
+from wampha.routing.rpc.away_callees import AwayCallees
+from wampha.routing.rpc.call_holds import CallHolds
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.holders import Holders
 from wampha.routing.sessions.client_handler import ClientHandler
@@ -62,6 +64,8 @@ class Router:
         self.singletons: Final = Singletons(ports, rows=self._rows)
         self._event_store_writer: Final = EventStoreWriter(ports)
         self.cluster_queries: Final = ClusterQueries(ports)
+        self._call_holds: Final = CallHolds(ports, calls=self._calls, cluster_queries=self.cluster_queries)
+        self._away_callees: Final = AwayCallees(ports, cluster_queries=self.cluster_queries)
         self.configuration_check: Final = ConfigurationCheck(ports, cluster_queries=self.cluster_queries)
         self._all_realms: Final = Realms(ports, host=self)
         self._realms: Final = self._all_realms.by_name
@@ -106,6 +110,8 @@ class Router:
             rows=self._rows,
             pending_requests=self._pending_requests,
             calls=self._calls,
+            call_holds=self._call_holds,
+            away_callees=self._away_callees,
             event_store_writer=self._event_store_writer,
             session_updates=self._session_updates,
             holders=self._holders,
@@ -215,7 +221,8 @@ class Router:
                     self.session_manager.node_gone(change.owner)
                 elif type(change) is CookieForgotten:
                     self.session_manager.logged_out(change.digest)
-        self._rows.applied(changes)
+        with self._call_holds.applying(changes):
+            self._rows.applied(changes)
         self._session_registry.applied(changes)
         self._meta.applied(changes)
         self._questions.retry()
@@ -260,6 +267,7 @@ class Router:
         self._event_store_writer.reset()
         self._questions.reset()
         answers = self._calls.clear(self._sessions.values())
+        self._call_holds.clear()
         self.cluster_queries.clear()
         self._holders.reset()
         self._read_index.reset()
@@ -273,7 +281,9 @@ class Router:
         self._session_updates.on_tick()
         self._event_store_writer.ticked()
         self._pending_requests.ticked()
-        self._calls.on_tick()
+        self._call_holds.on_tick()
+        self._away_callees.on_tick()
+        self._calls.queued.on_tick()
         self._questions.on_tick()
         self._read_index.applied()
         self._all_realms.ticked()

@@ -19,7 +19,7 @@ from wampha.messages.validation import SESSION_FORMS
 from wampha.routing.replies import CALL, INVOCATION
 from wampha.routing.sessions.end_reasons import LOST, Ending, EndReason
 from wampha.routing.sessions.slow_policy import SlowPolicy
-from wampha.sockets import address_of, close_system_socket
+from wampha.sockets import address_of, close_system_socket, has_unread_data
 from wampha.transport.connection_details import connection_details
 from wampha.transport.delivery import log_undelivered
 from wampha.transport.forwarded_client import ForwardedClient, forwarded_client
@@ -200,6 +200,10 @@ class ClientConnection:
             self.dataReceived(data, was_held=True)
         return sum(map(len, held))
 
+    def has_input(self) -> bool:
+        """Return True if received data waits to be handled, in this process or in the kernel."""
+        return self.phase is OPEN and (bool(self._held) or not self.flowing or has_unread_data(self.transport))
+
     def stop_flow(self) -> None:
         """Make `consume` stop after the current message. The caller must arrange a later call of `resume`."""
         self.flowing = False
@@ -320,6 +324,7 @@ class ClientConnection:
 
     def _wait_with(self, message: Any, later: RetryLater) -> None:
         self._set_pending(message)
+        self.outbox.input_waits = True
         self.service.backpressure.wait(self, later.awaited)
 
     def _retry_pending(self) -> bool:
@@ -490,6 +495,12 @@ class ClientConnection:
                 self.close_for_restart(message)
             else:
                 self.close_uncleanly()
+
+    def stop_sending(self, message: str) -> None:
+        """Start a clean close for a reconnect, but handle the client's messages until it closes too, or `finish`."""
+        if self.phase is Phase.OPEN:
+            self.outbox.group = None
+            self.close_for_restart(message)
 
     def closing(self) -> None:
         """Enter the phase CLOSING: stop routing input and sending messages."""

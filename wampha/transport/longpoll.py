@@ -418,6 +418,9 @@ class LongPollConnection(ClientConnection):
         if not self.flowing:
             self.hold_rest(b"")
 
+    def has_input(self) -> bool:
+        return super().has_input() or (self.phase is Phase.OPEN and bool(self._waiting))
+
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
         """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing, length-prefixed frame."""
         return frame[_PREFIX : _PREFIX + bytes_max]

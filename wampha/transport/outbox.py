@@ -22,7 +22,7 @@ from wampha.errors import WamphaError
 from wampha.logger import Logger
 from wampha.messages.headers import Unwanted, read_header
 from wampha.routing.sessions.slow_policy import ON_EVENTS_DROPPED, ON_SLOW, SlowPolicy
-from wampha.sockets import has_been_closed, over_tls, unacknowledged
+from wampha.sockets import has_been_closed, has_been_reset, over_tls, unacknowledged
 from wampha.transport.frames import FrameGroup
 from wampha.transport.slow_clients import BACKLOGS, Backlog, SlowClients
 from wampha.transport.write_batching import LARGE, WriteBatcher
@@ -39,6 +39,10 @@ class OutboxConnection(Protocol):
     def finish(self) -> None: ...
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None: ...
+
+    def stop_sending(self, message: str) -> None: ...
+
+    def has_input(self) -> bool: ...
 
     def describe(self) -> str: ...
 
@@ -80,6 +84,7 @@ class ClientOutbox:
     kind: tuple[str, str] = ("", "")  # transport and serializer, once both are known
     queue: list[bytes] | Backlog = attrs.Factory(list)  # or a slow client's backlog, whose `append` is for events only
     join: Callable[[Sequence[bytes]], bytes] = attrs.field(init=False, default=b"".join)
+    input_waits: bool = attrs.field(init=False, default=False)  # the client's messages may be waiting to be handled
     _backlog: Backlog | None = None  # None while the client keeps up
     _direct: bool = False
     _open: bool = True
@@ -136,6 +141,12 @@ class ClientOutbox:
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         self._connection.close_for_reconnect(message, clean=clean)
 
+    def stop_sending(self, message: str) -> None:
+        self._connection.stop_sending(message)
+
+    def has_input(self) -> bool:
+        return self._connection.has_input()
+
     def certificate(self) -> Certificate | None:
         return self._connection.certificate()
 
@@ -182,12 +193,20 @@ class ClientOutbox:
                 self.queue = [data]
                 return
         queue.clear()
-        if not self._open:
+        if not self._open or (self.input_waits and self._drop_if_reset()):
             return
         if self._direct:
             write_direct(self._transport, data)
         else:
             self._transport.write(data)
+
+    def _drop_if_reset(self) -> bool:
+        """Stop writing and return True if the client is gone: a failed write would discard the input that waits."""
+        if has_been_reset(self._transport):
+            self.drop()
+            return True
+        self.input_waits = self._connection.has_input()
+        return False
 
     def waiting(self) -> int:
         """Return the number of outgoing bytes in Twisted's buffer and the backlog. With TLS, only in the backlog."""

@@ -354,7 +354,10 @@ def test_rule_3_nothing_is_invoked_before_registered(cluster: Cluster) -> None:
     callee = cluster["b"].join()
     callee.register("p")
     cluster["b"].ledger.commit()
-    assert not_delivered(cluster, callee, invoke(cluster, callee))
+    assert invoke(cluster, callee) is None
+    assert callee.take() == []
+    cluster.commit()
+    assert [type(each).__name__ for each in callee.take()] == ["Registered", "Invocation"]
 
 
 def test_rule_3_nothing_is_invoked_after_unregister(cluster: Cluster) -> None:

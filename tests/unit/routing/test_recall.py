@@ -120,10 +120,10 @@ def test_a_recalled_call_skips_a_callee_that_loses_the_same_right(
     monkeypatch.setattr(policy_reload, "_LOOKED_AT_MAX", 1)
     node, user, other = node_and_user()
     user.registered("com.secret", invoke="first")
-    second = node.join()
-    second.registered("com.secret", invoke="first")
     user.client_leaves()
     other.call("com.secret", Payload.of(["secret"]))
+    second = node.join()
+    second.registered("com.secret", invoke="first")
     node.router.reconfigure(rules(permissions))
     node.run(0.2)
     assert payloads(second.take()) == []

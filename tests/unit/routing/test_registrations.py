@@ -80,10 +80,8 @@ def test_rule_22_registered_waits_until_every_possible_server_knows_the_row(node
     callee, caller = node.join(), node.join()
     callee.register("p")
     caller.call("p")
-    assert caller.one().error == "wamp.error.no_such_procedure"
-    assert callee.take() == [], "nothing is invoked before REGISTERED"
+    assert caller.take() == callee.take() == [], "the call waits for REGISTERED"
     node.ledger.claim()
-    caller.call("p")
     registered, invocation = callee.take()
     assert isinstance(registered, Registered)
     assert invocation.registration == registered.registration

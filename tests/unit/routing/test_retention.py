@@ -277,12 +277,14 @@ def test_events_published_before_the_session_ends_are_still_sent(place: Place) -
 
 
 def test_a_session_is_not_drained_before_its_publications_are_sent(place: Place) -> None:
-    client_handler = place.publisher.client_handler
-    assert client_handler.settled()
     place.publish(1)
-    assert not client_handler.settled()
+    node = place.cluster["a"]
+    node.router.drain(spread_s=0.0, answer_s=1.0, done=lambda: None)
+    node.clock.advance(0.1)
+    assert not place.publisher.client.finished
     place.cluster.settle()
-    assert client_handler.settled()
+    node.clock.advance(0.1)
+    assert place.publisher.client.finished
 
 
 def test_a_suspended_node_sends_nothing_until_it_serves_again() -> None:

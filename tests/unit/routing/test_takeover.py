@@ -358,18 +358,19 @@ def test_unsent_calls_of_a_caller_move_in_order(cluster: Cluster, caller_at: str
 
 
 @pytest.mark.parametrize("caller_at", ["a", "b", "c"])
-def test_an_unsent_call_does_not_follow_a_later_call_to_a_new_callee(cluster: Cluster, caller_at: str) -> None:
+def test_an_unsent_call_goes_to_the_callee_that_takes_over(cluster: Cluster, caller_at: str) -> None:
     callee, thief, caller = joined(cluster["a"]), cluster["a"].join(), cluster[caller_at].join()
     registered(cluster, callee, "p")
     callee.client_handler.lost()
     caller.call("p", number(1))
     run(cluster, 0.01)
-    registered(cluster, thief, "p", force_reregister=True)
+    thief.register("p", force_reregister=True)
+    cluster.commit()
     caller.call("p", number(2))
     run(cluster, 0.01)
-    moved(cluster, "b", callee)
-    assert numbers(thief.take()) == [2]
-    assert [error.error for error in caller.take()] == ["wamp.error.unavailable"]
+    assert moved(cluster, "b", callee).opening[2:] == []  # only WELCOME and the revocation
+    assert numbers(thief.take()[1:]) == [1, 2]
+    assert caller.take() == []
 
 
 def test_a_call_during_a_move_reaches_the_callee_or_is_refused_as_not_sent(cluster: Cluster) -> None:

@@ -36,6 +36,12 @@ class Unconnected(Client):
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         pass
 
+    def stop_sending(self, message: str) -> None:
+        pass
+
+    def has_input(self) -> bool:
+        return False
+
     def certificate(self) -> None:
         return None
 

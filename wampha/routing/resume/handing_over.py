@@ -110,6 +110,8 @@ class _HandOff:
 class Coordinator(ResumableEnder, Protocol):
     def is_arriving(self, session: int) -> bool: ...
 
+    def finish_first(self, resumption: Resumption) -> bool: ...
+
     def supersede(self, resumption: Resumption) -> None: ...
 
     def migrate_out(self, session: Session) -> None: ...
@@ -179,6 +181,9 @@ class HandOffs:
             return TakeSessionAnswer()
         if session.moving or not self._ledger.serving():
             return TakeSessionAnswer(busy=True)
+        calls_pending = session.departure is not None and session.departure.awaits_answers(self._clock.now())
+        if self._coordinator.finish_first(resumption) or calls_pending:
+            return TakeSessionAnswer(busy=True, finishing=True)
         if ask.session in self._hand_offs:  # left over from an earlier migration; the session has returned since
             self._forget(self._hand_offs[ask.session])
         self._coordinator.supersede(resumption)

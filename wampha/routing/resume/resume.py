@@ -35,6 +35,8 @@ from wampha.routing.sessions.session_registry import SessionRegistry, join_of
 from wampha.state.commands import Owner
 from wampha.state.session_updates import Modify
 
+_INPUT_POLL_S: Final = 0.1  # between checks whether a replaced connection still has input
+
 
 class Manager(SessionEnder, Protocol):
     """The methods of `SessionManager` that resuming needs."""
@@ -63,6 +65,7 @@ class ResumeCoordinator:
     ) -> None:
         """`sessions` and `connections` are the manager's own tables, which this class changes too."""
         self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
         self._session_registry: Final = session_registry
         self._calls: Final = calls
         self._all_realms: Final = realms
@@ -127,7 +130,7 @@ class ResumeCoordinator:
     def resume(self, hello: Any, connection: Connection) -> None:
         """Resume the session that HELLO names on `connection`. Fetch it first if it is on another node.
 
-        Raises SessionRefused, or calls the connection's `resumed` or `refused`, now or later.
+        Raises SessionRefused, or calls the connection's `resumed`, `refused` or `resume_later`, now or later.
         """
         session, realm = self._sessions.get(hello.resume_session), self._all_realms.find(hello.realm)
         if session is None and realm is not None and realm.resumption is not None:
@@ -143,6 +146,9 @@ class ResumeCoordinator:
         resumption, used = self._resumptions.opened_by(session, hello)
         assert session is not None, "a valid token belongs to a session"
         check_resume(session, connection.listener_auth)
+        if self.finish_first(resumption):
+            connection.resume_later(hello)
+            return
         self.supersede(resumption)
         self._session_registry.came(session, join_of(session, connection.client.describe()))
         session.features = ClientFeatures.of(hello.roles, undeclared=self._realms[session.realm].undeclared)
@@ -170,14 +176,33 @@ class ResumeCoordinator:
         self._audit.record("detached", fields)
         session.connection = None
         self._session_registry.detached(session)
+        self._realms[session.realm].dealer.callees.mark_away(session)
+
+    def detached(self) -> list[Session]:
+        return self._resumptions.detached()
 
     def may_move(self, session: Session | None) -> bool:
         """Return True if the session is resumable and another node is up to take it over."""
         return session is not None and session.resumable and len(self._ledger.tables.up) > 1
 
+    def prepare_move(self, session: Session) -> None:
+        """Send a drained session no new INVOCATIONs. Calls go to other callees, or wait for the session's next node."""
+        self._resumptions.by_session[session].session_outbox.postpone_invocations(after=session.invoked)
+        self._realms[session.realm].dealer.callees.mark_away(session)
+
+    def cancel_move(self, session: Session) -> None:
+        """Send the INVOCATIONs that `prepare_move` has postponed, if any."""
+        if session.resumable:
+            self._resumptions.by_session[session].session_outbox.release_invocations()
+
+    def has_sent_invocations(self, session: Session) -> bool:
+        """Return True if a resumable session has unanswered INVOCATIONs that its client has received."""
+        unsent = self._resumptions.by_session[session].session_outbox.unsent_invocations()
+        return not unsent.issuperset(session.invocations)
+
     def awaits_migrations(self) -> bool:
-        """Return True if a drain should wait: sessions are detached or migrating, and another node could take them."""
-        return len(self._ledger.tables.up) > 1 and bool(self._resumptions.detached() or self._hand_offs.under_way)
+        """Return True if a drain should wait: resumable sessions are left, and another node could take them."""
+        return len(self._ledger.tables.up) > 1 and bool(self._resumptions.by_session or self._hand_offs.under_way)
 
     def end(self, session: Session, ending: Ending) -> None:
         """End a session, with or without a connection. Do nothing if it has already ended."""
@@ -221,6 +246,28 @@ class ResumeCoordinator:
             self._session_killer.expel([(session, ending)])
         return ending is None
 
+    def finish_first(self, resumption: Resumption) -> bool:
+        """Return True if the session cannot be resumed yet, because its old connection has unhandled input.
+
+        That input may wait for a rate limit. From now on the old connection gets no messages, and it is closed when its
+        input is handled.
+        """
+        previous = resumption.session.connection
+        if previous is None or not previous.client.has_input():
+            return False
+        if resumption.session_outbox.mute():
+            self._close_after_input(resumption, previous)
+        return True
+
+    def _close_after_input(self, resumption: Resumption, previous: Connection) -> None:
+        if resumption.session.connection is not previous:
+            return
+        if previous.client.has_input():
+            self._clock.call_later(_INPUT_POLL_S, self._close_after_input, resumption, previous)
+        else:
+            self.supersede(resumption)
+            self.lost(previous, resumption.session, proved=False)
+
     def supersede(self, resumption: Resumption) -> None:
         """Close the session's old connection, if any, because its client resumes on a new one. The session stays."""
         previous = resumption.session.connection
@@ -242,6 +289,7 @@ class ResumeCoordinator:
     ) -> None:
         realm = self._realms[session.realm]
         session.connection = connection
+        realm.dealer.callees.mark_present(session)
         self._cookies.on_resume(session, connection.client.cookie())
         if realm.rules.sessions_like_crossbar:
             headers = connection_details(connection.client.connection_details())

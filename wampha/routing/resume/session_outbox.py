@@ -4,6 +4,8 @@
     detached    messages are queued in order, up to a limit; the realm's `slow_clients` policy applies
     replaying   there is a connection, but older messages are still queued; new ones go behind them
 
+While a node drains the session, new INVOCATIONs are *postponed*: they wait for the session's next connection.
+
 Other sessions have no such outbox, and send directly to their connection.
 """
 
@@ -107,6 +109,7 @@ def _size(message: Any) -> int:
 
 _REPLAYED_MAX: Final = 500  # messages per event-loop iteration, about 5 ms
 _SLOW_S: Final = 0.05  # delay before replaying more to a slow client
+_OF_CALLEE: Final = (Invocation, Interrupt)
 
 
 class _Unframed:
@@ -151,13 +154,28 @@ _NO_OWNER: Final = _NoOwner()
 class SessionOutbox:
     """The `ports.Client` of a resumable session. It wraps the current connection, if there is one."""
 
-    __slots__ = ("_client", "_clock", "_owner", "_timer", "_waiting_messages", "ended", "queue", "sent")
+    __slots__ = (
+        "_client",
+        "_clock",
+        "_last_invocation",
+        "_muted",
+        "_owner",
+        "_postponed",
+        "_timer",
+        "_waiting_messages",
+        "ended",
+        "queue",
+        "sent",
+    )
 
     def __init__(self, *, client: Client | None, policy: SlowPolicy, owner: QueueOwner, clock: Clock) -> None:
         self.queue: Final[list[Any]] = []  # events of this event-loop iteration: frames to send, then messages to queue
         self.sent = 0  # messages passed to the session's connections, without WELCOME
         self._client = client
         self._waiting_messages: Final = WaitingMessages(policy)
+        self._muted: Client | None = None  # a connection that gets no more messages, but still has input
+        self._postponed: WaitingMessages | None = None  # INVOCATIONs and INTERRUPTs with ids above `_last_invocation`
+        self._last_invocation = 0
         self._owner = owner
         self._clock: Final = clock
         self._timer: Cancellable | None = None  # continues a replay
@@ -188,7 +206,11 @@ class SessionOutbox:
         client = self._client
         if self.ended:
             return
-        if client is None or self._waiting_messages or client.group is None:
+        postponed = self._postponed
+        if postponed is not None and type(message) in _OF_CALLEE and message.request > self._last_invocation:
+            if not postponed.add(message, self._owner.room_bytes):
+                self.release_invocations()
+        elif client is None or self._waiting_messages or client.group is None:
             self._keep(message)
         else:
             self.sent += 1
@@ -215,11 +237,13 @@ class SessionOutbox:
         self.flush()
         unsent = 0 if self._client is None else self._client.recall(unwanted)
         self.sent -= unsent  # recalled messages no longer count as sent
-        held = self.held
-        if held:
-            self._waiting_messages.remove(lambda each: (header := header_of(each)) is not None and unwanted(header))
-            self._owner.held()
-        return unsent + held - self.held
+        for queue in (self._waiting_messages, self._postponed):
+            if queue:
+                unsent += len(queue)
+                queue.remove(lambda each: (header := header_of(each)) is not None and unwanted(header))
+                unsent -= len(queue)
+                self._owner.held()
+        return unsent
 
     def failed(self) -> None:
         """Fail the connection and end the session after an error in `flush`, because messages may be missing."""
@@ -235,6 +259,14 @@ class SessionOutbox:
         if self._client is not None:
             self._client.close_for_reconnect(message, clean=clean)
 
+    def stop_sending(self, message: str) -> None:
+        if self._client is not None:
+            self._client.stop_sending(message)
+
+    def has_input(self) -> bool:
+        client = self._client or self._muted
+        return client is not None and client.has_input()
+
     def certificate(self) -> Certificate | None:
         return None if self._client is None else self._client.certificate()
 
@@ -242,7 +274,8 @@ class SessionOutbox:
         return no_channel(binding) if self._client is None else self._client.channel_data(binding)
 
     def connection_details(self) -> Mapping[str, Any]:
-        return {} if self._client is None else self._client.connection_details()
+        client = self._client or self._muted
+        return {} if client is None else client.connection_details()
 
     def cookie(self) -> BrowserCookie | None:
         return None if self._client is None else self._client.cookie()
@@ -280,7 +313,27 @@ class SessionOutbox:
 
     def unsent_invocations(self) -> set[int]:
         """Return the request ids of the queued INVOCATIONs."""
-        return {message.request for message in self._waiting_messages if type(message) is Invocation}
+        messages = (*self._waiting_messages, *(self._postponed or ()))
+        return {message.request for message in messages if type(message) is Invocation}
+
+    def postpone_invocations(self, *, after: int) -> None:
+        """Keep the INVOCATIONs with ids above `after` until `detach`, or until they exceed the queue's limit."""
+        if self._client is not None:
+            self._postponed, self._last_invocation = WaitingMessages(SlowPolicy.DISCONNECT), after
+
+    def release_invocations(self) -> None:
+        """Send or queue the postponed INVOCATIONs, and postpone no more."""
+        postponed, self._postponed = self._postponed, None
+        while postponed:
+            self._put(postponed.take())
+
+    def mute(self) -> bool:
+        """Queue all further messages although the connection stays open. Return False if they are queued already."""
+        client = self._client
+        if client is not None:
+            self.detach()
+            self._muted = client
+        return client is not None
 
     def take(self) -> Any:
         """Remove and return the oldest queued message. The queue must not be empty."""
@@ -291,7 +344,7 @@ class SessionOutbox:
     def discard_invocations(self) -> None:
         """Discard the queued INVOCATIONs and INTERRUPTs, whose calls were rerouted or ended by a migration."""
         self.flush()
-        self._waiting_messages.remove(lambda message: type(message) in (Invocation, Interrupt))
+        self._waiting_messages.remove(lambda message: type(message) in _OF_CALLEE)
         self._owner.held()
 
     def prepend(self, messages: Iterable[Any]) -> None:
@@ -310,8 +363,9 @@ class SessionOutbox:
     def detach(self) -> None:
         """Queue all further messages. Messages that the old connection already got are not sent again."""
         self.flush()
-        self._client = None
+        self._client = self._muted = None
         self._stop()
+        self.release_invocations()
 
     def attach(self, client: Client) -> None:
         """Replay the queued messages to a new connection in order, then send new messages directly."""
@@ -330,6 +384,7 @@ class SessionOutbox:
         self.flush()
         self.ended = True
         self._stop()
+        self._postponed = None
         self._waiting_messages.clear()
         self._owner.held()
         self._owner = _NO_OWNER

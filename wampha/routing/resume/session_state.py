@@ -103,6 +103,7 @@ class TakeSessionAnswer(msgspec.Struct, frozen=True, array_like=True):
     session_state: SessionState | None = None
     elsewhere: Owner | None = None  # the node that the session has migrated to
     busy: bool = False  # the session is migrating, or the node does not serve
+    finishing: bool = False  # with `busy`: its earlier messages or calls are not done yet, so ask again soon
 
 
 class WaitingPiece(msgspec.Struct, frozen=True, array_like=True):

@@ -131,7 +131,10 @@ class Takeovers:
         answer: TakeSessionAnswer | None = query_result.answers.get(takeover.owner)
         if not self._wanted(takeover):
             return
-        if answer is None or answer.busy:
+        if answer is not None and answer.finishing:
+            self._forget(takeover)
+            takeover.connection.resume_later(takeover.hello)
+        elif answer is None or answer.busy:
             self._refuse(takeover, SessionUnavailable(Unavailable.uri, _TRY_AGAIN))
         elif answer.session_state is not None:
             # Messages that the client already got at its old node may be in flight to here; let them pass first.

@@ -47,7 +47,6 @@ class Calls:
         self._loads: Final[dict[int, int]] = {}  # index of a remote callee -> pending calls from this node
         self._incoming: Final[dict[Owner, dict[int, IncomingCall]]] = {}  # caller's node -> number -> call
         self.queued: Final = QueuedCalls(ports)
-        self._retries: list[tuple[PendingCall, Callable[[PendingCall], None]]] = []  # to retry on the next tick
         self._number = 0  # number of the last forwarded call; never reused
         self._opened = 0  # number of calls so far
 
@@ -78,21 +77,11 @@ class Calls:
         elif len(last_calls) > pending.caller.bounds.calls:
             last_calls.clear()
             last_calls[_ANY_CALLEE] = (self._opened - 1, None)
+            pending.preceded_by = None
+        else:
+            pending.preceded_by = last_calls.get(callee.session)
         last_calls[callee.session] = (pending.order, callee.owner)
         return True
-
-    def retry_later(self, pending: PendingCall, retry: Callable[[PendingCall], None]) -> None:
-        """Pass the call to `retry` in the next `on_tick`, within 100 ms, unless it has ended. Clear its target."""
-        pending.target = None
-        self._retries.append((pending, retry))
-
-    def on_tick(self) -> None:
-        """Run the `retry_later` retries. Deliver the calls that wait for this node's lease, or refuse overdue ones."""
-        retries, self._retries = self._retries, []
-        for pending, retry in retries:
-            if not pending.ended:
-                retry(pending)
-        self.queued.on_tick()
 
     def set_timeout(self, pending: PendingCall, seconds: float) -> None:
         """Set the time that the call may wait for its first result, and between progressive results."""
@@ -155,6 +144,10 @@ class Calls:
         if target is not None and target.concurrency:
             self._loads[target.index] = self._loads.get(target.index, 0) + 1
         return self._number
+
+    def outgoing(self, owner: Owner) -> Iterable[PendingCall]:
+        """Return the pending calls that were forwarded to node `owner`."""
+        return self._outgoing.get(owner, {}).values()
 
     def load(self, callee: Callee) -> int:
         """Count this node's pending calls to a remote callee. Return 0 if the callee has no concurrency limit."""
@@ -376,6 +369,13 @@ class Calls:
                     self._stop(pending, SKIP, Canceled.uri)
                 self._end(pending)
         return answers
+
+
+def forget_attempt(pending: PendingCall, callee: Callee | None) -> None:
+    """Undo `record_attempt` for a call that `callee` never got. Undo a caller's later calls first."""
+    last_calls = pending.caller.last_calls
+    if callee is not None and last_calls is not None and last_calls.get(callee.session, _NEVER)[0] == pending.order:
+        last_calls[callee.session] = pending.preceded_by or _NEVER
 
 
 def _overtaken(pending: PendingCall, callee: Callee, last_calls: Mapping[int, tuple[int, Owner | None]]) -> bool:

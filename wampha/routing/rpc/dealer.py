@@ -22,6 +22,8 @@ from wampha.routing.details import call_details, details_for_callee
 from wampha.routing.meta.procedures import Procedures
 from wampha.routing.ports import Ports
 from wampha.routing.replies import payload_options
+from wampha.routing.rpc.away_callees import AwayCallees
+from wampha.routing.rpc.call_holds import CallHolds
 from wampha.routing.rpc.calls import KILLNOWAIT, Calls, canceled_by_caller
 from wampha.routing.rpc.invocation_policy import RoundRobin
 from wampha.routing.rpc.invocations import Callees
@@ -44,6 +46,8 @@ class Dealer:
         uris: UriRules,
         offers: Offers,
         calls: Calls,
+        holds: CallHolds,
+        away: AwayCallees,
         procedures: Procedures,
         timeout_unit_s: float | None,
         queue_max: int = 0,
@@ -60,17 +64,22 @@ class Dealer:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._calls: Final = calls
+        self._holds: Final = holds
+        self._holding: Final = holds.by_caller
+        self._away: Final = away
         self._procedures: Final = procedures
         self.timeout_unit_s = timeout_unit_s
         self._active: Final = offers.active
         self._round_robin: Final = RoundRobin(ports.ids)
         self.callees: Final = Callees(
-            ports, realm=realm, uris=uris, offers=offers, calls=calls, queue_max=queue_max, dealer=self
+            ports, realm=realm, uris=uris, offers=offers, calls=calls, away=away, queue_max=queue_max, dealer=self
         )
         self._send: Final = self.callees.send
+        self._early: Final = self.callees.early
 
     def leave(self, session: Session) -> None:
         """End the calls that an ended session made. Fail those that it was serving, or reroute them if repeatable."""
+        self._away.discard(session)
         self._calls.caller_left(session)
         self.callees.leave(session)
 
@@ -92,10 +101,30 @@ class Dealer:
             raise Unavailable(
                 f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later."
             )
+        if caller.departure is not None and caller.departure.refuses_calls and not caller.invocations:
+            raise Unavailable("This node is being stopped; the call was not delivered. Repeat it after reconnecting.")
         pending = self._calls.open(caller, call, details)
         if options and (timeout := options.get("timeout", 0)):
             self._calls.set_timeout(pending, timeout * self._timeout_unit_s(caller))
-        self._route(pending)
+        if not (self._holding and self._hold(pending)):
+            self._route(pending)
+
+    def route_held(self, pending: PendingCall) -> None:
+        if not self._hold(pending):  # an earlier call may have been held again
+            self._route(pending)
+
+    def _hold(self, pending: PendingCall) -> bool:
+        """Hold a call and return True if earlier calls of its caller may be returned to this node (`call_holds.py`)."""
+        registration = self._registration(pending.call.procedure)
+        if registration is None or not _may_wait(pending) or not self._holds.applies(pending, registration):
+            return False
+        if not pending.attempts:  # from now on, later calls may overtake it
+            pending.attempts = 1
+            pending.caller.last_calls = pending.caller.last_calls or {}
+        elif pending.target is not None:  # it was returned, and may try that callee again
+            pending.failed_attempts().forget_absent((pending.target,))
+        self._holds.add(pending, registration, self)
+        return True
 
     def refused(self, caller: Session, call: Call) -> None:
         """If the refused CALL starts a progressive call, ignore its later parts when they arrive."""
@@ -171,6 +200,7 @@ class Dealer:
             if offer is not None and offer.never_reroutes and pending.caller.last_calls is None:
                 pending.target = target
                 pending.attempts += 1
+                pending.registration = registration.id
                 reason = self._invoke_local(pending, offer, waits=False)
             else:
                 reason = self._try_callee(pending, registration, target, waits=False)
@@ -184,10 +214,14 @@ class Dealer:
 
     def _search(self, pending: PendingCall, registration: Registration) -> None:
         """Try callees until one takes the call, else send ERROR. Needed with several callees, limits or a retry."""
-        callees, full = registration.callees, partial(self._full, registration.id)
+        present, full = self._away.present(registration.callees), partial(self._full, registration.id)
         while pending.attempts < self._limits.call_attempts_max:
+            usable = present if pending.refusals is None else pending.refusals.queueable(present)
+            callees = present if usable else registration.callees
             free, waits = candidates(callees, pending.refusals, full=full, queues=self.callees.queue_max > 0)
             if not free:
+                if self._retry_later(pending):
+                    return
                 pending.failed_attempts().mark_rest_full(callees)
                 break
             target = self._choose(registration, free)
@@ -198,6 +232,25 @@ class Dealer:
         else:
             self._counters.add("call_attempts_reached")
         self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
+
+    def _retry_later(self, pending: PendingCall, *, returned: bool = False) -> bool:
+        """Hold the call and return True if the table is outdated: it lists a callee that its node reported absent.
+
+        A call that was just `returned` tries the other callees first, if this node serves.
+        """
+        registration = self._registration(pending.call.procedure)
+        if registration is None or not _may_wait(pending):
+            return False
+        if returned and registration.callees != (pending.target,) and self._ledger.serving():
+            return False
+        listed = [callee for callee in registration.callees if returned or callee.owner != self._ledger.owner]
+        absent = pending.failed_attempts().forget_absent(listed)
+        if not absent:
+            return False
+        if pending.target not in absent:  # it may have got the call, so later calls must count as overtaking it
+            pending.target = None
+        self._holds.add_until_tick(pending, registration, self)
+        return True
 
     def _choose(self, registration: Registration, free: list[Callee]) -> Callee:
         rows = self._ledger.tables.registrations[self._realm]
@@ -227,6 +280,9 @@ class Dealer:
             pending.failed_attempts().may_wait = True
         if target.owner == self._ledger.owner:
             offer = self._active.get((registration.id, target.session))
+            if offer is None and _may_wait(pending):
+                offer = self.callees.unacknowledged(pending.call.procedure, target.session)
+            pending.registration = registration.id
             # A reload that revoked the previous callee's permission may have revoked this callee's too.
             if pending.attempts > 1 and offer is not None and not may_serve(offer.session, pending.call.procedure):
                 return NotTaken.ABSENT
@@ -245,7 +301,7 @@ class Dealer:
                 return None
             if BINARY in details:
                 payload = payload.readable(takes_binary=offer.session.features.callee_takes_binary)
-        if offer.slots is None:
+        if offer.slots is None and offer.id and not self._early:
             self._send(offer, pending, details, payload)
             return None
         if self.callees.deliver(offer, pending, details, payload, waits=waits):
@@ -308,11 +364,10 @@ class Dealer:
             self._calls.refuse(pending, callee_lost())
             return
         refusals = pending.failed_attempts()
-        if reason is NotTaken.ABSENT and self._is_table_outdated(pending):
-            self._calls.retry_later(pending, self._try_again)
-            return
         refusals.add(pending.target, reason)
         serving = self._ledger.serving()
+        if reason is NotTaken.ABSENT and (self._hold(pending) or self._retry_later(pending, returned=True)):
+            return
         if serving and pending.parts == 1 and not refusals.begun:
             self._counters.add("calls_rerouted")
             self._route(pending)
@@ -320,23 +375,6 @@ class Dealer:
             self._calls.refuse(pending, refusals.error(pending.call.procedure))
         else:
             self._calls.refuse(pending, Unavailable("This node is not serving now; no callee got the call. Try again."))
-
-    def _is_table_outdated(self, pending: PendingCall) -> bool:
-        """Return True to retry the call later: the table still lists only the callee that its node reported absent.
-
-        A progressive call never waits, because its later parts would have to be queued too.
-        """
-        if pending.more or pending.parts > 1:
-            return False
-        registration = self._registration(pending.call.procedure)
-        callees = () if registration is None else registration.callees
-        return callees == (pending.target,) and pending.attempts < self._limits.call_attempts_max
-
-    def _try_again(self, pending: PendingCall) -> None:
-        if self._ledger.serving():
-            self._route(pending)
-        else:
-            self._calls.retry_later(pending, self._try_again)
 
     def cancel(self, caller: Session, cancel: Cancel) -> None:
         """Handle CANCEL. Ignore it if the call has ended, because CANCEL and the answer may cross."""
@@ -371,6 +409,11 @@ class Dealer:
 
     def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
         self._calls.error(pending, payload_options(details), error, _readable(pending, details, payload))
+
+
+def _may_wait(pending: PendingCall) -> bool:
+    """Return False for a progressive call: its later parts would have to wait too, without a memory limit."""
+    return not pending.more and pending.parts == 1
 
 
 def _not_delivered(reason: str, may_wait: bool) -> NotTaken:

@@ -18,6 +18,7 @@ from wampha.errors import (
     Unavailable,
     WampError,
 )
+from wampha.messages.headers import Header
 from wampha.messages.model import NO_OPTIONS, Error, Invocation, Options, Yield
 from wampha.messages.options import BINARY
 from wampha.messages.payload import NOTHING, Payload
@@ -27,12 +28,18 @@ from wampha.routing import replies
 from wampha.routing.details import details_for_callee
 from wampha.routing.ports import Ports
 from wampha.routing.replies import error_payload
+from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.calls import KILLNOWAIT, Calls
+from wampha.routing.rpc.early_calls import EarlyCall, EarlyCalls
 from wampha.routing.rpc.queued_calls import not_delivered
 from wampha.routing.rpc.registrations import Offer, Offers
 from wampha.routing.rpc.rerouting import NotTaken
-from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
+from wampha.routing.sessions.session import IncomingCall, PendingCall, Session
+from wampha.state.apply_registrations import SINGLE
 from wampha.state.commands import Owner
+
+# The URI with which a node reports each reason for returning a call.
+_REASONS: Final = {NotTaken.ABSENT: "", NotTaken.SUSPENDED: Unavailable.uri, NotTaken.FULL: ConcurrencyReached.uri}
 
 
 class LocalDealer(Protocol):
@@ -58,6 +65,7 @@ class Callees:
         uris: UriRules,
         offers: Offers,
         calls: Calls,
+        away: AwayCallees,
         queue_max: int,
         dealer: LocalDealer,
     ) -> None:
@@ -68,10 +76,14 @@ class Callees:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._active: Final = offers.active
+        self._offers: Final = offers
         self._calls: Final = calls
+        self._away: Final = away
+        self.early: Final[dict[Session, EarlyCalls]] = {}  # by callee
+        self.unacknowledged: Final = offers.unacknowledged
         self.queue_max = queue_max  # calls that may wait for one callee with a `concurrency` limit
         self._dealer = dealer
-        offers.attach(freed=self._fill_slots, forgotten=self._reroute_queued)
+        offers.attach(self)
 
     def release(self) -> None:
         """Break the reference cycle with the dealer. Called when the realm is dropped."""
@@ -87,7 +99,9 @@ class Callees:
         if self._calls.queued:
             self._calls.queued.release()  # queued calls arrived before this one
         offer = self._active.get((invoke.registration, invoke.callee))
-        if offer is None or not self._owns(offer):
+        if offer is None and "progress" not in invoke.details:
+            offer = self.unacknowledged(invoke.procedure, invoke.callee)
+        if offer is None or not (self._owns(offer) or offer.retired or offer.is_pending()):
             self._outbox.forward(source, not_delivered(invoke.call))
             return
         details, payload = invoke.details, invoke.payload
@@ -100,6 +114,7 @@ class Callees:
             if BINARY in details:
                 payload = payload.readable(takes_binary=offer.session.features.callee_takes_binary)
         served = IncomingCall(source, invoke.call)
+        served.registration = invoke.registration
         if self.deliver(offer, served, details, payload, waits=invoke.waits):
             self._calls.add_incoming(served)
         else:
@@ -132,9 +147,16 @@ class Callees:
         self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload, *, waits: bool
     ) -> bool:
         """Send the INVOCATION. If no slot is free, queue it if `waits` is set and there is room, else return False."""
+        if (self.early or not offer.id) and self._queue_early(offer, work, EarlyCall(offer, details, payload, waits)):
+            return True
+        return self._deliver_registered(offer, work, details, payload, waits)
+
+    def _deliver_registered(
+        self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload, waits: bool
+    ) -> bool:
         slots = offer.slots
         if slots is not None and slots.queue:
-            self._fill_slots(offer)  # queued calls arrived before this one
+            self.fill_slots(offer)  # queued calls arrived before this one
         if slots is not None and (slots.full or slots.queue):
             # Queueing a progressive call would queue its later parts too, without a memory limit.
             if not waits or "progress" in details or len(slots.queue) >= self.queue_max:
@@ -154,7 +176,7 @@ class Callees:
             offer.slots.take(session, request)
         session.client.send(Invocation(request, offer.id, details, payload))
 
-    def _fill_slots(self, offer: Offer) -> None:
+    def fill_slots(self, offer: Offer) -> None:
         """Deliver the oldest queued calls up to the callee's concurrency limit, once this node serves (rule 2)."""
         slots = offer.slots
         assert slots is not None, "only an offer with a concurrency limit has a queue"
@@ -166,11 +188,87 @@ class Callees:
             details, payload = slots.dequeue(work)
             self.send(offer, work, details, payload)
 
-    def _reroute_queued(self, slots: ConcurrencySlots) -> None:
-        """Reroute the calls that waited for a concurrency slot of a registration that has ended."""
-        for work in list(slots.queue):
-            slots.dequeue(work)
-            self._reroute(work)
+    def _queue_early(self, offer: Offer, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
+        """Queue a call and return True if it or an earlier call waits for the callee's REGISTERED."""
+        early = self.early.get(offer.session)
+        if early is not None and (early.full or "progress" in call.details):  # it cannot wait behind the others
+            del self.early[offer.session]
+            for each in list(early.queue):
+                early.dequeue(each)
+                self._reroute(each)
+        if not (offer.is_pending() or offer.session in self.early):
+            return False
+        self.early.setdefault(offer.session, EarlyCalls()).enqueue(work, call)
+        return True
+
+    def offer_decided(self, offer: Offer) -> None:
+        """Deliver or reroute the calls that waited for a REGISTER. Called when it is acknowledged or has ended."""
+        session = offer.session
+        while (early := self.early.get(session)) is not None:
+            work = next(iter(early.queue), None)
+            if work is None:
+                del self.early[session]
+                return
+            waited_for = early.queue[work].offer
+            if waited_for.is_pending() and self._offers.has(waited_for):
+                return
+            _, details, payload, waits = early.dequeue(work)
+            if self._active.get((work.registration, session.id)) is not waited_for or not self._ledger.serving():
+                self._reroute(work)
+            elif not self._deliver_registered(waited_for, work, details, payload, waits):
+                self._reroute(work, NotTaken.FULL)
+
+    def offer_ended(self, offer: Offer) -> None:
+        """Reroute the calls that wait for a registration that has ended. After UNREGISTER, INVOCATIONs stay queued."""
+        self._return_waiting(offer, NotTaken.ABSENT, recall=offer.replaced)
+        self.offer_decided(offer)
+
+    def mark_away(self, session: Session) -> None:
+        """Prefer other callees for the shared procedures of a resumable session that is disconnected or drained."""
+        if any(offer.terms.policy != SINGLE for offer in self._offers.of(session)):
+            self._away.add(session, self)
+
+    def mark_present(self, session: Session) -> None:
+        self._away.discard(session)
+
+    def return_shared_calls(self, session: Session) -> None:
+        """Reroute the calls that wait for a disconnected session, if a connected callee shares their procedure."""
+        if session.departure is not None or not session.invocations:  # a drained session resumes in a moment
+            return
+        for offer in self._offers.of(session):
+            row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
+            if row is not None and self._away.present(row.callees):
+                self._return_waiting(offer, NotTaken.SUSPENDED, recall=True)
+
+    def _return_waiting(self, offer: Offer, reason: NotTaken, *, recall: bool) -> None:
+        """Reroute a registration's calls that wait for a slot or, with `recall`, for a connection. Keep their order."""
+        session, slots = offer.session, offer.slots
+        queued = [] if slots is None else list(slots.queue)
+        if slots is not None:
+            for work in queued:
+                slots.dequeue(work)
+        unsent = self._recall(offer) if recall else []
+        for work in unsent:
+            del session.invocations[work.invocation]
+            session.release_slot(work.invocation)
+        for work in (*unsent, *queued):
+            self._reroute(work, reason)
+
+    @staticmethod
+    def _recall(offer: Offer) -> list[PendingCall | IncomingCall]:
+        """Remove a registration's queued INVOCATIONs from a resumable session's outbox, and return their calls."""
+        session, recalled = offer.session, list[PendingCall | IncomingCall]()
+
+        def unwanted(header: Header) -> bool:
+            work = session.invocations.get(header.request)
+            if work is None or header.id != offer.id or "progress" in work.invocation_details:
+                return False
+            recalled.append(work)
+            return True
+
+        if session.resumable and session.invocations:
+            session.client.recall(unwanted)
+        return sorted(recalled, key=lambda work: work.invocation)
 
     def invoke_more(self, served: IncomingCall, part: InvokeMore) -> None:
         """Deliver a later part of another node's call. End the call if this node does not serve (protocol rule 2)."""
@@ -276,13 +374,13 @@ class Callees:
             if work is not None:
                 self._reroute(work)
 
-    def _reroute(self, work: PendingCall | IncomingCall) -> None:
+    def _reroute(self, work: PendingCall | IncomingCall, reason: NotTaken = NotTaken.ABSENT) -> None:
         """Return a call that its callee never received to the caller's dealer, which may try another callee."""
         self._calls.release(work)
         if isinstance(work, IncomingCall):
-            self._outbox.forward(work.source, not_delivered(work.number))
+            self._outbox.forward(work.source, not_delivered(work.number, _REASONS[reason]))
         else:
-            self._dealer.declined(work, NotTaken.ABSENT)
+            self._dealer.declined(work, reason)
 
     def cancel_progressive(self, callee: Session, work: PendingCall | IncomingCall) -> None:
         """Interrupt a progressive call and send ERROR to its caller, because the callee has lost its permission."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 import attrs
 
@@ -55,6 +55,8 @@ class Offer:
     id: int = attrs.field(init=False, default=0)  # the registration id; 0 until REGISTERED was queued
     pending_request: PendingRequest | None = attrs.field(init=False, default=None)
     examined: bool = attrs.field(init=False, default=False)  # True once the conflicting callees were probed
+    replaced: bool = attrs.field(init=False, default=False)  # the cluster gave it to another session or node
+    retired: bool = attrs.field(init=False, default=False)  # a drain removes it, but it takes the calls under way
 
     def __attrs_post_init__(self) -> None:
         session = self.session
@@ -71,10 +73,21 @@ class Offer:
         self._offers.refuse(self, outcome)
 
     def revoked(self, reason: str) -> None:
+        self.replaced = True
         self._offers.revoke(self, reason)
 
     def withdraw(self, _: PendingRequest) -> None:
         self._offers.withdraw(self)
+
+
+class OfferListener(Protocol):
+    """The `Callees` methods that deliver or reroute the calls that wait for an offer."""
+
+    def fill_slots(self, offer: Offer) -> None: ...
+
+    def offer_decided(self, offer: Offer) -> None: ...
+
+    def offer_ended(self, offer: Offer) -> None: ...
 
 
 class Offers:
@@ -103,22 +116,34 @@ class Offers:
         # (match, procedure) -> session id -> its offer
         self._offers: Final[dict[tuple[str, str], dict[int, Offer]]] = {}
         self.active: Final[dict[tuple[int, int], Offer]] = {}  # (registration id, session id) -> acknowledged offer
-        self._freed: Callable[[Offer], None]
-        self._forgotten: Callable[[ConcurrencySlots], None]
+        self._retired: Final[dict[Session, list[Offer]]] = {}  # only `active` still lists these
+        self._listener: OfferListener
 
-    def attach(self, *, freed: Callable[[Offer], None], forgotten: Callable[[ConcurrencySlots], None]) -> None:
-        """Call this first, and once. `freed` runs when a concurrency slot is free, `forgotten` when its offer ends."""
-        self._freed = freed
-        self._forgotten = forgotten
+    def attach(self, listener: OfferListener) -> None:
+        """Call this first, and once."""
+        self._listener = listener
 
     def release(self) -> None:
         """Undo `attach`, to break a reference cycle. Called when the realm is dropped."""
-        del self._freed, self._forgotten
+        del self._listener
 
     def __iter__(self) -> Iterator[Offer]:
         """Iterate over all offers, including pending ones."""
         for offers in self._offers.values():
             yield from offers.values()
+
+    def has(self, offer: Offer) -> bool:
+        """Return True if the offer is pending, or active and not retired."""
+        return self._offers.get((offer.key.match, offer.key.uri), {}).get(offer.session.id) is offer
+
+    def unacknowledged(self, procedure: str, session_id: int) -> Offer | None:
+        """Return the session's best match for a call, if it still waits for its REGISTERED."""
+        rows = self._ledger.tables.registrations.get(self._realm)
+        patterns = [] if rows is None else [(row.match, row.procedure) for row in rows.match(procedure)]
+        for key in ((EXACT, procedure), *patterns):
+            if (offer := self._offers.get(key, {}).get(session_id)) is not None:
+                return offer if offer.is_pending() else None
+        return None
 
     def reserve(self, procedures: Iterable[AuthProcedure]) -> None:
         """Set the realm's authenticator and authorizer procedures. Revoke them from callees that may not serve them."""
@@ -168,7 +193,7 @@ class Offers:
     def _add(self, key: RowKey, session: Session, terms: RegistrationTerms, discloses: bool) -> Offer:
         offer = Offer(self, key, session, terms, discloses=discloses)
         if terms.concurrency:
-            offer.slots = ConcurrencySlots(terms.concurrency, partial(self._freed, offer))
+            offer.slots = ConcurrencySlots(terms.concurrency, partial(self._listener.fill_slots, offer))
         self._offers.setdefault((key.match, key.uri), {})[session.id] = offer
         return offer
 
@@ -229,6 +254,7 @@ class Offers:
         if self._reserved.procedures:
             self._revoke_reserved((offer,))  # a resumed session may bring it from a node with other rules
             self.reserve_for_components()
+        self._listener.offer_decided(offer)
 
     def refuse(self, offer: Offer, outcome: Outcome) -> None:
         """Refuse a REGISTER that the cluster rejected (rule 34). On a conflict, first probe the other callees once."""
@@ -237,6 +263,7 @@ class Offers:
             self._examine(offer, outcome)
             return
         self._drop(offer)
+        self._listener.offer_decided(offer)
         if outcome is Outcome.FULL:
             self._counters.add("callees_refused")
         offer.pending_request.refuse(_refusal(offer.key.uri, outcome))
@@ -265,7 +292,7 @@ class Offers:
 
         The caller may revoke registrations while it iterates.
         """
-        for offer in list(self) if of is None else self._offers_of(of):
+        for offer in list(self) if of is None else self.of(of):
             key = offer.key
             yield Entitlement(offer.session, "register", key.match, key.uri, partial(self._deprive, offer))
 
@@ -279,6 +306,7 @@ class Offers:
         """Undo an unacknowledged REGISTER, here and in the cluster. This sends nothing to the client."""
         self._drop(offer)
         self._rows.withdraw(offer.key)
+        self._listener.offer_decided(offer)
 
     def unregister(self, session: Session, unregister: Unregister) -> None:
         """Handle UNREGISTER: stop delivering calls at once, and acknowledge once the removal is applied (rule 22)."""
@@ -292,22 +320,37 @@ class Offers:
         self._pending_requests.enter(pending_request)
 
     def retire(self, session: Session) -> None:
-        """Remove the registrations of a session that is being drained. `Session.removals` counts unfinished ones."""
+        """Remove the registrations of a session that is being drained. `Session.removals` counts unfinished ones.
+
+        Until `finish_retiring`, the session still gets the calls that are queued for it or on their way.
+        """
         session.removals += len(session.registrations)
         self._abandon(session, partial(_removed, session))
 
+    def finish_retiring(self, of: Session | None = None) -> None:
+        """Stop delivering calls to the retired registrations of session `of`, or of all sessions."""
+        for session in list(self._retired) if of is None else (of,):
+            for offer in self._retired.pop(session, ()):
+                self._deactivate(offer)
+
     def leave(self, session: Session) -> None:
         """Remove the registrations of a session that has ended."""
+        self.finish_retiring(session)
         self._abandon(session)
 
     def _abandon(self, session: Session, removed: Callable[[], None] | None = None) -> None:
-        """Send the session no new calls, and remove its registrations in batches. Conflicting REGISTERs wait."""
+        """Remove the session's registrations in batches; with `removed`, retire them. Conflicting REGISTERs wait."""
         if not session.registrations:
             return
-        offers = self._offers_of(session)
+        offers = self.of(session)
         session.registrations.clear()
         for offer in offers:
-            self._forget(offer)
+            if removed is None:
+                self._forget(offer)
+            else:
+                self._drop(offer)
+                offer.retired = True
+                self._retired.setdefault(session, []).append(offer)
             self._rows.abandon(offer.key, removed)
         self._withdraw_some(deque(offer.key for offer in offers), session)
 
@@ -320,7 +363,7 @@ class Offers:
         else:
             self._rows.removal_done(session)
 
-    def _offers_of(self, session: Session) -> list[Offer]:
+    def of(self, session: Session) -> list[Offer]:
         return [self.active[each, session.id] for each in session.registrations]
 
     def offered(self, session: Session) -> list[Offered]:
@@ -335,15 +378,20 @@ class Offers:
                 offer.terms.concurrency,
                 offer.terms.repeatable,
             )
-            for offer in self._offers_of(session)
+            for offer in self.of(session)
         ]
 
     def _forget(self, offer: Offer) -> None:
-        """Stop delivering calls to an active registration, and reroute those queued by its concurrency limit."""
         self._drop(offer)
-        del self.active[offer.id, offer.session.id]
+        self._deactivate(offer)
+
+    def _deactivate(self, offer: Offer) -> None:
+        """Stop delivering calls to an acknowledged registration, and reroute those that wait for it."""
+        if self.active.get((offer.id, offer.session.id)) is offer:  # a retired one may have been registered again
+            del self.active[offer.id, offer.session.id]
         if offer.slots is not None:
-            self._forgotten(offer.slots)
+            offer.slots.close()
+        self._listener.offer_ended(offer)
 
     def _drop(self, offer: Offer) -> None:
         key = (offer.key.match, offer.key.uri)
@@ -351,7 +399,7 @@ class Offers:
         del offers[offer.session.id]
         if not offers:
             del self._offers[key]
-        if offer.slots is not None:
+        if offer.slots is not None and offer.is_pending():
             offer.slots.close()
 
     def _check_session_limit(self, session: Session) -> None:

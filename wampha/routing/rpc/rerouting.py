@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from wampha.errors import Canceled, ConcurrencyReached, NoAvailableCallee, NoSuchProcedure, Unavailable, WampError
@@ -14,7 +14,7 @@ class NotTaken(enum.IntEnum):
     """The reason why a callee did not take a call. If none took it, the highest value selects the caller's ERROR."""
 
     ABSENT = 0  # its node no longer has the registration, or not yet (rule 3)
-    SUSPENDED = 1  # its node does not serve
+    SUSPENDED = 1  # its node does not serve, or it has lost its connection
     UNREACHABLE = 2  # the link to its node is down
     BEHIND = 3  # too much data is queued for its node
     OVERTAKEN = 4  # it has already received later calls of the same caller (P3)
@@ -43,6 +43,13 @@ class FailedAttempts:
     def queueable(self, callees: Sequence[Callee]) -> list[Callee]:
         """Return the callees that may still be asked to queue the call: untried ones, and those that were full."""
         return [callee for callee in callees if self._reasons.get(callee.index, NotTaken.FULL) is NotTaken.FULL]
+
+    def forget_absent(self, callees: Iterable[Callee]) -> list[Callee]:
+        """Return those of the callees that were absent, and allow another attempt at them."""
+        absent = [callee for callee in callees if self._reasons.get(callee.index) is NotTaken.ABSENT]
+        for callee in absent:
+            del self._reasons[callee.index]
+        return absent
 
     def mark_rest_full(self, callees: Sequence[Callee]) -> None:
         """Mark all untried callees as being at their concurrency limit. Call this when no candidate is left."""
@@ -86,7 +93,9 @@ def candidates(
 
 _ERRORS: Final[dict[NotTaken, Callable[[str], WampError]]] = {
     NotTaken.ABSENT: not_registered,
-    NotTaken.SUSPENDED: lambda _: Unavailable("The callee's node is not serving now; the call was not delivered."),
+    NotTaken.SUSPENDED: lambda _: Unavailable(
+        "The callee is disconnected, or its node is not serving now; the call was not delivered."
+    ),
     NotTaken.UNREACHABLE: lambda _: Unavailable("The callee's node is unreachable; the call was not delivered."),
     NotTaken.BEHIND: lambda _: Unavailable("The callee's node is overloaded; the call was not delivered."),
     NotTaken.OVERTAKEN: lambda _: Unavailable("The call was not delivered: it would arrive after your later calls."),

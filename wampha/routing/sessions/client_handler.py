@@ -27,14 +27,14 @@ from autobahn.wamp import message as autobahn
 from wampha.auth.cookie import LOGOUT
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Authenticate, SendChallenge
-from wampha.errors import ProtocolViolation, SessionRefused, SessionUnavailable
+from wampha.errors import ProtocolViolation, SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import NO_OPTIONS, Abort, Challenge, Error, Goodbye, Options, Uncarried, Welcome, Yield
 from wampha.routing.ports import Cancellable, Client
 from wampha.routing.realm import Realm
 from wampha.routing.replies import CALL, INVOCATION
 from wampha.routing.resume.resumption import no_such_session
 from wampha.routing.sessions.client_features import wants_abort
-from wampha.routing.sessions.end_reasons import LOST, Ending, EndReason, Notify
+from wampha.routing.sessions.end_reasons import LOST, STOPPING, Ending, EndReason, Notify
 from wampha.routing.sessions.login import Login
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_manager import SessionManager
@@ -44,6 +44,8 @@ GOODBYE_AND_OUT: Final = "wamp.close.goodbye_and_out"
 # Autobahn's clients send this reason by default, and Crossbar returns it. Many programs exit if `onLeave` has this
 # reason, and treat any other as a lost connection.
 _NORMAL: Final = "wamp.close.normal"
+_RESUME_RETRY_S: Final = 0.05  # while the session's previous connection still has input, or a drain awaits its calls
+_RESUME_RETRIES_MAX: Final = 300  # 15 s; after that the client must reconnect
 
 
 class State(enum.Enum):
@@ -68,6 +70,7 @@ class ClientHandler:
         "_listener_auth",
         "_login",
         "_realm",
+        "_resume_retries",
         "_roles",
         "_session",
         "_session_manager",
@@ -82,9 +85,10 @@ class ClientHandler:
         self._login: Login | None = None  # while AUTHENTICATING
         self._roles: Mapping[str, Any] = NO_OPTIONS  # of a HELLO that has no WELCOME yet
         self._state = State.AWAITING_HELLO
+        self._resume_retries = 0
         self._realm: Realm | None = None
         self._session: Session | None = None
-        self._deadline: Cancellable | None = None  # the hashing or GOODBYE timeout; the manager has the HELLO timeout
+        self._deadline: Cancellable | None = None  # the timer for hashing, resuming or GOODBYE, but not for HELLO
 
     def __repr__(self) -> str:
         return f"<ClientHandler {self._state.name} {self._session or 'without a session'}>"
@@ -143,7 +147,8 @@ class ClientHandler:
             return
         proved = self._state is State.OPEN
         self._close()
-        self._session_manager.resumes.lost(self, session, proved, ending)
+        drained = session.departure is not None and session.departure.closing
+        self._session_manager.resumes.lost(self, session, proved, STOPPING if drained else ending)
 
     def slow_policy(self) -> SlowPolicy:
         """Return the realm's policy for slow clients. Without a session no message may be dropped."""
@@ -157,20 +162,16 @@ class ClientHandler:
 
     # ---- called by the router
 
-    def settled(self) -> bool:
-        """Return True once a draining session is idle or can migrate. If it cannot, remove its registrations."""
-        if self._session_manager.resumes.may_move(self._session):
-            return True
-        return self._realm is None or self._session is None or self._realm.settled(self._session)
-
     def send_away(self, ending: Ending) -> None:
         """Disconnect the client because this node stops. End its session, unless the session can migrate."""
         if not self._session_manager.resumes.may_move(self._session):
             self.dismiss(ending)
-            return
-        clean = self._may_end_cleanly()
-        self.lost(ending)
-        self.client.close_for_reconnect(ending.message or "", clean=clean)
+        elif self._may_end_cleanly():
+            self._flush()
+            self.client.stop_sending(ending.message or "")  # the client's last messages may still be on their way
+        else:
+            self.lost(ending)
+            self.client.close_for_reconnect(ending.message or "", clean=False)
 
     def dismiss(self, ending: Ending) -> None:
         """End the session or login, and at once send GOODBYE or ABORT, or close so that the client reconnects."""
@@ -268,6 +269,14 @@ class ClientHandler:
             self._session_manager.resume(hello, self)
         except SessionRefused as refused:
             self.refused(refused)
+
+    def resume_later(self, hello: Any) -> None:
+        """Handle a resuming HELLO again in a moment, because its session must finish something first."""
+        self._resume_retries += 1
+        if self._resume_retries > _RESUME_RETRIES_MAX:
+            self.refused(SessionUnavailable(Unavailable.uri, "The session's earlier messages are still being handled."))
+        elif self._state is State.RESUMING:
+            self._deadline = self._session_manager.resume_timer(_RESUME_RETRY_S, partial(self._resume, hello))
 
     def resumed(self, session: Session, details: Options) -> bool:
         """Attach a resumed session and send WELCOME. Return False if the client has left meanwhile."""

@@ -1,25 +1,30 @@
-"""Drain the sessions of a stopping node at a steady rate.
+"""Drain the sessions of a stopping node at a steady rate, without ending their calls or losing their messages.
 
-A session is served as usual until it is next. Its registrations are then removed, so that the client can register them
-on another node. Its pending calls get a short time to finish, and then its connection is closed.
+A session is served as usual until it is next. It then passes two steps, each of which lasts at most `answer_s`:
 
-A session that can migrate keeps its state and only loses its connection. The node waits a while for another node to
-take it over.
+1. *Finishing.* New calls go to other callees. The session finishes the calls that it has made or that wait for it.
+   The node handles the input that it has received, within the session's rate limit.
+2. *Closing.* The rate limit is lifted for the remaining input. Calls that began during step 1 finish, and the session
+   may make no further ones, or a busy caller would never be idle.
+
+A session that can migrate keeps its registrations, and its new invocations wait for its next node. It may call until it
+notices the close: the migration waits for those calls. The node waits a while for another node to take the session.
 """
 
 from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import attrs
 
-from wampha.routing.ports import Cancellable, Clock
+from wampha.routing.ports import Audit, Cancellable, Clock
+from wampha.routing.realm import Realm
 from wampha.routing.resume.resume import ResumeCoordinator
 from wampha.routing.sessions.end_reasons import STOPPING
-from wampha.routing.sessions.session import Connection
+from wampha.routing.sessions.session import Connection, Departure, Session, audit_fields
 
 BEAT_S: Final = 0.05
 # Minimum sessions per second. Each costs the node that it reconnects to about 2 ms (HELLO, subscriptions,
@@ -27,6 +32,7 @@ BEAT_S: Final = 0.05
 RATE_MIN: Final = 100
 LINGER_S: Final = 5.0  # time for resumable sessions to migrate; libraries reconnect after a second or two
 _DRAINED_MAX: Final = 500  # sessions per event-loop iteration, about 15 ms; overrides a shorter drain period
+_CLOSING_MIN_S: Final = 0.5  # time for the remaining input, even if `answer_s` is shorter
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -34,11 +40,14 @@ class SessionDrain:
     """Closes a stopping node's connections at a steady rate, then calls `done` once, unless `stop` came first."""
 
     _clock: Clock
-    _answer_s: float  # time for each session's pending calls to finish
+    _audit: Audit
+    _answer_s: float  # time for each call to finish
+    _realms: Mapping[str, Realm]
     _resumes: ResumeCoordinator
     _done: Callable[[], None]
+    _closes: bool = True  # False for components: they leave by themselves, and may call until then
     _waiting: deque[Connection] = attrs.Factory(deque)
-    _leaving: dict[Connection, float] = attrs.Factory(dict)  # being drained -> deadline for their calls
+    _leaving: list[Connection] = attrs.Factory(list)
     _per_step: int = 0
     _linger_until: float = 0.0
     _timer: Cancellable | None = None
@@ -48,24 +57,80 @@ class SessionDrain:
         self._waiting.extend(connections)
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
         self._per_step = min(_DRAINED_MAX, math.ceil(rate * BEAT_S))
-        self._linger_until = self._clock.now() + LINGER_S
+        if self._closes:
+            for session in self._resumes.detached():
+                self._begin(session)
+            self._linger_until = self._clock.now() + LINGER_S
         self._step()
-
-    def _step(self) -> None:
-        now = self._clock.now()
-        for _ in range(min(self._per_step, len(self._waiting))):
-            self._leaving[self._waiting.popleft()] = now + self._answer_s
-        for connection, deadline in list(self._leaving.items()):
-            if connection.settled() or now >= deadline:
-                del self._leaving[connection]
-                connection.send_away(STOPPING)
-        if self._waiting or self._leaving:
-            self._linger_until = now + LINGER_S
-        if self._waiting or self._leaving or (now < self._linger_until and self._resumes.awaits_migrations()):
-            self._timer = self._clock.call_later(BEAT_S, self._step)
-        else:
-            self._done()
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
+
+    def _step(self) -> None:
+        for _ in range(min(self._per_step, len(self._waiting))):
+            connection = self._waiting.popleft()
+            self._leaving.append(connection)
+            if connection.session is not None:
+                self._begin(connection.session)
+        self._leaving = [connection for connection in self._leaving if not self._advance(connection)]
+        if self._waiting or self._leaving:
+            self._linger(0.0)
+        lingers = self._closes and self._clock.now() < self._linger_until and self._resumes.awaits_migrations()
+        if self._waiting or self._leaving or lingers:
+            self._timer = self._clock.call_later(BEAT_S, self._step)
+        else:
+            self._done()
+
+    def _linger(self, after_s: float) -> None:
+        self._linger_until = max(self._linger_until, self._clock.now() + after_s + LINGER_S)
+
+    def _begin(self, session: Session) -> None:
+        session.departure = Departure(session, self._clock.now() + self._answer_s)
+        if self._resumes.may_move(session):
+            self._resumes.prepare_move(session)
+            if session.connection is None and session.calls:
+                self._linger(self._answer_s)
+
+    def _advance(self, connection: Connection) -> bool:
+        """Take a connection as far through the two steps as possible now. Return True if it has passed both."""
+        session = connection.session
+        if session is not None and session.departure is not None:
+            if not (self._has_finished(session, session.departure) and self._may_close(session, session.departure)):
+                return False
+            if self._resumes.may_move(session):
+                self._linger(self._answer_s if session.calls else 0.0)
+            elif self._closes and session.client.has_input():
+                self._audit.record("input_discarded", audit_fields(session))
+        if self._closes:
+            connection.send_away(STOPPING)
+        return True
+
+    def _has_finished(self, session: Session, departure: Departure) -> bool:
+        """Return True if step 1 is over, and then begin step 2."""
+        if departure.closing:
+            return True
+        realm, now = self._realms[session.realm], self._clock.now()
+        moves = self._resumes.may_move(session)
+        if moves:
+            busy = self._resumes.has_sent_invocations(session)
+        else:
+            self._resumes.cancel_move(session)  # the last other node may have left meanwhile
+            realm.offers.retire(session)
+            busy = bool(session.removals or session.invocations or realm.broker.holds_up(session))
+        busy = busy or bool(session.pending_requests) or departure.has_earlier_calls() or session.client.has_input()
+        if busy and now < departure.deadline:
+            return False
+        departure.closing = True
+        departure.refuses_calls = self._closes and not moves
+        departure.deadline = now + max(self._answer_s, _CLOSING_MIN_S)
+        realm.offers.finish_retiring(session)
+        realm.lift_rate_limit(session)
+        return True
+
+    def _may_close(self, session: Session, departure: Departure) -> bool:
+        """Return True if step 2 is over."""
+        busy = session.client.has_input()
+        if not self._resumes.may_move(session):
+            busy = busy or departure.has_later_invocations() or (self._closes and departure.has_later_calls())
+        return not busy or self._clock.now() >= departure.deadline

@@ -48,8 +48,6 @@ class Connection(Protocol):
     @property
     def session(self) -> Session | None: ...
 
-    def settled(self) -> bool: ...
-
     def send_away(self, ending: Ending) -> None: ...
 
     def dismiss(self, ending: Ending) -> None: ...
@@ -67,6 +65,8 @@ class Connection(Protocol):
     def refused(self, refused: SessionRefused) -> None: ...
 
     def resumed(self, session: Session, details: Options) -> bool: ...
+
+    def resume_later(self, hello: Any) -> None: ...
 
     def superseded(self, reason: str, message: str) -> None: ...
 
@@ -100,6 +100,7 @@ class Session:
         "calls",
         "client",
         "connection",
+        "departure",
         "features",
         "grant",
         "id",
@@ -147,6 +148,7 @@ class Session:
         self.features = features
         self.resumable: Final = resumable  # may outlive its connection
         self.moving = False  # migrating to another node
+        self.departure: Departure | None = None  # set when a stopping node begins to drain it
         self.bounds = _BOUNDS  # replaced by its role's limits when it enters its realm
         self.rate_limiter: RateLimiter | None = None  # None: no rate limit
         self.originator: Final = Originator(session_id, grant.authid, grant.authrole)
@@ -176,6 +178,34 @@ class Session:
         slots = self.slots.pop(invocation, None)
         if slots is not None:
             slots.leave()
+
+
+class Departure:
+    """A session's progress through a drain (`drain.py`). *Earlier* and *later* refer to the start of its turn."""
+
+    __slots__ = ("_calls", "_invocations", "_last_call", "_last_invocation", "closing", "deadline", "refuses_calls")
+
+    def __init__(self, session: Session, deadline: float) -> None:
+        self._calls: Final = session.calls
+        self._invocations: Final = session.invocations
+        self._last_call: Final = next(reversed(session.calls.values())).order if session.calls else 0
+        self._last_invocation: Final = session.invoked
+        self.deadline = deadline  # for the current step
+        self.closing = False  # the first step is over, and the earlier calls have had their time
+        self.refuses_calls = False
+
+    def has_earlier_calls(self) -> bool:
+        return bool(self._calls) and next(iter(self._calls.values())).order <= self._last_call
+
+    def has_later_calls(self) -> bool:
+        return bool(self._calls) and next(reversed(self._calls.values())).order > self._last_call
+
+    def has_later_invocations(self) -> bool:
+        return bool(self._invocations) and next(reversed(self._invocations)) > self._last_invocation
+
+    def awaits_answers(self, now: float) -> bool:
+        """Return True if the session has made calls that still have time to finish."""
+        return now < self.deadline and (self.has_later_calls() if self.closing else bool(self._calls))
 
 
 # ---- requests that wait for the cluster
@@ -230,15 +260,21 @@ def no_cleanup(_: PendingRequest) -> None:
 # ---- pending calls
 
 
+class CallQueue(Protocol):
+    """A queue of calls that wait for their callee: for a concurrency slot, or for its REGISTERED."""
+
+    def dequeue(self, work: PendingCall | IncomingCall) -> object: ...
+
+
 class BaseCall:
     """The state that `PendingCall` and `IncomingCall` share: the callee and its INVOCATION."""
 
     __slots__ = ("callee", "interrupted", "invocation", "invocation_details", "parts", "queued_in", "registration")
 
-    queued_in: ConcurrencySlots | None  # set while the call waits for a concurrency slot
+    queued_in: CallQueue | None  # set while the call waits at its callee's node
     callee: Session | None  # set while a callee works on the call; the next three fields are valid then
     invocation: int  # INVOCATION.Request
-    registration: int  # INVOCATION.Registration
+    registration: int  # INVOCATION.Registration; also valid while the call is queued
     invocation_details: Options  # INVOCATION.Details
     interrupted: bool  # an INTERRUPT was sent, or requested from the callee's node
     parts: int  # parts sent so far; above 1 only for a progressive call
@@ -257,6 +293,7 @@ class PendingCall(BaseCall):
         "more",
         "number",
         "order",
+        "preceded_by",
         "refusals",
         "target",
         "timeout",
@@ -276,6 +313,7 @@ class PendingCall(BaseCall):
         self.parts = 1
         self.attempts = 0
         self.target: Callee | None = None  # the callee that was tried last
+        self.preceded_by: tuple[int, Owner | None] | None = None  # the entry of `last_calls` that it replaced
         self.refusals: FailedAttempts | None = None  # created on first use
         self.number = 0  # identifies a forwarded call at the callee's node
         self.timeout: Timeout[PendingCall] | None = None

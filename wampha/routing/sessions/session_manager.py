@@ -11,6 +11,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Grant, LoginRequest, RandomSource, RealmGrant, login_unavailable
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options, TextMap
+from wampha.routing.access.auth_procedures import COMPONENT
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.internal_session import InternalSessions
@@ -105,6 +106,7 @@ class SessionManager:
         self._admitted: Final[dict[Connection, Callable[[None], None]]] = {}  # logins that wait for the lease
         self.sessions: Final[dict[int, Session]] = {}  # by session id
         self._session_drain: SessionDrain | None = None  # set when the node stops
+        self._component_drain: SessionDrain | None = None
         self._session_killer: Final = SessionKiller(ports.clock, self)
         self.session_registry: Final = SessionRegistry(ports, session_killer=self._session_killer)
         self._cookies: Final = KnownCookies(ports, listener_auths)
@@ -279,6 +281,9 @@ class SessionManager:
         self._newcomers.pop(connection, None)  # the steps of resuming have their own deadlines
         self.resumes.resume(hello, connection)
 
+    def resume_timer(self, delay_s: float, retry: Callable[[], None]) -> Cancellable:
+        return self._clock.call_later(delay_s, retry)
+
     def audit_refused_resume(self, client: Client, refused: SessionRefused) -> None:
         self._audit.record("resumption_refused", {"peer": client.describe(), "reason": refused.reason})
 
@@ -325,8 +330,27 @@ class SessionManager:
         `done` is called when all have ended, possibly before this returns. It is not called after `close`.
         """
         self.refuse_newcomers(STOPPING)
-        self._session_drain = SessionDrain(clock=self._clock, answer_s=answer_s, resumes=self.resumes, done=done)
+        if self._component_drain:
+            self._component_drain.stop()
+        self._session_drain = self._make_drain(answer_s, done, closes=True)
         self._session_drain.start(self._connections, spread_s)
+
+    def drain_components(self, *, answer_s: float, done: Callable[[], None]) -> None:
+        """Unregister the components' procedures, and call `done` when their calls have finished. Close no session."""
+        hosted = [each for each in self._connections if each.session and each.session.grant.authmethod == COMPONENT]
+        self._component_drain = self._make_drain(answer_s, done, closes=False)
+        self._component_drain.start(hosted, 0.0)
+
+    def _make_drain(self, answer_s: float, done: Callable[[], None], *, closes: bool) -> SessionDrain:
+        return SessionDrain(
+            clock=self._clock,
+            audit=self._audit,
+            answer_s=answer_s,
+            realms=self._realms.by_name,
+            resumes=self.resumes,
+            done=done,
+            closes=closes,
+        )
 
     def close(self) -> None:
         """Stop draining, and end all remaining connections and sessions at once."""

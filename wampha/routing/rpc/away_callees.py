@@ -1,0 +1,104 @@
+"""Track the callees of shared procedures that are *away*: their resumable session has no connection, or is drained.
+
+Such a callee stays registered, but gets a call only if no other callee can. The replicated tables do not show this, so
+each node sends its list to the others. An outdated list is harmless: it only changes which callee is tried first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final, Protocol
+
+from wampha.errors import Unavailable
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.ports import Ports
+from wampha.routing.sessions.session import Session
+from wampha.state.commands import Owner
+from wampha.state.tables import Callee
+
+_REPEAT_S: Final = 1.0  # between repetitions of a list, for nodes that missed it or joined later
+_VALID_S: Final = 3 * _REPEAT_S
+
+
+class CalleesAway(Question, frozen=True, tag="CalleesAway"):
+    """Report all callees of node `owner` that are away. The answer arrives after the calls that were sent to them."""
+
+    owner: Owner
+    sessions: tuple[int, ...]
+
+
+class CallReturner(Protocol):
+    def return_shared_calls(self, session: Session) -> None: ...
+
+
+class AwayCallees:
+    """The callees that are away, on all nodes and in all realms."""
+
+    def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
+        self._local: Final[dict[int, tuple[Session, CallReturner]]] = {}  # by session id
+        self._remote: Final[dict[Owner, tuple[frozenset[int], float]]] = {}  # node -> session ids, end of validity
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._cluster_queries: Final = cluster_queries
+        self._scheduled = False
+        self._repeat_at = 0.0
+        cluster_queries.answer(CalleesAway, self._reported, answers=bool)
+
+    def present(self, callees: Sequence[Callee]) -> Sequence[Callee]:
+        """Return the callees that are not away, and not so new that they still wait for their REGISTERED."""
+        safe = self._ledger.safe
+        if callees[-1].index > safe:
+            callees = [callee for callee in callees if callee.index <= safe]
+        if not (self._local or self._remote):
+            return callees
+        return [callee for callee in callees if not self._is_away(callee)]
+
+    def _is_away(self, callee: Callee) -> bool:
+        if callee.owner == self._ledger.owner:
+            return callee.session in self._local
+        return callee.owner in self._remote and callee.session in self._remote[callee.owner][0]
+
+    def add(self, session: Session, returner: CallReturner) -> None:
+        """Mark a local callee as away. Once all nodes know that, `returner` reroutes the calls that wait for it."""
+        self._local[session.id] = (session, returner)
+        self._report_soon()
+
+    def discard(self, session: Session) -> None:
+        if self._local.pop(session.id, None) is not None:
+            self._report_soon()
+
+    def on_tick(self) -> None:
+        """Repeat this node's list when it is due, and forget the expired lists of other nodes."""
+        now = self._clock.now()
+        if self._local and now >= self._repeat_at:
+            self._report_soon()
+        for owner in [owner for owner, (_, valid_until) in self._remote.items() if now >= valid_until]:
+            del self._remote[owner]
+
+    def _report_soon(self) -> None:
+        if not self._scheduled:
+            self._scheduled = True
+            self._clock.call_later(0, self._report)
+
+    def _report(self) -> None:
+        self._scheduled = False
+        self._repeat_at = self._clock.now() + _REPEAT_S
+        owner, sessions = self._ledger.owner, tuple(self._local)
+        others = [each for each in self._ledger.tables.up if each != owner]
+        with suppress(Unavailable):  # the list is repeated
+            self._cluster_queries.ask(CalleesAway(owner, sessions), partial(self._known, sessions), nodes=others)
+
+    def _known(self, sessions: tuple[int, ...], _: QueryResult) -> None:
+        for session_id in sessions:
+            if session_id in self._local:
+                session, returner = self._local[session_id]
+                returner.return_shared_calls(session)
+
+    def _reported(self, report: CalleesAway) -> bool:
+        if report.sessions:
+            self._remote[report.owner] = (frozenset(report.sessions), self._clock.now() + _VALID_S)
+        else:
+            self._remote.pop(report.owner, None)
+        return True

@@ -61,7 +61,7 @@ def has_unread_data(transport: Any) -> bool:
 
 def _has_event(transport: Any, event: int) -> bool:
     connection = system_socket(transport)
-    if connection is None:
+    if connection is None or not hasattr(connection, "fileno"):  # a simulated socket has none
         return False
     poll = select.poll()
     poll.register(connection, event)

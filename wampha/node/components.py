@@ -11,6 +11,7 @@ from twisted.internet import defer
 from wampha.config.schema import Settings
 from wampha.metrics import Counters
 from wampha.routing.ports import Workers
+from wampha.routing.sessions.session_manager import SessionManager
 from wampha.routing.singletons import Singletons
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 # until they have exited.
 _STOP_SHARE: Final = 0.2
 _STOP_S: Final = 5.0  # upper limit
+_CALLS_SHARE: Final = 0.7  # the longest wait for the components' calls before that, as a share of the deadline
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -30,6 +32,7 @@ class ComponentHost:
     _settings: Settings
     _listeners: PrivateListeners
     _singletons: Singletons
+    _sessions: SessionManager
     _counters: Counters
     _reactor: Any
     _workers: Workers
@@ -63,9 +66,15 @@ class ComponentHost:
         return apply
 
     def stop(self) -> defer.Deferred[None]:
-        """Stop all components. The Deferred fires when they have exited."""
+        """Let the components finish their calls, and then stop them. The Deferred fires when they have exited."""
         self._stopped = True
-        return self._components.stop() if self._components is not None else defer.succeed(None)
+        components, drain = self._components, self._settings.node.drain
+        if components is None:
+            return defer.succeed(None)
+        finished: defer.Deferred[None] = defer.Deferred()
+        finished.addTimeout(_CALLS_SHARE * drain.deadline_s, self._reactor, onTimeoutCancel=lambda *_: None)
+        self._sessions.drain_components(answer_s=drain.answer_s, done=lambda: finished.callback(None))
+        return finished.addCallback(lambda _: components.stop())
 
     def status(self) -> dict[str, Any]:
         return self._components.status() if self._components is not None else {}

@@ -146,6 +146,7 @@ class Node:
             settings=settings,
             listeners=self.client_listeners,
             singletons=self.router.singletons,
+            sessions=self.router.session_manager,
             counters=self.counters,
             reactor=reactor,
             workers=self._threads,
@@ -188,7 +189,7 @@ class Node:
     def stop(self) -> defer.Deferred[None]:
         """Drain connections and leave the cluster. The Deferred fires when done, within `node.drain.deadline_s`.
 
-        Components stop first, so that another node can take them over at once.
+        Components finish their calls and stop first, so that another node can take them over at once.
         """
         started_at = self._clock.now()
         self.lifecycle.on_stop_requested()

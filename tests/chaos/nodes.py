@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import threading
@@ -17,6 +18,7 @@ from tests.support.nodes import (
     ALL_RIGHTS,
     REALM,
     SECRET,
+    START_S,
     NodeProcess,
     Nodes,
     eventually,
@@ -57,6 +59,16 @@ class HostNode(NodeProcess):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
         super().kill()
+
+    def status(self) -> dict[str, Any]:
+        """Request the node's status. With workers, wait for the first one, because it misses an earlier request."""
+        if self.settings["node"].get("workers", 1) > 1:
+            eventually(lambda: f"] {self.name} serves" in self.log()[self._launched :], START_S, "it serves", self.log)
+        return super().status()
+
+    def _statuses(self) -> list[str]:
+        """Return the node's own status lines. Each further worker logs one too."""
+        return [line for line in super()._statuses() if json.loads(line)["name"] == self.name]
 
     def votes(self) -> int:
         """Count the log lines in which this node starts voting, as a founder or after a restart."""

@@ -117,12 +117,9 @@ class ComponentSockets:
             self._children.remove_on_exit(directory)
         return made
 
-    def remove(self) -> defer.Deferred[None]:
-        """Delete the directory in a thread, and create no more sockets."""
-        removed: defer.Deferred[None] = defer.Deferred()
-        if not self._workers.run(self._remove, removed.callback):
-            removed.callback(None)
-        return removed
+    def remove(self) -> None:
+        """Create no more sockets, and delete the directory in a thread. Don't wait, because the disk may hang."""
+        self._workers.run(self._remove, lambda _: None)
 
     def _remove(self) -> None:
         with self._lock:

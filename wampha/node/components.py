@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
@@ -10,9 +11,9 @@ from twisted.internet import defer
 
 from wampha.config.schema import Settings
 from wampha.metrics import Counters
-from wampha.routing.ports import Workers
 from wampha.routing.sessions.session_manager import SessionManager
 from wampha.routing.singletons import Singletons
+from wampha.threads import Threads
 
 if TYPE_CHECKING:
     from wampha.components.components import Components
@@ -25,6 +26,12 @@ _STOP_S: Final = 5.0  # upper limit
 _CALLS_SHARE: Final = 0.7  # the longest wait for the components' calls before that, as a share of the deadline
 
 
+def _import_if_needed(settings: Settings) -> None:
+    """Import the `components` package at startup or in a reload's thread. An import would block the event loop."""
+    if settings.components:
+        importlib.import_module("wampha.components.components")
+
+
 @attrs.define(eq=False, repr=False, kw_only=True)
 class ComponentHost:
     """Creates `Components` once the node serves and has components, and forwards events to it."""
@@ -35,10 +42,12 @@ class ComponentHost:
     _sessions: SessionManager
     _counters: Counters
     _reactor: Any
-    _workers: Workers
     _serving: bool = attrs.field(default=False, init=False)
     _stopped: bool = attrs.field(default=False, init=False)
     _components: Components | None = attrs.field(default=None, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        _import_if_needed(self._settings)
 
     def on_serving(self) -> None:
         """Start the components, or request the lock of each `run: one`. Called each time the client ports open."""
@@ -57,6 +66,7 @@ class ComponentHost:
 
     def prepare(self, settings: Settings) -> Callable[[], None]:
         """Return a function that starts, stops or restarts components to match the reloaded `settings`."""
+        _import_if_needed(settings)
 
         def apply() -> None:
             self._settings = settings
@@ -89,7 +99,7 @@ class ComponentHost:
                 singletons=self._singletons,
                 counters=self._counters,
                 reactor=self._reactor,
-                workers=self._workers,
+                workers=Threads(reactor=self._reactor, counters=self._counters),  # a hanging disk must not delay logins
                 clustered=self._settings.cluster is not None,
                 run_dir=self._settings.node.run_dir,
                 stop_s=min(_STOP_S, _STOP_SHARE * self._settings.node.drain.deadline_s),

@@ -149,7 +149,6 @@ class Node:
             sessions=self.router.session_manager,
             counters=self.counters,
             reactor=reactor,
-            workers=self._threads,
         )
         self.lifecycle: Final = self._make_lifecycle()
         self._reloader: Final = self._make_reloader(logs)

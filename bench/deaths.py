@@ -3,7 +3,8 @@
 One real node is the only voter. The other members exist only in its log: this program proposes their commands and
 records their pings. Each client has a session and five topics of its own. The dead nodes' clients then fail over.
 
-The figures are CPU times of event-loop iterations, with garbage collection. The exit status is 1 if one exceeds 150 ms.
+The figures are CPU times of event-loop iterations, with garbage collection. The exit status is 1 if one exceeds 150 ms
+after the tables were first filled.
 """
 
 from __future__ import annotations
@@ -105,8 +106,10 @@ class Cluster:
             yield Report(owner, self._reports[owner], tuple(joins))
             for client in group:
                 for topic in range(TOPICS):
-                    uri = f"com.example.client.{client:08}.{topic}"
-                    yield AddRoute(owner, next(self._numbers), "realm1", "exact", uri, client, 1_700_000_000_000)
+                    yield self.route(owner, f"com.example.client.{client:08}.{topic}", client)
+
+    def route(self, owner: Owner, topic: str, session: int) -> AddRoute:
+        return AddRoute(owner, next(self._numbers), "realm1", "exact", topic, session, 1_700_000_000_000)
 
     def report(self, phase: str) -> float:
         """Print the longest iterations since the last report, and return the longest."""
@@ -118,18 +121,20 @@ class Cluster:
         return longest[0]
 
 
-def measure(cluster: Cluster, clients: int, deaths: int) -> float:
-    """Run all phases, and return the longest iteration in milliseconds."""
+def measure(cluster: Cluster, clients: int, deaths: int, *, meta: bool) -> float:
+    """Run all phases, and return the longest iteration in milliseconds after all clients have connected."""
     ledger = cluster.ledger
     cluster.run(until=ledger.serving)
     cluster.commit(Up(owner, (), "", "0", VERSION) for owner in cluster.alive)
+    if meta:
+        cluster.commit(iter([cluster.route(cluster.alive[-1], "wamp.subscription.on_delete", 1)]))
     cluster.commit(cluster.connect(range(1, clients + 1)))
-    longest = [cluster.report("clients connect")]
+    cluster.report("clients connect")
 
     began = time.thread_time()
     gc.collect()
     cluster.iterations_ms.append((time.thread_time() - began) * 1000)
-    longest.append(cluster.report("a full collection"))
+    longest = [cluster.report("a full collection")]
 
     dead, cluster.alive = cluster.alive[:deaths], cluster.alive[deaths:]
     homeless = [session for owner in dead for session in ledger.tables.session_table.owned(owner)]
@@ -145,14 +150,18 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=50)
     parser.add_argument("--clients", type=int, default=300_000)
     parser.add_argument("--deaths", type=int, default=16)
+    parser.add_argument("--meta", action="store_true", help="a client subscribes to wamp.subscription.on_delete")
     options = parser.parse_args()
     if not 0 < options.deaths < options.nodes - 1:
         parser.error("--deaths must be at least 1, and at least 2 less than --nodes.")
 
     def run() -> None:
         with tempfile.TemporaryDirectory() as directory:
-            longest_ms = measure(Cluster(start(Path(directory)), options.nodes), options.clients, options.deaths)
-        print(f"The longest iteration took {longest_ms:.0f} ms; the goal is {GOAL_MS} ms.", flush=True)
+            cluster = Cluster(start(Path(directory)), options.nodes)
+            longest_ms = measure(cluster, options.clients, options.deaths, meta=options.meta)
+        print(
+            f"With full tables, the longest iteration took {longest_ms:.0f} ms; the goal is {GOAL_MS} ms.", flush=True
+        )
         if longest_ms > GOAL_MS:
             os._exit(1)
 

@@ -45,7 +45,8 @@ _LIFECYCLE_CHANGES: Final = frozenset((*_MEMBER_CHANGES, LeaderChanged))
 # ids, and wampy.js encodes ids above 2^32 as floats in CBOR.
 _ID_OFFSET_MIN: Final = 1 << 31
 _ID_OFFSETS: Final = 1 << 30
-_IDLE_AFTER_TICKS: Final = 100  # 10 s
+_AWAKE_AFTER_LEDGER_TICKS: Final = 100  # an idle ledger ticks every 0.1 s
+_AWAKE_AFTER_INPUT_TICKS: Final = 10
 _IDLE_STEP_TICKS: Final = 8  # the router takes a gap of more than a second for a pause of the process
 
 
@@ -88,10 +89,10 @@ class LedgerEventDispatcher(LedgerEvents):
     _name: str  # of this node
     _parts: NodeParts
     _links: Links | None
-    _quiet_ticks: int = attrs.field(default=0, init=False)  # since the last input, log entry or change of the lease
+    _awake_ticks: int = attrs.field(default=_AWAKE_AFTER_LEDGER_TICKS, init=False)  # left; negative while idle
 
     def applied(self, changes: Sequence[Change]) -> None:
-        self._quiet_ticks = 0
+        self._awake_ticks = _AWAKE_AFTER_LEDGER_TICKS
         self._parts.router.applied(changes)
         for change in [
             change for change in changes if type(change) in _LIFECYCLE_CHANGES
@@ -111,7 +112,7 @@ class LedgerEventDispatcher(LedgerEvents):
         self._parts.lifecycle.member_changed(change)
 
     def installed(self) -> None:
-        self._quiet_ticks = 0
+        self._awake_ticks = _AWAKE_AFTER_LEDGER_TICKS
         if self._links:
             self._links.replace_members(self._others())
         for owner in self._parts.ledger.tables.up:
@@ -130,11 +131,11 @@ class LedgerEventDispatcher(LedgerEvents):
             self._links.set_address(name, tables.nodes[incarnations[-1]].address if incarnations else None)
 
     def on_safe_advanced(self) -> None:
-        self._quiet_ticks = 0
+        self._awake_ticks = _AWAKE_AFTER_LEDGER_TICKS
         self._parts.router.on_safe_advanced()
 
     def serving_changed(self, serving: bool) -> None:
-        self._quiet_ticks = 0
+        self._awake_ticks = _AWAKE_AFTER_LEDGER_TICKS
         self._parts.router.serving_changed(serving)
         self._parts.lifecycle.serving_changed(serving)
 
@@ -145,16 +146,19 @@ class LedgerEventDispatcher(LedgerEvents):
     def ticked(self) -> None:
         """Run the periodic work of the router and the links. An idle cluster member skips most of the router's.
 
-        After ten seconds without input or log entries, only slow timeouts remain. Leases and heartbeats are unaffected.
+        A second after the last input, and ten after the last log entry or change of the lease, the router has only slow
+        timeouts left. Leases and heartbeats keep their timing.
         """
         if self._links is None:
             self._parts.router.ticked()
             return
         write_batcher = self._parts.delivery.write_batcher
-        self._quiet_ticks = 0 if write_batcher.had_input else self._quiet_ticks + 1
-        write_batcher.had_input = False
+        if write_batcher.had_input:
+            write_batcher.had_input = False
+            self._awake_ticks = max(self._awake_ticks, _AWAKE_AFTER_INPUT_TICKS)
+        self._awake_ticks -= 1
         try:
-            if self._quiet_ticks < _IDLE_AFTER_TICKS or not self._quiet_ticks % _IDLE_STEP_TICKS:
+            if self._awake_ticks >= 0 or not self._awake_ticks % _IDLE_STEP_TICKS:
                 self._parts.router.ticked()
         finally:  # send the ledger's heartbeats even if the router failed
             self._links.on_ledger_tick()

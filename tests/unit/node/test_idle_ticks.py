@@ -13,16 +13,16 @@ from wampha.transport.write_batching import WriteBatcher
 
 
 @pytest.mark.parametrize(
-    "wake",
+    ("wake", "awake_ticks"),
     [
-        lambda _, write_batcher: write_batcher.begin(),
-        lambda events, _: events.applied([]),
-        lambda events, _: events.on_safe_advanced(),
-        lambda events, _: events.serving_changed(False),
+        (lambda _, write_batcher: write_batcher.begin(), 10),
+        (lambda events, _: events.applied([]), 100),
+        (lambda events, _: events.on_safe_advanced(), 100),
+        (lambda events, _: events.serving_changed(False), 100),
     ],
 )
 def test_the_router_ticks_less_often_until_input_or_the_ledger_wakes_it(
-    wake: Callable[[LedgerEventDispatcher, WriteBatcher], None],
+    wake: Callable[[LedgerEventDispatcher, WriteBatcher], None], awake_ticks: int
 ) -> None:
     parts, links = Mock(), Mock()
     parts.delivery.write_batcher = write_batcher = WriteBatcher(Clock())
@@ -34,8 +34,8 @@ def test_the_router_ticks_less_often_until_input_or_the_ledger_wakes_it(
             events.ticked()
         return int(parts.router.ticked.call_count)
 
-    assert router_ticks(99) == 99
+    assert router_ticks(100) == 100
     assert router_ticks(80) == 10
     wake(events, write_batcher)
-    assert router_ticks(99) == 99
-    assert links.on_ledger_tick.call_count == 278
+    assert router_ticks(awake_ticks + 7) == awake_ticks
+    assert links.on_ledger_tick.call_count == 187 + awake_ticks

@@ -79,6 +79,7 @@ class Engine:
         self._snapshots: Final = Snapshots(context, sender, self._replica, machine)
         self._leader: Final = Leader(context, sender, self._replica, self._transport)
         self._follower: Final = Follower(context, sender, self._replica, self._transport, self._snapshots)
+        self.answer_heartbeat: Final = self._follower.answer_heartbeat
         self.trim: Final = self._snapshots.trim
         self.lagging_peers: Final = self._replica.lagging_peers
         self.send_heartbeats: Final = self._leader.send_heartbeats
@@ -138,6 +139,11 @@ class Engine:
     def last_append_at(self) -> float:
         """The time at which the last AppendEntries message from a leader arrived."""
         return self._follower.last_append_at
+
+    @property
+    def last_heartbeat(self) -> Append | None:
+        """The last message from the leader that matched this node's term and log, and so changed nothing."""
+        return self._follower.last_heartbeat
 
     @property
     def contradiction(self) -> str | None:

@@ -125,6 +125,7 @@ class RaftLedger:
         self._next_ping = -math.inf
         self._idle = False  # there is nothing to do, so the next tick comes later
         self._answers: Final[dict[str, bytes]] = {}  # peer -> its last answer to a heartbeat, while settled
+        self._heartbeat: tuple[str, bytes, Append] | None = None  # the leader and its last heartbeat, while settled
         self._settled = False  # the last tick left nothing to do, and only heartbeats have arrived since
         self.ticking = False  # `LedgerEvents.ticked` will be called after the current work
         self._worked_at = clock.now()
@@ -214,7 +215,7 @@ class RaftLedger:
         self._membership.leave(self.owner, self.tables, done)
 
     def stop(self) -> None:
-        self._running = False
+        self._running = self._settled = False
         self._ticker.cancel()
         self._apply_pause.cancel()
         if self._processing_call is not None:
@@ -238,8 +239,8 @@ class RaftLedger:
 
     def received(self, name: str, data: bytes) -> None:
         """Handle a control frame from a connected peer. Invalid frames are counted and dropped."""
-        if self._settled and data == self._answers.get(name):
-            return  # the same answer as to the previous heartbeat, so nothing has changed
+        if self._settled and (data == self._answers.get(name) or self._repeats_heartbeat(name, data)):
+            return  # the same heartbeat or answer as before, so nothing has changed
         try:
             frame = decode(data)
         except BadFrameError:
@@ -252,6 +253,8 @@ class RaftLedger:
         self._guarded(self._peers.received, name, frame)
         if self._settled and kind is Answer:
             self._answers[name] = data
+        elif self._settled and isinstance(frame, Raft):
+            self._note_heartbeat(name, data, frame)
         if self.ticking and self._running:
             self._tick()
             return
@@ -260,6 +263,22 @@ class RaftLedger:
             return
         if kind not in _HEARTBEATS or not self._is_idle():
             self._schedule_processing()
+
+    def _note_heartbeat(self, name: str, data: bytes, frame: Raft) -> None:
+        """Remember a frame if it was a heartbeat that changed nothing. Forget it after any other Raft message."""
+        heartbeat = self._member and self._member.engine.last_heartbeat
+        self._heartbeat = (name, data, heartbeat) if heartbeat is not None and frame.body is heartbeat else None
+
+    def _repeats_heartbeat(self, name: str, data: bytes) -> bool:
+        """Answer a frame that equals the leader's previous heartbeat, and tick. Return False for any other frame."""
+        heartbeat, member = self._heartbeat, self._cluster_identity.member
+        if heartbeat is None or heartbeat[:2] != (name, data) or member is None or not self._ticks_with_leader():
+            return False
+        self.ticking = True
+        member.engine.answer_heartbeat(name, heartbeat[2])
+        self._ticker.set(self._timing.election_min_s - self._timing.ping_s)  # as `_set_timer` would
+        self._run_tick()
+        return True
 
     def _ticks_with_leader(self) -> bool:
         """Return True if an idle follower should run its periodic work on this heartbeat, to save a timer wake-up."""
@@ -282,6 +301,7 @@ class RaftLedger:
         self._guarded(self._events.installed)
 
     def exited(self) -> None:
+        self._heartbeat = None
         self._leadership_transfers.abandon()
         self._proposals.abandon()
 
@@ -299,8 +319,11 @@ class RaftLedger:
     # ---- ticks
 
     def _tick(self) -> None:
-        self.ticking = True
         self._set_timer()
+        self._run_tick()
+
+    def _run_tick(self) -> None:
+        self.ticking = True
         self._guarded(self._cluster_identity.tick_journal)
         self._guarded(self._work)
         self._guarded(self._events.ticked)
@@ -354,6 +377,7 @@ class RaftLedger:
         self._process()
         self._fence_if_suspended_for_long(min(passed_s, 2 * self._timing.tick_s))
         self._answers.clear()
+        self._heartbeat = None
         self._settled = self._is_settled()
 
     def _is_settled(self) -> bool:

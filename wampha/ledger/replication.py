@@ -164,6 +164,7 @@ class Follower:
         self._election_timeout: Final = context.election_timeout
         self._counters: Final = context.counters
         self._repairs: Final = context.options.repairs
+        self.last_heartbeat: Append | None = None  # the last one that changed nothing
         self.last_append_at = -NEVER_S
         self.contradiction: str | None = None  # describes the last message that violated invariant 1
         self.may_truncate = "known" not in self._repairs
@@ -173,8 +174,8 @@ class Follower:
         if append.term < self._replica.term or not self._accept(peer, append.term):
             return
         if self._is_plain_heartbeat(peer, append):
-            self._replica.election_deadline = self.last_append_at + self._election_timeout()
-            self._send(peer.name, Answer(append.term, self._replica.log_end[1] + 1, reset=False, success=True))
+            self.last_heartbeat = append
+            self.answer_heartbeat(peer.name, append)
             return
         if not contiguous(append):
             self._counters.add("control_frames_refused")
@@ -197,6 +198,12 @@ class Follower:
         finally:
             self.may_truncate = "known" not in self._repairs
             self._answer_override = None
+
+    def answer_heartbeat(self, leader: str, heartbeat: Append) -> None:
+        """Postpone the election and confirm the log. The heartbeat must match this node's leader, term and log."""
+        self.last_append_at = now = self._now()
+        self._replica.election_deadline = now + self._election_timeout()
+        self._send(leader, Answer(heartbeat.term, heartbeat.previous_index + 1, reset=False, success=True))
 
     def _is_plain_heartbeat(self, peer: Peer, append: Append) -> bool:
         """Return True if this is a heartbeat of the current leader, with the same log end and commit index as ours."""

@@ -9,6 +9,7 @@ import pytest
 
 from tests.simulation.scenes import a_cluster, acknowledge
 from tests.unit.ledger.harness import Bench
+from wampha.ledger import raft
 from wampha.ledger.frames import Answer, Append, Ping, Raft, Reply, decode
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import Timing
@@ -53,6 +54,18 @@ def test_leases_are_renewed_without_full_processing(turns: Counter[str]) -> None
     assert all(count == pytest.approx(beats, abs=3) for count in sent.values())
     assert acknowledge(world, world.followers[0], "a.topic") < 0.02
     assert all(turns[host.name] for host in world.alive)
+
+
+def test_an_idle_follower_decodes_no_repeated_heartbeat(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = a_cluster()
+    world.run(1.0)
+    decoded: list[Any] = []
+    monkeypatch.setattr(raft, "decode", lambda data: decoded.append(frame := decode(data)) or frame)
+    term = world.leader.engine.term
+    world.run(3 * TIMING.election_max_s)
+    assert {type(frame) for frame in decoded} == {Ping, Reply}
+    assert all(host.engine.term == term and not host.engine.election_due() for host in world.alive)
+    assert acknowledge(world, world.followers[0], "a.topic") < 0.02
 
 
 def test_repr_shows_the_state() -> None:

@@ -18,7 +18,8 @@ class _Series:
     """Consecutive breaks of one channel to one peer."""
 
     ends: tuple[object, ...] = ()  # the two incarnations of the last connection
-    details: str = ""  # about the last break
+    cause: str = ""  # of the last break
+    largest_write_bytes: int = 0
     breaks: int = 0
     calm_ticks: int = 0
 
@@ -33,8 +34,8 @@ class Flapping:
 
     def on_lost(self, link: Link) -> None:
         series = self._series.setdefault((link.peer.name, link.channel), _Series())
-        cause = link.reset_reason or "the connection was closed"
-        series.details = f"last time, {cause}, and this node's largest write was {link.largest_write_bytes} bytes"
+        series.cause = link.reset_reason or "the connection was closed"
+        series.largest_write_bytes = max(series.largest_write_bytes, link.largest_write_bytes)
         series.ends, series.calm_ticks = _ends(link), 0
 
     def on_open(self, link: Link) -> None:
@@ -67,6 +68,7 @@ def _ends(link: Link) -> tuple[object, ...]:
 
 def _describe(name: str, channel: Channel, series: _Series) -> str:
     return (
-        f"the {channel.value} link to {name} connects, but broke {series.breaks} times in a row ({series.details}); "
+        f"the {channel.value} link to {name} connects, but broke {series.breaks} times in a row (last time, "
+        f"{series.cause}; this node's largest write was {series.largest_write_bytes} bytes); "
         "check the network between the nodes, and its MTU if only small packets pass"
     )

@@ -140,6 +140,15 @@ MEASUREMENTS: Final = {
         "Kills, pauses, partitions and packet loss hit three voters and an observer, several at a time.",
         (Line("faults", "faults of all kinds"), Line("recovery time", "the cluster is whole.*worst")),
     ),
+    "infrastructure": Measurement(
+        "Network, disk and DNS faults",
+        "Links flap or drop large packets, the disk freezes, DNS fails and the cluster secret changes, all at once.",
+        (
+            Line("acknowledged events lost in a reported gap", "acknowledged events lost in", total=True),
+            Line("acknowledged events lost silently", "acknowledged events lost silently", total=True),
+            Line("longest delay of an event", "longest delay"),
+        ),
+    ),
     "leavers": Measurement(
         "Meta events and testaments",
         "Nodes are killed with 2,500 sessions in total. Watchers on the other nodes count the events.",

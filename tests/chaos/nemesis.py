@@ -14,8 +14,9 @@ from tests.chaos.nodes import HostCluster, HostNode
 from tests.checkers.history import Fault, Gap, History
 
 _MARGIN_S: Final = 1.0  # a log line may be written later than its event
+_HUNG_S: Final = 5.5  # the wait for a reconnect, plus the time to notice that the new connection is silent
 _LINK_LINE: Final = re.compile(
-    r"^(\S+) \[\S+\] (?:data link to ([\w.-]+) .*?is (up|down)|.* frames?\S* .*?(to|from) ([\w.-]+) are lost: (.*))$",
+    r"^(\S+) \[\S+\] (?:data link to ([\w.-]+) .*?is (up|down)|.* frames?\S* .*?(to|from) ([\w.-]+) are lost: .*)$",
     re.MULTILINE,
 )
 
@@ -127,27 +128,29 @@ class Nemesis:
         """
         told = {node.name: _told_of_links(node) for node in self.cluster}
         for name, lines in told.items():
-            for place, (at, peer, what) in enumerate(lines):
-                if what in ("up", "down"):
+            for at, peer, what in lines:
+                if what not in ("to", "from"):
                     continue
-                source, target = (peer, name) if what == "from" else (name, peer)
-                downs = [_last(told[one], two, "down", at) for one, two in ((name, peer), (peer, name)) if one in told]
-                if what == "stalled":  # the messages were already waiting at the break before the last
-                    downs += [when for when, other, state in lines[:place] if (other, state) == (peer, "down")][-2:]
+                source, target = (name, peer) if what == "to" else (peer, name)
+                downs = [_broken_since(told[one], two, at) for one, two in ((name, peer), (peer, name)) if one in told]
                 ups = [later for later, other, state in lines if (other, state) == (peer, "up") and later >= at]
                 self.history.add(Gap(source, target, min([at, *downs]) - _MARGIN_S, min(ups, default=at) + _MARGIN_S))
 
 
 def _told_of_links(node: HostNode) -> list[tuple[float, str, str]]:
-    """Parse a log's data link events: time, peer, and `up`, `down`, or `to`, `from` or `stalled` for lost frames."""
+    """Parse a log's data link events: time, peer, and `up`, `down`, or `to` or `from` for lost frames."""
     return [
-        (_monotonic(stamp), peer or other, "stalled" if "breaks each time" in why else state or way)
-        for stamp, peer, state, way, other, why in _LINK_LINE.findall(node.log())
+        (_monotonic(stamp), peer or other, state or way)
+        for stamp, peer, state, way, other in _LINK_LINE.findall(node.log())
     ]
 
 
-def _last(lines: list[tuple[float, str, str]], peer: str, state: str, before: float) -> float:
-    return max((at for at, other, what in lines if (other, what) == (peer, state) and at <= before), default=before)
+def _broken_since(lines: list[tuple[float, str, str]], peer: str, before: float) -> float:
+    """Return the time of a link's last break, or of the one before if the connection in between may have hung."""
+    downs = [at for at, other, what in lines if (other, what) == (peer, "down") and at <= before]
+    if len(downs) > 1 and downs[-1] - downs[-2] < _HUNG_S:
+        return downs[-2]
+    return max(downs, default=before)
 
 
 def _monotonic(stamp: str) -> float:

@@ -5,7 +5,7 @@
 Three voters and an observer, with random clients and witnesses on all nodes. No node is killed or paused. Each round
 mixes these faults, at random times:
 
-    small packets  one link, or all links of a node, drop packets above 1000 bytes for at least 15 s
+    small packets  one link, or all links of a node, drop packets above 1000 bytes for at least 24 s
     flapping       a link drops all packets again and again, for up to 3 s at a time
     frozen disk    the file system with the logs and run directories is frozen for up to 8 s
     DNS outage     the DNS server refuses or ignores all queries, until the cluster is whole again
@@ -44,7 +44,7 @@ from tests.chaos.witness import Witnesses
 from tests.support.nodes import STOP_S, eventually
 
 WHOLE_S: Final = 15.0
-DELAY_S: Final = 12.0  # a link that delivers nothing twice in a row must cause a gap, and not a longer delay
+DELAY_S: Final = 16.0  # three connections that hang and the waits between them; by then there must be a gap
 _NODES: Final = "abcd"
 _SHARE: Final = 0.7  # of the rounds in which each kind of fault occurs; the first round has all kinds
 _PACKET_BYTES: Final = 1000
@@ -114,7 +114,7 @@ class Round:
     def _limit_packets(self, chance: random.Random) -> None:
         one, *others = chance.sample(_NODES, chance.choice((2, len(_NODES))))
         self._nemesis.limit_packets(_PACKET_BYTES, *(pair for two in others for pair in ((one, two), (two, one))))
-        time.sleep(chance.uniform(15, 18))
+        time.sleep(chance.uniform(24, 27))
 
     def _flap(self, chance: random.Random) -> None:
         one, two = chance.sample(_NODES, 2)
@@ -177,7 +177,7 @@ def _start(cluster: HostCluster) -> None:
 
 
 def run(minutes: float, seed: int) -> list[Report]:
-    """Run rounds for `minutes`. A round takes about 25 s."""
+    """Run rounds for `minutes`. A round takes about 30 s."""
     made: Counter[str] = Counter()
     whole_s: list[float] = []
     chance = random.Random(seed)

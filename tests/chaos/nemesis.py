@@ -146,10 +146,10 @@ def _told_of_links(node: HostNode) -> list[tuple[float, str, str]]:
 
 
 def _broken_since(lines: list[tuple[float, str, str]], peer: str, before: float) -> float:
-    """Return the time of a link's last break, or of the one before if the connection in between may have hung."""
+    """Return the time of a link's last break. Go back over connections that may have hung from their start."""
     downs = [at for at, other, what in lines if (other, what) == (peer, "down") and at <= before]
-    if len(downs) > 1 and downs[-1] - downs[-2] < _HUNG_S:
-        return downs[-2]
+    while len(downs) > 1 and downs[-1] - downs[-2] < _HUNG_S:
+        downs.pop()
     return max(downs, default=before)
 
 

@@ -24,7 +24,7 @@ _LARGE_SHARE: Final = 0.02
 _LARGE_BYTES: Final = 8000
 _SUBSCRIBED: Final = 33
 _PUBLISHED: Final = 17
-_DEATH_S: Final = 30.0  # the longest time from an event until a fault that lost it ends a session
+_DEATH_S: Final = 35.0  # the longest time from an event until a fault that lost it ends a session
 
 
 @dataclass

@@ -78,6 +78,7 @@ class Stream:
         self.state = State.DOWN
         self.refused = 0  # messages dropped in state BROKEN that no `Loss` has reported yet
         self.queued_bytes = 0  # not yet written to the current connection
+        self.total_bytes = 0  # ever queued
         self.offset = 0  # the bytes of the first ready chunk that `take` has already returned
         self.ack_due = False  # send an acknowledgement before the next keep-alive
         self._new_id: Final = new_id
@@ -147,6 +148,7 @@ class Stream:
         self.sent += count
         self._ready.append((self.sent, data))
         self.queued_bytes += size
+        self.total_bytes += size
         return 0
 
     def unsent_bytes(self) -> int:

@@ -3,8 +3,8 @@
 A stream starts when the ledger lists the peer, or with the first link. Without a link it waits for `WAIT_MAX_S`. Then
 it drops its messages, and the calls that use it fail. It ends when either incarnation ends (protocol rule 29).
 
-A link only counts as restored when the peer acknowledges data. If it reconnects but breaks again at the same message,
-the stream drops its messages after `WAIT_MAX_S` too. A single slow connection loses nothing, however long it takes.
+A link only counts as restored when the peer acknowledges data. If it reconnects but keeps breaking before it has
+delivered its backlog, the stream drops its messages after `WAIT_MAX_S` too (`progress.py`).
 
 The message numbers outlive a stream, because the peer may reconnect and resend messages that already arrived. If this
 node forgets the numbers too, the peer sees that in the next `Resume` and resends nothing.
@@ -20,7 +20,7 @@ from typing import Final, Protocol
 from wampha.cluster.channels import DataCarrier, DataReceiver, StreamLink
 from wampha.cluster.control_links import Flusher
 from wampha.cluster.frames import FrameError, encode_message
-from wampha.cluster.link import TICK_S
+from wampha.cluster.progress import Progress
 from wampha.cluster.stream import Loss, State, Stream
 from wampha.limits import Limits
 from wampha.logger import Logger
@@ -72,6 +72,7 @@ class _Entry:
     """A stream with its link, its reconnect timer, and the peer's status."""
 
     stream: Stream
+    progress: Progress
     timer: StallTolerantTimer | None = None  # runs until a link is up and the peer's `Resume` has arrived
     link: StreamLink | None = None
     member = False  # the ledger lists the peer
@@ -80,19 +81,6 @@ class _Entry:
     flowed = False
     loss_reported = False  # a loss was reported since the last resume
     gap_counted = False  # a gap was counted since the last resume; later dropped messages belong to it
-    ticked_at: int | None = None  # `stream.acked` at the last tick, if messages were unacknowledged
-    resumed_at: int | None = None  # the same at the last resume
-    waiting_ticks: int = 0  # since the peer last acknowledged a message, while others waited
-
-    @property
-    def position(self) -> int | None:
-        """The number of the last acknowledged message if later ones are unacknowledged, or else None."""
-        return self.stream.acked if self.stream.oldest_bytes() else None
-
-    @property
-    def stalled(self) -> bool:
-        """True if messages have waited for `WAIT_MAX_S`, and the peer has acknowledged none of them."""
-        return self.waiting_ticks * TICK_S >= WAIT_MAX_S and self.ticked_at == self.stream.acked
 
     @property
     def ended(self) -> bool:
@@ -293,7 +281,7 @@ class Streams:
                 ring_bytes_max=self._limits.link_ring_bytes_max,
             )
             self._streams[peer] = stream
-            entry = self._entries[peer] = _Entry(stream)
+            entry = self._entries[peer] = _Entry(stream, Progress(stream))
             self._start_timer(entry)
         return entry
 
@@ -344,35 +332,32 @@ class Streams:
         if outgoing is not None:
             self._report_outgoing_loss(entry, outgoing, "the link reconnected, but the frames could not be resent")
         entry.gap_counted = False
-        previous, entry.resumed_at = entry.resumed_at, entry.position
         if entry.link is None:
             return
-        if entry.stalled and previous is not None and previous == entry.resumed_at:
+        if entry.progress.on_resumed() >= WAIT_MAX_S:
             self._give_up_stalled(entry, entry.link)
         else:
             entry.link.flush()
 
     def _give_up_stalled(self, entry: _Entry, link: StreamLink) -> None:
-        """Drop the messages that a whole connection failed to deliver. The next `Resume` informs the peer.
+        """Drop the messages that keep breaking the link. The next `Resume` informs the peer.
 
         The later messages are dropped too: TCP would combine them into large packets, which may be the cause.
         """
-        size, name = entry.stream.oldest_bytes(), entry.stream.peer.name
+        size, queued, name = entry.stream.oldest_bytes(), entry.stream.queued_bytes, entry.stream.peer.name
         reason = (
-            f"the link breaks each time a frame of {size} bytes is sent; check the MTU of the network path, any "
-            f"firewall on it, and limits.link_frame_bytes_max on {name}"
+            f"the link breaks each time a frame of {size} bytes is sent, with {queued} bytes queued; check the MTU of "
+            f"the network path, any firewall on it, and limits.link_frame_bytes_max on {name}"
         )
         loss = entry.stream.give_up()
-        link.reset("the peer received nothing over the previous connection")
+        link.reset("the previous connection delivered almost nothing")
         self._show_loss(name, reason)
         self._report_given_up(entry, loss, reason)
 
     def tick(self) -> None:
         """Measure how long each stream has waited for an acknowledgement. Call this every 0.5 s."""
         for entry in self._entries.values():
-            previous, entry.ticked_at = entry.ticked_at, entry.position
-            waits = previous is not None and previous == entry.ticked_at
-            entry.waiting_ticks = entry.waiting_ticks + 1 if waits else 0
+            entry.progress.tick()
 
     def faults(self) -> dict[str, str]:
         """Describe each stream to a live peer that delivers nothing at present, by the peer's name."""
@@ -380,10 +365,10 @@ class Streams:
         for peer, entry in self._entries.items():
             if entry.stream.state is _BROKEN and entry.member and not entry.ended:
                 found[peer.name] = f"has no data link to {peer.name}, and drops its messages for that node"
-            elif entry.stalled and not entry.ended:
+            elif entry.progress.waited_s >= WAIT_MAX_S and not entry.ended:
                 found[peer.name] = (
                     f"{peer.name} has not acknowledged a frame of {entry.stream.oldest_bytes()} bytes for "
-                    f"{entry.waiting_ticks * TICK_S:.0f} s; check the network and that node's load"
+                    f"{entry.progress.waited_s:.0f} s; check the network and that node's load"
                 )
         return found
 

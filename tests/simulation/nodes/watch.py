@@ -177,8 +177,8 @@ class Watch:
                     self._gap(process.name, name)
         elif line.startswith("{frames} to {name}"):
             gap = self._gap(process.name, event["name"])
-            if "breaks each time" in event["why"]:  # the messages were already waiting at the break before the last
-                gap.begin = self._breaks[process.name, event["name"]][-2]
+            if "breaks each time" in event["why"]:  # the messages were already waiting two breaks before the last
+                gap.begin = self._breaks[process.name, event["name"]][-3:][0]
         elif line.startswith("{frames} from {name}"):
             self._gap(event["name"], process.name)
         elif event.get("channel") == "data" and line.endswith("is down"):

@@ -68,6 +68,31 @@ def test_a_link_that_breaks_at_the_same_frame_again_causes_a_gap_and_continues(n
     assert list(_problems(one)) == ["link_loss"] and "MTU" in _problems(one)["link_loss"]
 
 
+@pytest.mark.parametrize("growing", [True, False])
+def test_a_link_that_delivers_one_frame_per_connection_causes_a_gap_if_its_backlog_grows(
+    network, clock, monkeypatch, growing
+):
+    write = Wire.write
+
+    def write_one_message(wire: Wire, data: bytes) -> None:
+        if b"com.example" in data and any(b"com.example" in earlier for earlier in wire.written):
+            wire._run()
+            wire.blocked = True
+        write(wire, data)
+
+    monkeypatch.setattr(Wire, "write", write_one_message)
+    one, two = _pair(network)
+    for number in range(6):
+        one.links.forward(two.owner, forward(number))
+        one.links.flush()
+    for number in range(6, 26):
+        if growing:
+            one.links.forward(two.owner, forward(number))
+        settle(clock, 0.5)
+    assert bool(one.of_kind("gap")) == growing
+    assert _received(two)[:3] == [0, 1, 2]
+
+
 def test_a_link_that_flaps_but_makes_progress_loses_nothing_and_is_reported(network, clock):
     one, two = _pair(network)
     for number in range(20):

@@ -1,0 +1,53 @@
+"""Measures if a stream delivers its messages, by what the peer acknowledges and not by the state of its connection.
+
+A slow connection that stays open loses nothing, however long it takes. Only a connection that breaks can be *futile*:
+it delivered little or none of its backlog, and the backlog is no smaller now. A path that drops large packets causes a
+series of futile connections. Each may still deliver a few small frames, before TCP combines the others.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from wampha.cluster.link import TICK_S
+from wampha.cluster.stream import Stream
+
+_USEFUL_BYTES: Final = 64 * 1024  # a connection that delivers this much is not futile; far above TCP's initial window
+
+
+class Progress:
+    """The progress of one stream. It counts time in ticks, so a pause of this process does not count."""
+
+    def __init__(self, stream: Stream) -> None:
+        self._stream: Final = stream
+        self._now_s = 0.0
+        self._acked: int | None = None  # `stream.acked` at the last tick, if later messages were waiting
+        self._acked_at = 0.0  # when a tick first saw that value
+        self._backlog_bytes = 0  # at the start of the current connection
+        self._done_bytes = 0  # delivered or dropped before the current connection
+        self._useful_at = 0.0  # when the first connection began that may turn out to be futile
+
+    @property
+    def waited_s(self) -> float:
+        """The time for which messages have waited while the peer acknowledged none of them."""
+        return self._now_s - self._acked_at if self._acked == self._stream.acked else 0.0
+
+    def tick(self) -> None:
+        self._now_s += TICK_S
+        acked = self._stream.acked if self._stream.oldest_bytes() else None
+        if acked != self._acked:
+            self._acked, self._acked_at = acked, self._now_s
+
+    def on_resumed(self) -> float:
+        """Return the seconds without real progress if the previous connection was futile, or else 0.
+
+        Call this after the stream has handled the peer's `Resume`, before it sends anything.
+        """
+        backlog = self._stream.queued_bytes
+        done = self._stream.total_bytes - backlog
+        futile = done - self._done_bytes < min(self._backlog_bytes, _USEFUL_BYTES) and backlog >= self._backlog_bytes
+        self._backlog_bytes, self._done_bytes = backlog, done
+        if not futile:
+            self._useful_at = self._now_s
+            return 0.0
+        return max(self.waited_s, self._now_s - self._useful_at)

@@ -110,13 +110,16 @@ class ProcessRun(ProcessProtocol):
         self._close_timer: Cancellable | None = None
         self.pid = 0
 
+    def make_exclusive(self) -> None:
+        self._guard.mark_exclusive(self.pid)
+
     def begin(self, stdin: str, output: Output, on_exit: Callable[[str], None], *, exclusive: bool) -> None:
         """Write `stdin` to the process and close its input. On exit, call `on_exit` with a description of the exit.
 
         The guard kills an `exclusive` process if this node does not serve for 2.5 s, before another node starts one.
         """
         if exclusive:
-            self._guard.mark_exclusive(self.pid)
+            self.make_exclusive()
         self._output, self._on_exit = output, on_exit
         if stdin:
             self.transport.write(stdin.encode())

@@ -178,6 +178,9 @@ class Component(ChildOwner):
 
     # ---- each run of the process
 
+    def make_exclusive(self) -> None:
+        self._child.make_exclusive()
+
     def _make_child(self) -> ChildProcess:
         settings = self.settings
         return ChildProcess(
@@ -307,6 +310,13 @@ class Components:
         self._serving = True
         for component in self._components.values():
             component.on_serving()
+
+    def on_clustered(self) -> None:
+        """Make the `run: one` components exclusive, because this standalone node has become a cluster member."""
+        self.clustered = True
+        for component in self._components.values():
+            if component.settings.run == ONE:
+                component.make_exclusive()
 
     def on_fenced(self) -> None:
         """Stop the components with `run: each` because the node was fenced. `Singletons` stops the others."""

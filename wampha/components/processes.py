@@ -268,6 +268,12 @@ class ChildProcess:
         run.begin(self._owner.stdin(environment), self._output, self._ended, exclusive=self._exclusive)
         self._log.info("{component} was started, pid {pid}", component=self.name, pid=run.pid)
 
+    def make_exclusive(self) -> None:
+        """Have the guard kill this and each later run if the node stops serving."""
+        self._exclusive = True
+        if self._run is not None:
+            self._run.make_exclusive()
+
     def _ended(self, how: str) -> None:
         assert self._run is not None, "a run ends only once"
         self._run = None

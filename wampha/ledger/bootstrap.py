@@ -257,12 +257,15 @@ class Bootstrap:
         if self._name not in pledged:
             return  # this voter's own pledge is not on its disk yet
         if self._needs_data and self._data is None and self._may_decide(pledged.values()):
-            data = initial_data(self._storage.offer, generation_of(self.pledge), self._clock.wall_ms())
+            now_ms = self._clock.wall_ms()
+            data = initial_data(self._storage.founding_offer(now_ms), generation_of(self.pledge), now_ms)
             self._sender = InitialDataSender(self, data)
             self._adopt(data)
         self._send_initial_data(now)
         ready = {voter: state for voter, state in pledged.items() if self._is_ready(state)}
-        if self._name in ready and self._is_majority(len(ready)):
+        # Routes change in place, so a standalone node's tables must have reached everybody before the cluster starts.
+        sending_routes = self._storage.growth is not None and len(ready) < len(pledged)
+        if self._name in ready and self._is_majority(len(ready)) and not sending_routes:
             self._start_cluster(ready, now)
             return
         assert self.origin is not None
@@ -300,6 +303,8 @@ class Bootstrap:
         assert self.pledge is not None
         data, self._data, self._receiver = self._data, None, None
         self.recovering = False
+        if self._storage.growth:
+            self._sender = None
         if data and self.origin:
             self._log.info("the new cluster starts with the stored data of {founder}", founder=self.origin[0])
         self._host.on_founded(self.pledge, held_until, data)

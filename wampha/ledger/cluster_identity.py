@@ -78,7 +78,7 @@ class ClusterIdentity:
         self.connected: Final[dict[str, int]] = {}  # connected peer -> its life id; `Peers` keeps it up to date
         self._empty_machine: Final = machine_factory(None)  # used while this node is in no cluster
         self.life = context.rng.getrandbits(63)
-        self.owner = self._new_owner()
+        self.owner = self._new_owner(storage.growth.owner.incarnation if storage.growth else None)
         dead = incarnations.predecessors if incarnations else ()
         self.predecessors = list(dead[-PREDECESSORS_MAX:])  # this node's incarnations that are known to be dead
         self.member: RaftMember | None = None
@@ -92,8 +92,10 @@ class ClusterIdentity:
 
     @property
     def machine(self) -> Machine:
-        """The state machine of the current cluster, or an empty one if this node is in no cluster."""
-        return self.member.machine if self.member else self._empty_machine
+        """The state machine of the current cluster, that of a former standalone node, or else an empty one."""
+        if self.member:
+            return self.member.machine
+        return self.storage.growth.machine if self.storage.growth else self._empty_machine
 
     @property
     def recovering(self) -> bool:
@@ -114,6 +116,8 @@ class ClusterIdentity:
         member, bootstrap, timing = self.member, self.bootstrap, self._context.timing
         if self.leaving or not reply.quorate or (member and member.engine.heard_leader(timing.election_max_s)):
             return
+        if self.storage.standalone:
+            return  # joining would discard this node's data, which only the operator may decide (rule 70)
         if bootstrap and bootstrap.pledge is not None and bootstrap.recovering:
             return  # a pledge is exclusive; it times out soon if no `Go` arrives
         if bootstrap and (member or not bootstrap.recovering):
@@ -163,6 +167,9 @@ class ClusterIdentity:
         if self.bootstrap:
             self.bootstrap = self._new_bootstrap(self.bootstrap.leader_at)
         self._exit(reason)
+        if self.storage.growth and not self.storage.standalone:  # rule 72
+            self.storage.growth = None
+            self.fence("the other voters failed while this node founded a cluster with them")
         self._links.identity_changed()
 
     def _enter(self, cluster: int, *, recovering: bool, held_until: float, data: StoredData | None = None) -> None:
@@ -176,6 +183,9 @@ class ClusterIdentity:
             machine.install(data.tables)
             self.member.engine.start_after(data.last_index)
             self.storage.follow(self.member)
+        if self.storage.growth:
+            machine.take_changes()  # this node has already announced these sessions
+        self.storage.on_entered()
         for peer in sorted(self.connected):
             self.member.engine.peer_up(peer)
         self._events.entered()
@@ -194,8 +204,9 @@ class ClusterIdentity:
         now = self._context.clock.now()
         return Bootstrap(self._context, self, self.storage, life=self.life, now=now, leader_at=leader_at)
 
-    def _new_owner(self) -> Owner:
-        incarnation = self._context.rng.getrandbits(63)
+    def _new_owner(self, incarnation: int | None = None) -> Owner:
+        if incarnation is None:
+            incarnation = self._context.rng.getrandbits(63)
         if self._incarnations:
             self._incarnations.add(incarnation)
         return Owner(self._name, incarnation)

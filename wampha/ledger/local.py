@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from wampha.ledger.base import NodeLedger
 from wampha.ledger.journal import Journal
 from wampha.logger import Logger
 from wampha.routing.ports import Cancellable, Clock, LedgerEvents
@@ -51,7 +52,7 @@ class LocalLedger:
         self._clock: Final = clock
         self._events: Final = events
         self._version: Final = version
-        self._journal: Final = journal
+        self.journal: Final = journal
         self.applied = journal.index if journal else 0
         self.safe = self.applied  # always equal to `applied`, because no other node serves
         self._serving = False
@@ -79,8 +80,8 @@ class LocalLedger:
         self.applied = self.safe = index = self.applied + 1
         result = self.machine.execute(index, command)
         if type(command) not in _BATCHED_COMMANDS:
-            if self._journal and result is Outcome.OK:
-                self._journal.add(index, command)
+            if self.journal and result is Outcome.OK:
+                self.journal.add(index, command)
             self._report_changes()
         else:
             self._report_later()
@@ -146,12 +147,24 @@ class LocalLedger:
         done()
 
     def stop(self) -> None:
+        self._stop_serving()
+        if self.journal:
+            self.journal.close()
+
+    def hand_over(self, successor: NodeLedger) -> None:
+        """Stop, but leave the journal open. From now on, this object forwards everything to `successor`.
+
+        All parts of the node refer to this object. Changing its class spares standalone nodes a proxy on the hot path.
+        """
+        self._stop_serving()
+        self.__dict__ = {"successor": successor}
+        self.__class__ = _Forwarder  # type: ignore[assignment]  # it has the same interface
+
+    def _stop_serving(self) -> None:
         self._serving = False
         for timer in (self._timer, self._report_timer):
             if timer:
                 timer.cancel()
-        if self._journal:
-            self._journal.close()
 
     def status(self) -> dict[str, Any]:
         return {
@@ -168,8 +181,17 @@ class LocalLedger:
     def _tick(self) -> None:
         self._timer = self._clock.call_later(RECONCILE_S, self._tick)
         self._events.ticked()
-        if self._journal:
-            self._journal.ticked(self._clock.now())
+        if self.journal:
+            self.journal.ticked(self._clock.now())
+
+
+class _Forwarder:
+    """A former standalone ledger, which forwards all attribute reads to the cluster's ledger."""
+
+    successor: NodeLedger
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.successor, name)
 
 
 def _assert_ok(outcome: Outcome) -> None:

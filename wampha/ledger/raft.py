@@ -27,6 +27,7 @@ from wampha.ledger.bootstrap import Bootstrap
 from wampha.ledger.cluster_identity import ClusterIdentity, ControlLinks
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.frames import Answer, Append, BadFrameError, Ping, Raft, Reply, State, decode
+from wampha.ledger.growth import Growth
 from wampha.ledger.incarnation_lock import IncarnationLog
 from wampha.ledger.invariants import Invariants
 from wampha.ledger.journal import Journal
@@ -72,12 +73,14 @@ class RaftLedger:
         timing: Timing | None = None,
         options: Options | None = None,
         journal: Journal | None = None,
+        growth: Growth | None = None,
     ) -> None:
         """Create the ledger. Raises StartError if the installed pysyncobj is not the supported version.
 
         A node whose name is not among `voters` is an observer. `machine_factory` takes a cluster id, or None, and
         returns an empty state machine. `incarnations` knows which earlier incarnations of this node are dead (protocol
-        rule 27). A voter with a `journal` keeps the stored data on disk, and closes the journal in `stop`.
+        rule 27). A voter with a `journal` keeps the stored data on disk, and closes the journal in `stop`. With
+        `growth`, a standalone node founds the cluster.
         """
         check_library()
         self._name: Final = name
@@ -100,7 +103,7 @@ class RaftLedger:
             links=links,
             events=self,
             incarnations=incarnations,
-            storage=Storage(journal),
+            storage=Storage(journal, growth),
         )
         self._peers: Final = Peers(context, self._cluster_identity, self)
         self._apply_lag = ApplyLag(counters)  # replaced when the cluster changes
@@ -168,6 +171,12 @@ class RaftLedger:
     @property
     def recovering(self) -> bool:
         return self._cluster_identity.recovering
+
+    def voters_with_data(self) -> list[str]:
+        """Return the other voters that are in a cluster or have newer stored data. Ask only while recovering."""
+        own, bootstrap = self._cluster_identity.storage.offer.position, self._bootstrap
+        states = bootstrap.voter_states(self._clock.now()) if bootstrap else {}
+        return sorted(name for name, each in states.items() if each.cluster is not None or (each.position or own) > own)
 
     def serving(self) -> bool:
         """Return True if this node is a member, is not leaving, and holds a lease at this instant (protocol rule 1)."""
@@ -298,6 +307,8 @@ class RaftLedger:
         self._installed = 0
         self._invariants = Invariants()
         self._apply_lag = ApplyLag(self._counters)
+        if self.owner in self.tables.up:  # a former standalone node, whose clients wait for the first election
+            self._suspension.start(extra_s=self._timing.grace_s)
         self._guarded(self._events.installed)
 
     def exited(self) -> None:

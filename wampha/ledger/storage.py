@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
+import attrs
+
+from wampha.ledger.growth import Growth
 from wampha.ledger.journal import Journal
 from wampha.ledger.member import RaftMember
 from wampha.ledger.stored_data import NO_DATA, Position, StoredData, generation_of, persistent_part
@@ -22,14 +25,22 @@ class Storage:
 
     _log = Logger(namespace="wampha.ledger")
 
-    def __init__(self, journal: Journal | None) -> None:
-        self.journal: Final = journal
-        self.offer = journal.take_loaded() if journal else StoredData()  # outdated while the voter has its vote
+    def __init__(self, journal: Journal | None, growth: Growth | None = None) -> None:
+        """With `growth`, a standalone node offers its tables. It brings its journal along when it hands over."""
+        self.journal = journal
+        self.growth = growth  # None again once the voter has entered a cluster or failed to found one
+        offer = journal.take_loaded() if journal else growth.offer() if growth else StoredData()
+        self.offer = offer  # outdated while the voter has its vote
+
+    @property
+    def standalone(self) -> bool:
+        """True while the node serves clients alone. It then joins no cluster but its own (protocol rule 70)."""
+        return self.growth is not None and not self.growth.handed_over
 
     @property
     def position(self) -> Position | None:
-        """The position of the offer, or None without a journal."""
-        return self.offer.position if self.journal else None
+        """The position of the offer, or None for a voter that has neither a journal nor data."""
+        return self.offer.position if self.journal or self.offer.position > NO_DATA else None
 
     @property
     def intact(self) -> bool:
@@ -57,7 +68,25 @@ class Storage:
 
         Generation 0 means that the founder is of an earlier release.
         """
-        return self.offer.position <= position and (generation == 0 or generation > self.highest_generation)
+        is_later = generation == 0 or generation > self.highest_generation
+        return is_later and self.offer.position <= position and not self.standalone
+
+    def founding_offer(self, now_ms: int) -> StoredData:
+        """Return the data with which this voter founds a cluster. A standalone node hands over now (rule 71).
+
+        Sessions and routes are part of it only then. After a failed attempt their connections are gone.
+        """
+        if self.growth and self.standalone:
+            self.offer, self.journal = self.growth.hand_over(now_ms)
+        elif self.offer.tables.up:
+            self.offer = attrs.evolve(self.offer, tables=persistent_part(self.offer.tables))
+        return self.offer
+
+    def on_entered(self) -> None:
+        """End the offer of a former standalone node, because the voter has entered a cluster."""
+        self.growth = None
+        if self.journal is None:
+            self.offer = StoredData()
 
     def pledge(self, generation: int) -> None:
         if self.journal:

@@ -19,6 +19,10 @@ class Suspension:
         """Switch the timer off for a new incarnation."""
         self._lasted_s = None
 
+    def start(self, *, extra_s: float) -> None:
+        """Start the timer although the node has no lease yet, and allow `extra_s` more than usual."""
+        self._lasted_s = -extra_s
+
     def on_serving(self, *, leading: bool) -> None:
         """Restart the timer while the node serves. The timeout counts from the end of the longest possible lease."""
         lease_s = self._timing.leader_lease_s if leading else self._timing.granted_s

@@ -30,15 +30,15 @@ _REMEDY: Final = "replace it and reload the configuration"
 @attrs.define(eq=False, repr=False)
 class NodeCertificates:
     _access_points: AccessPoints
-    _encryption: Encryption | None
+    encryption: Encryption | None
 
     def expiries(self) -> Mapping[str, Expiry | None]:
-        links = self._encryption.expires if self._encryption else None
+        links = self.encryption.expires if self.encryption else None
         return {"listeners": self._access_points.expires(), "links": links}
 
     def digests(self) -> dict[str, bytes]:
         """Return a hash of each certificate or key file by setting path, so that a reload can detect renewals."""
-        links = self._encryption.digests if self._encryption else {}
+        links = self.encryption.digests if self.encryption else {}
         return {**{f"cluster.tls.{key}": digest for key, digest in links.items()}, **self._access_points.digests()}
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import dataclasses
 import random
 from collections.abc import Callable, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 import attrs
 
@@ -21,6 +21,7 @@ from wampha.cluster.streams import Gap
 from wampha.config.schema import ClusterSettings, Settings
 from wampha.ledger.base import NodeLedger
 from wampha.ledger.data_directory import DataDirectory
+from wampha.ledger.growth import Growth
 from wampha.ledger.incarnation_lock import IncarnationLock
 from wampha.ledger.journal import Journal, VoterRecord
 from wampha.ledger.local import LocalLedger
@@ -28,6 +29,7 @@ from wampha.ledger.pysyncobj_adapter import Options
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import Timing
 from wampha.limits import Limits
+from wampha.logger import Logger
 from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
 from wampha.names.workers import node_of
@@ -38,6 +40,7 @@ from wampha.state.commands import Owner
 from wampha.state.machine import Machine
 from wampha.transport.delivery import Delivery
 
+_log: Final = Logger(namespace="wampha.node")
 _MEMBER_CHANGES: Final = (NodeUp, NodeGone)
 _LIFECYCLE_CHANGES: Final = frozenset((*_MEMBER_CHANGES, LeaderChanged))
 # The range of random starting points for subscription and registration ids. A client that reconnects after a restart
@@ -71,6 +74,9 @@ class NodeParts(Protocol):
 
     @property
     def ledger(self) -> NodeLedger: ...
+
+    @property
+    def cluster(self) -> ClusterLayer: ...
 
     @property
     def router(self) -> Router: ...
@@ -173,9 +179,9 @@ class LinkMessageDispatcher(LinkOwner):
 
     @cached_property
     def _raft(self) -> RaftLedger:
-        ledger = self._parts.ledger
-        assert isinstance(ledger, RaftLedger), "a standalone node has no links"
-        return ledger
+        raft = self._parts.cluster.raft
+        assert raft is not None, "only a cluster's ledger has links"
+        return raft
 
     def identity(self) -> tuple[int, int]:
         raft = self._raft
@@ -225,6 +231,13 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.delivery.unblock(owner)
 
 
+class ClusterFiles(NamedTuple):
+    """The files that a cluster member has opened or read, if its settings name them."""
+
+    incarnation_lock: IncarnationLock | None = None
+    encryption: Encryption | None = None
+
+
 @attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class ClusterLayer:
     """A node's ledger and links. A standalone node has a local ledger and no links.
@@ -245,21 +258,64 @@ class ClusterLayer:
     _fresh_ids: bool
 
     def __attrs_post_init__(self) -> None:
-        node, cluster, admission = self._settings.node, self._settings.cluster, Admission.of(self._settings)
-        self._name, self._data_dir = node.name, node.data_dir
-        self.incarnation_lock = IncarnationLock(Path(node.run_dir), node.name) if cluster and node.run_dir else None
-        tls = cluster.tls if cluster else None
-        self.encryption = Encryption(tls, node.name, self._reactor, admission) if tls else None
-        self.links = self._make_links(cluster) if cluster else None
-        self.ledger = self._raft(cluster, self.links) if cluster and self.links else self._local()
+        self._name, self._data_dir = self._settings.node.name, self._settings.node.data_dir
+        self.files = ClusterFiles()
+        self.links: Links | None = None
+        self.raft: RaftLedger | None = None  # also exists while a standalone node waits for other voters
+        self.ledger: LocalLedger | RaftLedger
+        if cluster := self._settings.cluster:
+            _, self.ledger = self.add_cluster(cluster, self.open_files(self._settings))
+        else:
+            self.ledger = self._local()
+
+    def open_files(self, settings: Settings) -> ClusterFiles:
+        """Lock the file of incarnations and read the certificates. This blocks, and changes nothing in the node."""
+        node, tls = settings.node, settings.cluster.tls if settings.cluster else None
+        return ClusterFiles(
+            IncarnationLock(Path(node.run_dir), node.name) if node.run_dir else None,
+            Encryption(tls, node.name, self._reactor, Admission.of(settings)) if tls else None,
+        )
+
+    def add_cluster(
+        self, cluster: ClusterSettings, files: ClusterFiles, growth: Growth | None = None
+    ) -> tuple[Links, RaftLedger]:
+        """Create the links and the Raft ledger, but start neither. A running standalone node passes `growth`."""
+        self.files = files
+        self.links = self._make_links(cluster)
+        self.raft = self._raft(cluster, self.links, growth)
+        return self.links, self.raft
+
+    def remove_cluster(self) -> None:
+        """Stop and drop what `add_cluster` has added to a standalone node."""
+        assert self.raft is not None and self.links is not None and self.raft is not self.ledger
+        self.raft.stop()
+        self.links.stop()
+        if self.files.incarnation_lock:
+            self.files.incarnation_lock.close()
+        self.files, self.links, self.raft = ClusterFiles(), None, None
+
+    def prepare_links(self, settings: Settings) -> Callable[[], None]:
+        """Read the certificates again. Return a function that applies them, the voters' addresses and the secrets."""
+        cluster, links, encryption = settings.cluster, self.links, self.files.encryption
+        assert cluster is not None and links is not None
+        use_certificates = encryption.prepare(cluster.tls, Admission.of(settings)) if encryption else None
+
+        def apply() -> None:
+            if use_certificates:
+                use_certificates()
+                _log.info("the links between nodes reloaded their certificates")
+            links.readdress({voter.name: voter.address for voter in cluster.voters})
+            links.set_secrets(cluster.secrets)
+
+        return apply
 
     @property
     def flush(self) -> Callable[[], None]:
-        """Return the function that flushes the links (standalone: the ledger). Call it after each chunk of input."""
-        if isinstance(self.ledger, LocalLedger):
-            return self.ledger.flush
-        assert self.links is not None, "a cluster member has links"
-        return self.links.flush
+        """Return the function that flushes the links and a standalone ledger. Call it after each chunk of input."""
+        ledger, links = self.ledger, self.links
+        if links is None:
+            return ledger.flush
+        return links.flush if ledger is self.raft else partial(_flush_both, ledger, links)
 
     def linked(self) -> bool:
         members = {owner.name for owner in self.ledger.tables.up} - {self._name}
@@ -280,7 +336,7 @@ class ClusterLayer:
             config_hash=configuration_hash(cluster.name, list(voters), _shared_times(cluster)),
             config_terms=configuration_terms(list(voters), cluster.election_timeout_s),
             rng=self._rng,
-            encryption=self.encryption,
+            encryption=self.files.encryption,
             endpoints=self._endpoints,
             flush_follows=self._flush_follows,
         )
@@ -293,9 +349,9 @@ class ClusterLayer:
             machine=machine,
             owner=Owner(self._name, self._rng.getrandbits(63)),
             clock=self._clock,
-            events=LedgerEventDispatcher(self._name, self._parts, self.links),
+            events=LedgerEventDispatcher(self._name, self._parts, None),
             version=__version__,
-            flush_follows=self._flush_follows,
+            flush_follows=lambda: self._parts.delivery.write_batcher.in_chunk,
             journal=journal,
         )
 
@@ -307,10 +363,9 @@ class ClusterLayer:
         return journal
 
     def _flush_follows(self) -> bool:
-        ledger = self.ledger
-        return self._parts.delivery.write_batcher.in_chunk or (isinstance(ledger, RaftLedger) and ledger.ticking)
+        return self._parts.delivery.write_batcher.in_chunk or (self.raft is not None and self.raft.ticking)
 
-    def _raft(self, cluster: ClusterSettings, links: Links) -> RaftLedger:
+    def _raft(self, cluster: ClusterSettings, links: Links, growth: Growth | None) -> RaftLedger:
         voters = tuple(voter.name for voter in cluster.voters)
         record = VoterRecord(cluster.name, self._name)
         return RaftLedger(
@@ -324,10 +379,11 @@ class ClusterLayer:
             events=LedgerEventDispatcher(self._name, self._parts, self.links),
             counters=self._counters,
             version=__version__,
-            incarnations=self.incarnation_lock,
+            incarnations=self.files.incarnation_lock,
             timing=Timing.of(cluster.election_timeout_s),
             options=self._options,
-            journal=self._open_journal(Machine(Counters()), record) if self._name in voters else None,
+            journal=self._open_journal(Machine(Counters()), record) if self._name in voters and not growth else None,
+            growth=growth,
         )
 
     def _make_machine(self, cluster: int | None) -> Machine:
@@ -336,6 +392,11 @@ class ClusterLayer:
         if self._fresh_ids and cluster is not None:
             machine.set_id_offset(_ID_OFFSET_MIN + cluster % _ID_OFFSETS)
         return machine
+
+
+def _flush_both(ledger: NodeLedger, links: Links) -> None:
+    ledger.flush()
+    links.flush()
 
 
 def _shared_times(cluster: ClusterSettings) -> dict[str, float]:

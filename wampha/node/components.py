@@ -58,6 +58,11 @@ class ComponentHost:
         if self._components is not None:
             self._components.on_serving()
 
+    def on_clustered(self) -> None:
+        """Guard the `run: one` components that started while the node was standalone. Called with each new lease."""
+        if self._components is not None and not self._components.clustered:
+            self._components.on_clustered()
+
     def on_fenced(self) -> None:
         """Stop the `run: each` components, because the node's incarnation has ended."""
         self._serving = False

@@ -67,6 +67,12 @@ class Lifecycle(LedgerListener):
         """Start the timer that periodically logs the reason whenever this node does not serve."""
         self._warning_timer = self._clock.call_later(WARNING_INTERVAL_S, self._warn_if_waiting)
 
+    def on_handed_over(self, links: Links, voters: Sequence[str]) -> None:
+        """Act as a cluster member from now on. Called when a standalone node has stopped serving alone."""
+        self._links, self._voters = links, voters
+        self.start()
+        self.serving_changed(False)
+
     def on_stop_requested(self) -> None:
         """Enter the draining stage and cancel the timers. Called when the node is asked to stop."""
         self._move(Event.STOPPED)
@@ -112,6 +118,8 @@ class Lifecycle(LedgerListener):
         if self.stage is Stage.SERVING:
             self._lease_gate.rejecting = False
             self._listeners.open()
+            if self._links:
+                self._components.on_clustered()
         elif self.stage is Stage.SUSPENDED:
             self._refusal_timer = StallTolerantTimer(self._clock, NEW_CLIENTS_WAIT_S, self._refuse_new_clients)
 

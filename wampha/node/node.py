@@ -22,7 +22,7 @@ from wampha.clock import MonotonicClock, ReactorClock
 from wampha.cluster.dialer import TcpEndpoints
 from wampha.config.difference import fingerprint
 from wampha.config.load import ConfigFile
-from wampha.config.schema import Settings
+from wampha.config.schema import ClusterSettings, Settings
 from wampha.errors import StartError
 from wampha.ledger.pysyncobj_adapter import Options
 from wampha.limits import LiveLimits
@@ -35,6 +35,7 @@ from wampha.node.certificates import ExpiryWatch, NodeCertificates
 from wampha.node.cluster import ClusterLayer
 from wampha.node.components import ComponentHost
 from wampha.node.decoy_key import DecoyKey
+from wampha.node.growth import ClusterGrowth
 from wampha.node.lifecycle import Lifecycle
 from wampha.node.listeners import ClientListeners
 from wampha.node.page_address import page_address, page_hosts
@@ -42,8 +43,6 @@ from wampha.node.reload import (
     LogLevelPart,
     Reloader,
     ReloadResult,
-    prepare_link_certificates,
-    prepare_links,
     prepare_realms,
 )
 from wampha.node.shutdown import Shutdown
@@ -128,12 +127,13 @@ class Node:
             endpoints=endpoints,
             fresh_ids=fresh_ids,
         )
-        self.links: Final = self.cluster.links
-        self.ledger: Final = self.cluster.ledger
+        self.links = self.cluster.links
+        self.ledger = self.cluster.ledger
+        self._growth: Final = ClusterGrowth(self.cluster, self, self.counters)
         self.delivery: Final = Delivery(links=self.links, cluster=self.cluster, counters=self.counters, reactor=reactor)
         self._decoy_key: Final = DecoyKey(self._rng.randbytes(32), self._clock, self._threads)
         self._access_points: Final = AccessPoints(self._decoy_key.value)  # type: ignore[arg-type]  # it changes in place
-        self._certificates: Final = NodeCertificates(self._access_points, self.cluster.encryption)
+        self._certificates: Final = NodeCertificates(self._access_points, self.cluster.files.encryption)
         self._expiry_watch: Final = ExpiryWatch(self._certificates, self._clock)
         self._compared: Final = compared
         self.router: Final = self._make_router()
@@ -191,6 +191,7 @@ class Node:
         Components finish their calls and stop first, so that another node can take them over at once.
         """
         started_at = self._clock.now()
+        self._growth.stop()
         self.lifecycle.on_stop_requested()
         stopped = self.components.stop().addCallback(lambda _: self._shut_down(self._clock.now() - started_at))
         return stopped.addCallback(self._stopped)
@@ -236,6 +237,22 @@ class Node:
         if settings is self.settings:
             self.router.configuration_check.set_fingerprint(*fingerprints)
 
+    def on_links_changed(self) -> None:
+        """Use the links that a reload has added to this standalone node, or has removed again."""
+        self.links, self._certificates.encryption = self.cluster.links, self.cluster.files.encryption
+        self.delivery.use_links(self.links)
+        self.delivery.write_batcher.flush_links = self.cluster.flush
+
+    def on_handed_over(self, cluster: ClusterSettings) -> None:
+        """Make all parts act as a cluster member. The clients wait until the new cluster grants this node a lease."""
+        assert self.links is not None
+        self.ledger = self.cluster.ledger
+        self.lease_gate.open = self.ledger.serving
+        self.on_links_changed()
+        self.monitor.on_handed_over(self.links, _cluster_fields(cluster))
+        self.router.on_clustered()
+        self.lifecycle.on_handed_over(self.links, _voters(cluster))
+
     def is_linked(self, name: str) -> bool:
         return self.links is not None and name in self.links.connected()
 
@@ -255,8 +272,8 @@ class Node:
         self._decoy_key.stop()
         self._audit.stop()
         self._threads.stop()
-        if self.cluster.incarnation_lock:
-            self.cluster.incarnation_lock.close()  # this process never serves again
+        if lock := self.cluster.files.incarnation_lock:
+            lock.close()  # this process never serves again
         return defer.DeferredList([self.client_listeners.stop_programs(), self.monitor.stop()])
 
     def status(self) -> dict[str, Any]:
@@ -338,7 +355,7 @@ class Node:
     def _make_lifecycle(self) -> Lifecycle:
         return Lifecycle(
             name=self.settings.node.name,
-            voters=[voter.name for voter in self.settings.cluster.voters] if self.settings.cluster else [],
+            voters=_voters(self.settings.cluster),
             links=self.links,
             ledger=self.ledger,
             lease_gate=self.lease_gate,
@@ -351,15 +368,13 @@ class Node:
         )
 
     def _make_reloader(self, logs: Logs | None) -> Reloader:
-        encryption = self.cluster.encryption
         return Reloader(
             file=self._config_file,
             node=self,
+            growth=self._growth,
             parts=(
                 lambda settings: lambda: self._limits.replace(settings.limits),
                 *((LogLevelPart(self.settings.log.level, logs).prepare,) if logs else ()),
-                *((partial(prepare_link_certificates, encryption),) if encryption else ()),
-                *((partial(prepare_links, self.links),) if self.links else ()),
                 self._prepare_decoy_key,
                 self._access_points.prepare,
                 lambda settings: prepare_realms(self.router, settings, self._compared(settings)),
@@ -374,15 +389,9 @@ class Node:
         )
 
     def _make_monitor(self) -> Monitor:
-        cluster = self.settings.cluster
         return Monitor(
             node=self,
-            static_fields={
-                "node": self.settings.node.name,
-                "version": __version__,
-                "cluster": cluster.name if cluster else None,
-                "voters": [voter.name for voter in cluster.voters] if cluster else [],
-            },
+            static_fields={"node": self.settings.node.name, "version": __version__, **_cluster_fields(self.settings.cluster)},
             page=page_address(self.settings),
             data_dir=self.settings.node.data_dir,
             show_clients=self.settings.monitoring is not None and self.settings.monitoring.show_clients,
@@ -394,6 +403,14 @@ class Node:
             recent_events=self._recent_events,
             clock=self._clock,
         )
+
+
+def _voters(cluster: ClusterSettings | None) -> list[str]:
+    return [voter.name for voter in cluster.voters] if cluster else []
+
+
+def _cluster_fields(cluster: ClusterSettings | None) -> dict[str, Any]:
+    return {"cluster": cluster.name if cluster else None, "voters": _voters(cluster)}
 
 
 def _fingerprints(settings: Settings) -> tuple[Mapping[str, str], Mapping[str, str]]:

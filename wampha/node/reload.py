@@ -12,25 +12,22 @@ from typing import Any, Final, NamedTuple, Protocol
 import attrs
 from twisted.internet import defer
 
-from wampha.cluster.authorities import Admission
-from wampha.cluster.encryption import Encryption
-from wampha.cluster.links import Links
 from wampha.config.consistency import missing_roles
 from wampha.config.difference import Difference, differences, merged
 from wampha.config.load import ConfigFile
 from wampha.config.schema import Settings
-from wampha.config.shared_settings import shared_setting_warnings, with_linking_secrets
-from wampha.errors import ConfigError
+from wampha.config.shared_settings import shared_setting_warnings, with_cluster_change, with_linking_secrets
+from wampha.errors import ConfigError, StartError
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.node.certificates import NodeCertificates
+from wampha.node.growth import ClusterGrowth
 from wampha.observe.logs import Logs
 from wampha.routing.ports import Audit, Workers
 from wampha.routing.realm_rules import rules_of
 from wampha.routing.router import Router
 from wampha.tls import CertificateError
 
-_log: Final = Logger(namespace="wampha.node")
 _NAMED_MAX: Final = 50  # setting paths per log line
 _BUSY: Final = "cannot reload the configuration, because the node is too busy or is stopping; try again"
 _UNTIL_RESTART: Final = "this section changes only at a restart, so keep the role until then, or restart the node"
@@ -85,6 +82,7 @@ class Reloader:
 
     _file: ConfigFile | None
     _node: SettingsHolder
+    _growth: ClusterGrowth
     _parts: Sequence[Part]  # applied in this order; one of them must update `node.settings`
     _certificates: NodeCertificates
     _workers: Workers
@@ -121,17 +119,23 @@ class Reloader:
         try:
             loaded, before = self._file.read(), self._node.settings
             settings = with_linking_secrets(before, merged(before, loaded.settings))
+            if self._growth.standalone:
+                settings = with_cluster_change(settings, loaded.settings)
             # `read` validated the file, but not its mix with old settings that await a restart.
             missing = missing_roles(settings) if settings != loaded.settings else ()
-            updates = () if missing else [part(settings) for part in self._parts]
+            updates = () if missing else [part(settings) for part in (self._growth.prepare, *self._parts)]
             warnings = (*loaded.warnings, *shared_setting_warnings(before, loaded.settings))
-            found = differences(before, loaded.settings)
-            held_back = [each for each in differences(settings, loaded.settings) if each.live]
-            restart = [each for each in found if not each.live or each in held_back]
+            found, unapplied = differences(before, loaded.settings), differences(settings, loaded.settings)
+            applied_cluster = (before.cluster is None) != (settings.cluster is None)
+            restart = [
+                each
+                for each in found
+                if each in unapplied or not (each.live or (applied_cluster and each.path == ("cluster",)))
+            ]
             return _Prepared([each for each in found if each not in restart], restart, updates, missing, warnings)
         except ConfigError as error:
             return error
-        except CertificateError as error:  # a file has changed since it was checked
+        except (CertificateError, StartError) as error:  # a file has changed since it was checked
             return ConfigError([str(error)])
         except Exception as error:  # otherwise this reload and all later ones would never finish
             return ConfigError([f"the configuration cannot be read: {type(error).__name__}: {error}"])
@@ -165,8 +169,11 @@ class Reloader:
         if read.missing:
             return self._reject([f"{each}; {_UNTIL_RESTART}" for each in read.missing])
         certificates = self._certificates.digests()
-        for apply in read.updates:
-            apply()
+        try:
+            for apply in read.updates:
+                apply()
+        except StartError as error:  # only the first update raises it, so nothing has changed
+            return self._reject([str(error)])
         if self._reports:
             self._counters.add("config_reloads")
         changed = [str(each) for each in read.changed]
@@ -215,28 +222,6 @@ class LogLevelPart:
                 self._logs.configure(self._level)
 
         return apply
-
-
-def prepare_link_certificates(encryption: Encryption, settings: Settings) -> Callable[[], None]:
-    assert settings.cluster is not None, "a reload cannot remove the cluster section"
-    use_certificates = encryption.prepare(settings.cluster.tls, Admission.of(settings))
-
-    def apply() -> None:
-        use_certificates()
-        _log.info("the links between nodes reloaded their certificates")
-
-    return apply
-
-
-def prepare_links(links: Links, settings: Settings) -> Callable[[], None]:
-    cluster = settings.cluster
-    assert cluster is not None, "a reload cannot remove the cluster section"
-
-    def apply() -> None:
-        links.readdress({voter.name: voter.address for voter in cluster.voters})
-        links.set_secrets(cluster.secrets)
-
-    return apply
 
 
 def prepare_realms(router: Router, settings: Settings, node: Settings) -> Callable[[], None]:

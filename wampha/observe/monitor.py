@@ -122,7 +122,7 @@ class Monitor:
         self._page: Final = page
         self._show_clients: Final = show_clients
         self._router: Final = router
-        self._links: Final = links
+        self._links = links
         self._counters: Final = counters
         self._reactor_lag: Final = reactor_lag
         self._recent_events: Final = recent_events
@@ -151,6 +151,11 @@ class Monitor:
         self.workers = 1  # number of worker processes of this node
         self.gather: Callable[[Reading, Callable[[Reading], None]], None] = lambda reading, callback: callback(reading)
         """Turns this process's reading into the whole node's. A node with several workers replaces this function."""
+
+    def on_handed_over(self, links: RoundTrips, static_fields: Mapping[str, Any]) -> None:
+        """Report as a cluster member from now on. Called when a standalone node has founded a cluster."""
+        self._links = links
+        self._static.update(static_fields)
 
     def report(self) -> dict[str, Any]:
         """Return this node's entry in the cluster status. Its size is a few kB."""

@@ -205,9 +205,9 @@ class Rows:
 
     # ---- requests from the broker and dealer
 
-    def ignore_routes(self) -> None:
+    def ignore_routes(self, ignore: bool = True) -> None:
         """Keep the routes that `LocalRoutes` adds. Otherwise `applied` would remove them as unwanted."""
-        self._kinds = _OF_REGISTRATIONS
+        self._kinds = _OF_REGISTRATIONS if ignore else _OF_ROWS
 
     def want(self, key: RowKey, value: Want, watcher: Watcher, session: int = 0) -> None:
         """Add this node's route or callee `key` to the tables. For a route, `session` is the subscriber that asks.

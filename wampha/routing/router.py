@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from wampha.auth.listener_methods import ListenerAuth
@@ -55,7 +56,7 @@ class Router:
         `listener_auths` has the login settings of each listener. The list may grow, and an entry may change in place.
         `agent` names the software in WELCOME.
         """
-        self._ports: Final = ports
+        self._ports = ports
         self._counters: Final = ports.counters
         self._ledger: Final = ports.ledger
         self._calls: Final = Calls(ports)
@@ -212,6 +213,13 @@ class Router:
         self._relay.lost(owner)
 
     # ---- the ledger
+
+    def on_clustered(self) -> None:
+        """Drop the shortcuts of a standalone node, whose ledger has just handed over to a cluster's."""
+        self._ports = replace(self._ports, standalone=False)
+        self._rows.ignore_routes(False)
+        for realm in self._realms.values():
+            realm.subscriptions.on_clustered()
 
     def applied(self, changes: Sequence[Any]) -> None:
         if not _SESSION_ENDING_CHANGES.isdisjoint(map(type, changes)):  # a fast check, since a batch can be very large

@@ -35,7 +35,7 @@ class LeaseGate:
 
     def __init__(self, *, serving: Callable[[], bool], reactor: Reactor) -> None:
         """`serving` returns True while the node has a lease. It must read the clock on every call."""
-        self.open: Final = serving
+        self.open = serving
         self._reactor: Final = reactor
         self._waiting: Final[dict[Held, None]] = {}  # oldest first
         self._scheduled = False

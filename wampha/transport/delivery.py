@@ -43,11 +43,15 @@ class Delivery:
         """`links` and `cluster` carry output to other nodes, if any. `cluster` is flushed after the clients."""
         self.write_batcher: Final = WriteBatcher(reactor, cluster)
         self.backpressure: Final = Backpressure(counters)
-        self.forward: Final[Callable[[Owner, Relayed], bool]] = links.forward if links else lambda *_: False
         self.pause_source: Final = self.write_batcher.pause_source
-        self.behind: Final = links.behind if links else ()
+        self.use_links(links)
         self._counters: Final = counters
         self._problem: Exception = WamphaError()  # the latest framing error
+
+    def use_links(self, links: DataLinks | None) -> None:
+        """Forward messages over `links` from now on. Without links, `forward` returns False."""
+        self.forward: Callable[[Owner, Relayed], bool] = links.forward if links else lambda *_: False
+        self.behind = links.behind if links else ()
 
     def unblock(self, awaited: Hashable) -> None:
         """Resume the clients that were paused for `awaited`, such as a slow node or an authorizer's decision."""

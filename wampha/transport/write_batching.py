@@ -47,7 +47,7 @@ class WriteBatcher:
 
     def __init__(self, reactor: Reactor, cluster: Flushable | None = None) -> None:
         self._reactor: Final = reactor
-        self._flush_links: Final = cluster.flush if cluster else lambda: None
+        self.flush_links = cluster.flush if cluster else lambda: None
         self._dirty: list[Queued] = []  # clients with new output
         self._postponed: Final[deque[Queued]] = deque()  # clients left over from earlier iterations, oldest first
         self._written = 0  # clients written since `_continue` last ran; a large write counts as several
@@ -112,7 +112,7 @@ class WriteBatcher:
                 self._write_some(dirty, max(0, _CLIENTS_MAX - self._written))
             else:
                 self._write(dirty)
-        self._flush_links()
+        self.flush_links()
 
     def postpones(self, client: Queued, size: int) -> bool:
         """Return True, and flush `client` later, if this iteration's write budget is spent. Otherwise charge `size`."""

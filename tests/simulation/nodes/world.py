@@ -248,7 +248,7 @@ class World:
 
     def _unlock(self, host: Host) -> None:
         """Release a dead process's file lock, as the kernel would."""
-        lock = host.node.cluster.incarnation_lock
+        lock = host.node.cluster.files.incarnation_lock
         if lock is not None:
             lock.close()
 

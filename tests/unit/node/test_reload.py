@@ -64,6 +64,7 @@ class Bench:
         self.reloader = Reloader(
             file=SimpleNamespace(read=self._read) if file else None,
             node=self,
+            growth=SimpleNamespace(standalone=False, prepare=lambda _: lambda: None),
             parts=(self._first, self._second),
             certificates=SimpleNamespace(digests=self.certificates.copy),
             workers=self.workers,

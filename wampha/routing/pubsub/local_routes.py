@@ -3,7 +3,7 @@
 A standalone ledger applies each command at once and loses none, and no other node must learn of it. So a route is
 confirmed as soon as it is in the table (protocol rule 22). The reconciler would add half to the cost of SUBSCRIBE.
 
-`Rows` does not know these routes. A node that changes to a cluster's ledger must `want` each of them there.
+`Rows` does not know these routes. `Subscriptions.on_clustered` passes them on if the node becomes a cluster member.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ class Retention:
         self._counters: Final = ports.counters
         self._ledger: Final = ports.ledger
         self._audit: Final = ports.audit
-        self._standalone: Final = ports.standalone
+        self.standalone = ports.standalone
         self._wall_ms: Final = ports.clock.wall_ms
         self._histories: PatternIndex[Ring]
         self.has_histories: bool
@@ -106,7 +106,7 @@ class Retention:
         """
         limits, size = self._limits, weight(event)
         is_lowered = limits.kept_event_bytes_max < _DEFAULT_EVENT_BYTES
-        if not self._standalone or is_lowered or size > STANDALONE_EVENT_BYTES_MAX:
+        if not self.standalone or is_lowered or size > STANDALONE_EVENT_BYTES_MAX:
             return False
         if not retain:
             return True

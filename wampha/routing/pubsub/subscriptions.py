@@ -146,7 +146,7 @@ class Subscriptions:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._rows: Final = rows
-        self._routes: Final = LocalRoutes(ports, rows) if ports.standalone else rows
+        self._routes = LocalRoutes(ports, rows) if ports.standalone else rows
         self._pending_requests: Final = pending_requests
         self._retention: Final = retention
         self._clock: Final = ports.clock
@@ -157,6 +157,12 @@ class Subscriptions:
         self.filtered = filtered
         # Unused route -> number of its removals that wait for earlier subscriber reports to be applied.
         self._withdrawing: Final[Counter[RowKey]] = Counter()
+
+    def on_clustered(self) -> None:
+        """Pass the routes to the reconciler, because this standalone node has become a cluster member."""
+        self._routes, self._retention.standalone = self._rows, False
+        for key, subscription in self._subscriptions.items():
+            self._rows.want(key, SUBSCRIBERS, subscription)
 
     def adapt(self, *, filtered: bool) -> None:
         if filtered != self.filtered:

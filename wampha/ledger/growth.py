@@ -1,0 +1,53 @@
+"""Turn a running standalone node into the founder of a cluster, without losing its clients (protocol rules 70-72).
+
+The node keeps serving from its `LocalLedger` while a `RaftLedger` waits for the other voters. When they have pledged,
+the node pauses its clients and hands over. Its tables, with all sessions and routes, become the cluster's initial data.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+import attrs
+import msgspec
+
+from wampha.ledger.journal import Journal, VoterRecord
+from wampha.ledger.local import LocalLedger
+from wampha.ledger.stored_data import Position, StoredData
+
+
+class GrowingNode(Protocol):
+    def hand_over(self) -> None:
+        """Stop the standalone ledger, pause the clients, and send all further work to the cluster's ledger."""
+
+
+class Growth:
+    """A standalone node's part in founding a cluster."""
+
+    def __init__(self, local: LocalLedger, voter: VoterRecord, address: str, node: GrowingNode) -> None:
+        """`address` is where the other nodes reach this one."""
+        self.owner: Final = local.owner
+        self.machine: Final = local.machine
+        self.handed_over = False  # the node has stopped serving alone, and never does so again
+        self._local: Final = local
+        self._voter: Final = voter
+        self._address: Final = address
+        self._node: Final = node
+
+    def offer(self) -> StoredData:
+        """Return the node's current tables and their position. A node that was never a voter has generation 0."""
+        journal, index = self._local.journal, self._local.applied
+        generation = journal.generation if journal else None
+        return StoredData(tables=self.machine.tables, position=Position(generation or 0, index), last_index=index)
+
+    def hand_over(self, now_ms: int) -> tuple[StoredData, Journal | None]:
+        """Stop serving alone. Return the final tables, and the journal, which belongs to a voter from now on."""
+        self._local.flush()  # this can change the tables once more
+        data, journal = attrs.evolve(self.offer(), time_ms=now_ms), self._local.journal
+        if journal:
+            journal.voter = self._voter
+        nodes = self.machine.tables.nodes
+        nodes[self.owner] = msgspec.structs.replace(nodes[self.owner], address=self._address)
+        self.handed_over = True
+        self._node.hand_over()
+        return data, journal

@@ -1,0 +1,115 @@
+"""Apply a reload to a node's links, and let a standalone node found a cluster when a reload adds `cluster`.
+
+See docs/guide/operations.md, "From one node to three", and `ledger/growth.py` for the hand-over itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final, Protocol
+
+from wampha.config.schema import ClusterSettings, Settings
+from wampha.errors import StartError
+from wampha.ledger.growth import Growth
+from wampha.ledger.journal import VoterRecord
+from wampha.ledger.local import LocalLedger
+from wampha.logger import Logger
+from wampha.metrics import Counters
+from wampha.node.cluster import ClusterFiles, ClusterLayer
+from wampha.problems import Problem
+from wampha.transport.listeners import now
+
+_WAITING: Final = (
+    "serves alone, and founds the cluster as soon as all voters run; start {names} with an empty node.data_dir, "
+    "or check their logs"
+)
+_CONFLICT: Final = (
+    "serves alone, because it found another cluster, or its stored data, on {names}. To keep this node's clients and "
+    "data, stop all other voters, empty their node.data_dir, and start them. To join them instead, restart this node"
+)
+
+
+class GrowingParts(Protocol):
+    """The parts of a node that change when it becomes a cluster member (`node.Node`)."""
+
+    def on_links_changed(self) -> None:
+        """Use the cluster layer's current links, or none."""
+
+    def on_handed_over(self, cluster: ClusterSettings) -> None:
+        """Pause the clients until the new cluster grants a lease, and act as a cluster member from now on."""
+
+
+class ClusterGrowth:
+    """Adds a cluster's links and ledger to a standalone node, or removes them again before it has handed over."""
+
+    _log = Logger(namespace="wampha.node")
+
+    def __init__(self, layer: ClusterLayer, parts: GrowingParts, counters: Counters) -> None:
+        self._layer: Final = layer
+        self._parts: Final = parts
+        self._cluster: ClusterSettings | None = None  # the cluster that the node founds
+        self._others: list[str] = []  # its other voters
+        self._stopped = False
+        counters.problems.watch(self._problems)
+
+    @property
+    def standalone(self) -> bool:
+        """True if the node serves alone, even if it is already waiting for other voters."""
+        return isinstance(self._layer.ledger, LocalLedger)
+
+    def prepare(self, settings: Settings) -> Callable[[], None]:
+        """Read the files that `settings.cluster` needs. The returned function applies it, and can raise StartError."""
+        if settings.cluster is None:
+            return self._cancel
+        if self._layer.links is None:
+            return partial(self._start, settings, self._layer.open_files(settings))
+        return self._layer.prepare_links(settings)
+
+    def stop(self) -> None:
+        """Found no cluster any more, because the node is stopping."""
+        self._stopped = True
+        if self.standalone:
+            self._cancel()
+
+    def _start(self, settings: Settings, files: ClusterFiles) -> None:
+        layer, cluster, name = self._layer, settings.cluster, settings.node.name
+        assert cluster is not None and isinstance(layer.ledger, LocalLedger)
+        if self._stopped:
+            raise StartError("cluster: the node is stopping, so it founds no cluster")
+        growth = Growth(layer.ledger, VoterRecord(cluster.name, name), cluster.advertise, self)
+        links, raft = layer.add_cluster(cluster, files, growth)
+        try:
+            now(links.listen(cluster.listen))
+        except StartError:
+            layer.remove_cluster()
+            raise
+        self._cluster = cluster
+        self._others = [voter.name for voter in cluster.voters if voter.name != name]
+        self._parts.on_links_changed()
+        self._log.info("{name} serves alone until the voters of {cluster} run", name=name, cluster=cluster.name)
+        links.start()
+        raft.start()
+
+    def _cancel(self) -> None:
+        if not self.standalone:
+            raise StartError("cluster: this node has just founded its cluster, so a reload cannot remove the section")
+        if self._layer.links is not None:
+            self._layer.remove_cluster()
+            self._parts.on_links_changed()
+
+    def hand_over(self) -> None:
+        local, raft = self._layer.ledger, self._layer.raft
+        assert isinstance(local, LocalLedger) and raft is not None and self._cluster is not None
+        self._log.info("pausing the clients to send this node's sessions and data to the other voters")
+        local.hand_over(raft)
+        self._layer.ledger = raft
+        self._parts.on_handed_over(self._cluster)
+
+    def _problems(self) -> Iterator[Problem]:
+        links, raft = self._layer.links, self._layer.raft
+        if links and raft and self.standalone:
+            if others := raft.voters_with_data():
+                yield Problem("two_clusters", _CONFLICT.format(names=", ".join(others)))
+            elif missing := [name for name in self._others if name not in links.connected()]:
+                yield Problem("voters_awaited", _WAITING.format(names=", ".join(missing)))

@@ -12,13 +12,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 from tests.support.nodes import META_REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.wampclient import Session
+from wampha.cli.check import check as check_command
 
 pytestmark = pytest.mark.integration
 
-EVENT, RESULT, CALL = 36, 50, 48
+EVENT, CALL = 36, 48
 
 
 @pytest.fixture
@@ -110,7 +112,7 @@ def test_clients_and_data_survive_the_step_from_one_node_to_three(cluster: Clust
             client.unsubscribe(unused)
             lookup = ("wamp.subscription.lookup", ["com.sea.unused"])
             eventually(lambda: remote.call(*lookup) == [[None]], START_S, "the route's removal")
-    assert problems(a) == "" and a.status()["role"] == "voter"
+    assert problems(a) == "" and c.status()["data_from"] == "a"
     a.kill()
     assert history(b) == [*numbers, len(numbers)]
     if data_dir:
@@ -155,3 +157,20 @@ def test_mistakes_can_be_corrected_without_a_restart(cluster: Cluster) -> None:
         client.subscribe("com.sea.height")
         eventually(lambda: a.status()["role"] == "voter", START_S, "a cluster of one voter", a.log)
         client.subscribe("com.sea.depth")
+
+
+def test_check_names_the_next_step(cluster: Cluster, tmp_path: Path) -> None:
+    a = cluster["a"]
+    a.settings["node"] |= {"run_dir": str(tmp_path / "run"), "data_dir": str(tmp_path / "data")}
+
+    def check(name: str) -> str:
+        node = {**a.settings["node"], "name": name}
+        file = tmp_path / "new.yaml"
+        file.write_text(json.dumps({**a.settings, "node": node, "cluster": cluster.cluster_settings(name)}))
+        return CliRunner().invoke(check_command, [str(file)]).output
+
+    assert "note" not in check("a")
+    with a.serving():
+        assert "Run `wampha reload` first" in check("a")
+        assert 'runs here as "a"' in check("b")
+    assert "node.data_dir has the data of a standalone node" in check("a")

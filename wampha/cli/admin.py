@@ -18,7 +18,7 @@ from wampha.cli.forward_proxy import host_and_port
 from wampha.cli.values import is_terminal, print_note
 
 DEFAULT_SOCKET: Final = Path("/run/wampha/admin.sock")
-_SOCKET_NAME: Final = "admin.sock"
+SOCKET_NAME: Final = "admin.sock"
 _POLL_S: Final = 0.1
 
 
@@ -63,8 +63,8 @@ def socket_path(path: Path | None, config: Path | None, alternative: str = "") -
         )
         raise CommandFailed(Exit.FAILED, f"{config}: node.run_dir is not set, so the node has no admin socket; {fix}")
     # A relative run_dir starts at the node's working directory, which usually holds the configuration file.
-    beside = config.parent / directory / _SOCKET_NAME
-    return beside if beside.exists() else Path(directory) / _SOCKET_NAME
+    beside = config.parent / directory / SOCKET_NAME
+    return beside if beside.exists() else Path(directory) / SOCKET_NAME
 
 
 def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 from typing import Final
 
 import click
 
+from wampha.cli.admin import SOCKET_NAME
+from wampha.cli.admin_client import fetch_status
 from wampha.cli.configuration import configuration
 from wampha.cli.escapes import escape_controls
+from wampha.cli.exit_status import CommandFailed
 from wampha.config.crossbar.file import find, is_node_file, node_directory
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.json_schema import json_schema
@@ -43,8 +47,47 @@ def check(path: Path | None, cbdir: str | None) -> None:
         click.echo(escape_controls(str(error)))
         click.echo(f"{len(error.problems)} problem{'s' if len(error.problems) > 1 else ''}", err=True)
         raise SystemExit(1) from None
-    for line in (*loaded.warnings, *loaded.remarks, f"{path}: OK, {describe(loaded.settings)}"):
+    for line in (
+        *loaded.warnings,
+        *loaded.remarks,
+        *_growth_advice(loaded.settings),
+        f"{path}: OK, {describe(loaded.settings)}",
+    ):
         click.echo(escape_controls(line))
+
+
+def _growth_advice(settings: Settings) -> list[str]:
+    """Return the next steps if the file turns a standalone node, which runs or has left data, into a voter."""
+    node, cluster = settings.node, settings.cluster
+    if cluster is None:
+        return []
+    voters = [voter.name for voter in cluster.voters]
+    running = _standalone_name(Path(node.run_dir)) if node.run_dir else None
+    if running is not None and (running != node.name or running not in voters):
+        advice = f'a standalone node runs here as "{running}". To keep its clients, keep that name as a voter'
+    elif running is not None:
+        advice = "a standalone node runs here. Run `wampha reload` first, and then start the other voters"
+    elif node.data_dir and _has_standalone_journal(Path(node.data_dir)):
+        advice = (
+            "node.data_dir has the data of a standalone node. Reload or start this node first, and then start the "
+            "other voters; otherwise they found a cluster without this data"
+        )
+    else:
+        return []
+    return [f'note: {advice}. See docs/guide/operations.md, "From one node to three"']
+
+
+def _standalone_name(run_dir: Path) -> str | None:
+    """Return the name of the standalone node that runs with this directory, if there is one."""
+    try:
+        status = fetch_status(run_dir / SOCKET_NAME)
+    except CommandFailed:
+        return None
+    return None if status.get("cluster") else status.get("node")
+
+
+def _has_standalone_journal(data_dir: Path) -> bool:
+    return os.path.exists(data_dir / "journal") and not os.path.exists(data_dir / "voter.json")
 
 
 def _is_only_in_node_directory(path: Path) -> bool:

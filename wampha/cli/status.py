@@ -48,7 +48,9 @@ def lines(status: Status, earlier: Status | None, width: int | None = None) -> l
 def _head(status: Status) -> str:
     cluster = f"cluster {status['cluster']}" if status.get("cluster") else "standalone node"
     leader = f"; leader: {status['leader']} (term {status['term']})" if status.get("leader") else ""
-    return escaped(f"{cluster}, as seen by {status['node']}{leader}")
+    founder = next((node["data_from"] for node in status["nodes"] if node.get("data_from")), None)
+    data = f"; founded with the stored data of {founder}" if founder else ""
+    return escaped(f"{cluster}, as seen by {status['node']}{leader}{data}")
 
 
 def _row(node: Status, before: Status | None, leader: str | None) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 from wampha.routing.ports import Ledger
 
@@ -12,6 +12,9 @@ class NodeLedger(Ledger, Protocol):
     @property
     def recovering(self) -> bool:
         """True if this node is a voter that has started with empty state and may not vote yet (protocol rule 40)."""
+
+    def status(self) -> dict[str, Any]:
+        """Return the ledger's part of the node's status."""
 
     def start(self) -> None:
         """Start the ledger. It calls `LedgerEvents.serving_changed(True)` when this node may serve."""

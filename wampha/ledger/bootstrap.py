@@ -185,6 +185,19 @@ class Bootstrap:
         """Return the current state of this voter, and of each voter that has reported one recently, by name."""
         return {**self._fresh_states(now), self._name: self._state(self._cluster, now)}
 
+    def waiting_reason(self, now: float) -> str | None:
+        """Explain to the operator why stored data delays the founding of a cluster, or return None if it does not."""
+        if self.recovering and self.pledge is not None and self._needs_data and self.origin:
+            return f"the voters are founding a cluster with the stored data of {self.origin[0]}"
+        free = self._free_voters(now)
+        if self._name in free and self._is_majority(len(free)) and not self._may_decide(free.values()):
+            missing = ", ".join(sorted(set(self._voters) - set(free)))
+            return (
+                f"waiting up to {LONG_WAIT_S:.0f} s for {missing}, which may have the newest stored data, because the "
+                f"disk of another voter is new or damaged; then the data of {_newest(free)} is used"
+            )
+        return None
+
     # ---- who founds a cluster, and when
 
     def _may_propose(self, leaderless_s: float, now: float) -> bool:

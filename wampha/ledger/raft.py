@@ -533,6 +533,7 @@ class RaftLedger:
         """Return the leader, term, log indexes, lease and members for status reports."""
         member, now = self._member, self._clock.now()
         engine = member.engine if member else None
+        origin = self._bootstrap.origin if self._bootstrap and member else None
         return {
             "name": self._name,
             "refused": self._cluster_identity.refused,
@@ -540,6 +541,8 @@ class RaftLedger:
             "cluster": self._cluster_identity.cluster,
             "recovering": engine.recovering if engine and self._bootstrap else self._bootstrap is not None,
             "storage": self._cluster_identity.storage.status(),
+            "founding": self._bootstrap.waiting_reason(now) if self._bootstrap and not member else None,
+            "data_from": origin[0] if origin and any(origin[1:]) else None,  # whose stored data founded the cluster
             "leader": engine.leader if engine else None,
             "leading": bool(engine and engine.is_leader),
             "has_leader": bool(engine and engine.has_live_leader(2 * self._timing.election_max_s)),

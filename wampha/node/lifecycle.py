@@ -89,6 +89,8 @@ class Lifecycle(LedgerListener):
         """Return the likely reason why this node does not serve, or None if standalone. Ask only while it does not."""
         if self._links is None:
             return None
+        if founding := self._ledger.status().get("founding"):
+            return str(founding)
         missing = set(self._voters) - {self._name, *self._links.connected()}
         if not missing:
             links = self._links.status()

@@ -391,7 +391,11 @@ class Node:
     def _make_monitor(self) -> Monitor:
         return Monitor(
             node=self,
-            static_fields={"node": self.settings.node.name, "version": __version__, **_cluster_fields(self.settings.cluster)},
+            static_fields={
+                "node": self.settings.node.name,
+                "version": __version__,
+                **_cluster_fields(self.settings.cluster),
+            },
             page=page_address(self.settings),
             data_dir=self.settings.node.data_dir,
             show_clients=self.settings.monitoring is not None and self.settings.monitoring.show_clients,

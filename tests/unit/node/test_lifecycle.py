@@ -27,6 +27,7 @@ class FakeNode:
         self.clock = FakeClock()
         self.counters = Counters()
         self.recent_events = RecentEvents(FakeClock())
+        self.status = dict[str, str]
         self.lifecycle = Lifecycle(
             name="a",
             voters=voters,

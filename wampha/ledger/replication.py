@@ -201,6 +201,7 @@ class Follower:
 
     def answer_heartbeat(self, leader: str, heartbeat: Append) -> None:
         """Postpone the election and confirm the log. The heartbeat must match this node's leader, term and log."""
+        assert heartbeat.previous_index is not None, "the heartbeat names the end of the log"
         self.last_append_at = now = self._now()
         self._replica.election_deadline = now + self._election_timeout()
         self._send(leader, Answer(heartbeat.term, heartbeat.previous_index + 1, reset=False, success=True))

@@ -16,6 +16,7 @@ from msgspec import Raw
 
 from wampha.messages import model
 from wampha.messages.loading import NUL_ESCAPE
+from wampha.messages.model import NO_OPTIONS
 from wampha.messages.options import ABSENT, EMPTY_LIST, EMPTY_MAP, SEALED, OptionsReader, is_transparent
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.validation import (
@@ -90,7 +91,7 @@ class _Publish(_Wire, frozen=True, tag=16):
     kwargs: Raw = _ABSENT
 
     def message(self, reader: Reader) -> model.Publish:
-        options = _options(reader, "PUBLISH", self.options)
+        options = NO_OPTIONS if self.options == reader.empty else _options(reader, "PUBLISH", self.options)
         return model.Publish(self.request, options, self.topic, reader.payload(self.args, self.kwargs, options))
 
 
@@ -100,7 +101,8 @@ class _Subscribe(_Wire, frozen=True, tag=32):
     topic: str
 
     def message(self, reader: Reader) -> model.Subscribe:
-        return model.Subscribe(self.request, _options(reader, "SUBSCRIBE", self.options), self.topic)
+        options = NO_OPTIONS if self.options == reader.empty else _options(reader, "SUBSCRIBE", self.options)
+        return model.Subscribe(self.request, options, self.topic)
 
 
 class _Unsubscribe(_Wire, frozen=True, tag=34):
@@ -122,7 +124,7 @@ class _Call(_Wire, frozen=True, tag=48):
     kwargs: Raw = _ABSENT
 
     def message(self, reader: Reader) -> model.Call:
-        options = _options(reader, "CALL", self.options)
+        options = NO_OPTIONS if self.options == reader.empty else _options(reader, "CALL", self.options)
         return model.Call(self.request, options, self.procedure, reader.payload(self.args, self.kwargs, options))
 
 
@@ -161,12 +163,13 @@ class _Yield(_Wire, frozen=True, tag=70):
     kwargs: Raw = _ABSENT
 
     def message(self, reader: Reader) -> model.Yield:
-        options = _options(reader, "YIELD", self.options)
+        options = NO_OPTIONS if self.options == reader.empty else _options(reader, "YIELD", self.options)
         return model.Yield(self.request, options, reader.payload(self.args, self.kwargs, options))
 
 
 def _options(reader: Reader, message: str, raw: Raw) -> model.Options:
-    return model.NO_OPTIONS if raw == reader.empty else reader.options[message].read(bytes(raw))
+    """Parse options. The most frequent messages compare them with `reader.empty` first, to save this call."""
+    return NO_OPTIONS if raw == reader.empty else reader.options[message].read(bytes(raw))
 
 
 _AnyWire = _Error | _Publish | _Subscribe | _Unsubscribe | _Call | _Cancel | _Register | _Unregister | _Yield

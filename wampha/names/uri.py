@@ -106,7 +106,7 @@ def is_reserved(uri: str) -> bool:
 
 def check_not_reserved(uri: str) -> None:
     """Raise InvalidUri if the URI is reserved for the protocol or the router."""
-    if is_reserved(uri):
+    if "wamp" in uri and is_reserved(uri):  # the first test saves the hot path a call
         head = uri.partition(".")[0]
         raise InvalidUri(f"{uri!r} is reserved: names that begin with {head!r} belong to {_RESERVED[head]}.")
 

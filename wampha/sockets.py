@@ -102,7 +102,11 @@ def cannot_listen(endpoint: str, problem: object) -> str:
 
 def address_of(transport: Any) -> str:
     """Return the peer's address, such as `tcp4:192.0.2.1:50000`."""
-    peer = transport.getPeer()
+    return format_address(transport.getPeer())
+
+
+def format_address(peer: Any) -> str:
+    """Format a Twisted address as `address_of` does."""
     if isinstance(peer, IPv4Address):
         return f"tcp4:{peer.host}:{peer.port}"
     if isinstance(peer, IPv6Address):

@@ -328,7 +328,7 @@ class NodeService(Service):
             return None
         admin = Admin(
             directory=Path(directory),
-            routes={**self._node.monitor.routes(), **self._node.monitor.admin_routes()},
+            routes=self._node.monitor.socket_routes(),
             node=self,
             level=self._worker.commands if self._worker else self._logs,
             counters=self._node.counters,

@@ -53,6 +53,7 @@ def _normalize_kdf(kdf: str) -> str:
 
 
 Key = Annotated[str, AfterValidator(_check_key)]
+TicketHash = Annotated[str, AfterValidator(_check_hash)]
 Kdf = Annotated[Literal["argon2id-13", "argon2id13", "pbkdf2"], AfterValidator(_normalize_kdf)]
 
 
@@ -113,7 +114,7 @@ class TicketPrincipal(Principal):
     ticket: str | None = Field(
         None, min_length=1, repr=False, description="the ticket in plain text; prefer `ticket_hash`"
     )
-    ticket_hash: Annotated[str, AfterValidator(_check_hash)] | None = Field(
+    ticket_hash: TicketHash | None = Field(
         None, repr=False, description="argon2id hash of the ticket, in the PHC string format"
     )
 

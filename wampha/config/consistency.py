@@ -61,6 +61,7 @@ def report(document: Document) -> None:
         _realm_patterns,
         _roles,
         _components,
+        _operators,
         _cookies,
         _listeners,
         _endpoints,
@@ -99,6 +100,8 @@ def missing_roles(settings: Settings) -> list[str]:
 def _named_path(settings: Settings, path: PathInFile) -> str:
     """Format a setting's path with the endpoint or component name instead of the list index, which a reload shifts."""
     section, index, *rest = path
+    if not isinstance(index, int):
+        return format_path(path)
     entry = getattr(settings, str(section))[index]
     return f"{section}[{getattr(entry, 'endpoint', None) or entry.name}]{format_path(('', *rest))}"  # "" adds a dot
 
@@ -235,6 +238,18 @@ def _components(data: Any) -> Iterator[Problem]:
                 yield (*path[:-1], "role"), f'realm "{name}" has no role "{role}"' + _suggest(str(role), "roles", roles)
 
 
+def _operators(data: Any) -> Iterator[Problem]:
+    """Require that an operator without a ticket has the name of one ticket principal of the listeners."""
+    for path, operators in select(data, "monitoring", "auth", "operators"):
+        for name, operator in operators.items() if isinstance(operators, dict) else ():
+            if not isinstance(operator, dict) or any(operator.get(key) for key in ("ticket", "ticket_hash")):
+                continue
+            found = [principal for _, principal in _of_auths(data, "ticket", "principals", str(name))]
+            if not found or any(each != found[0] for each in found):
+                cause = "the listeners have different ticket principals" if found else "no ticket principal exists"
+                yield (*path, name), f"has no password, and {cause} with this name; add ticket_hash (`wampha hash`)"
+
+
 def _suggest(written: str, kind: str, names: list[str]) -> str:
     return did_you_mean(
         written, names, otherwise=f"; the {kind} are: {', '.join(names[:_NAMES_LISTED])}" if names else ""
@@ -261,7 +276,10 @@ def _cookies(data: Any) -> Iterator[Problem]:
 
 
 def _assigned(data: Any, key: str) -> Iterator[Found]:
-    """Yield (path, name) for the `key` ("role" or "realm") of each component, anonymous login and static principal."""
+    """Yield (path, name) for the `key` ("role" or "realm") of each component, operator and static login."""
+    for path, operators in select(data, "monitoring", "auth", "operators"):
+        for operator in operators if isinstance(operators, dict) else ():
+            yield from _strings(data, *path, str(operator), key)
     for path, name in _strings(data, "components", EACH, key):
         if _string(data, *path[:-1], "router", "url") is None:  # otherwise it may refer to another router
             yield path, name

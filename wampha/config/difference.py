@@ -36,6 +36,7 @@ LIVE: Final[tuple[Path, ...]] = (
     *((*entry, key) for entry in _ENTRIES for key in ("origins", "limits")),
     ("listeners", _EACH, "tls", _EACH),
     ("listeners", _EACH, "trusted_proxies", "addresses"),
+    *(("monitoring", "auth", key) for key in ("operators", "lifetime_s")),
     ("log",),
     *(("limits", name) for name in sorted(LIVE_LIMITS)),
 )

@@ -13,6 +13,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo, fie
 
 from wampha.config.authentication import Auth
 from wampha.config.components import ComponentSettings
+from wampha.config.operators import MonitoringAuth
 from wampha.config.paths import AnyPath, BackendUrl, GetStatus
 from wampha.config.proxies import PROXY_PROTOCOL, UNIX, TrustedProxies
 from wampha.config.section import (
@@ -539,7 +540,7 @@ def _check_host_pattern(pattern: str) -> str:
 
 
 class MonitoringSettings(Section):
-    """The HTTP port for health checks, Prometheus metrics and the dashboard. It is read-only and has no login."""
+    """The HTTP port for health checks, Prometheus metrics and the dashboard. Without `auth`, it is read-only."""
 
     endpoint: Endpoint = Field(
         "tcp:9180:interface=127.0.0.1",
@@ -548,7 +549,10 @@ class MonitoringSettings(Section):
     show_clients: bool = Field(
         False,
         description="show the names and addresses of clients, topics, procedures and the nodes' hosts; anyone who "
-        "can reach this port sees them without a login",
+        "can reach this port sees them, unless `auth` is set",
+    )
+    auth: MonitoringAuth | None = Field(
+        None, description="login for operators, who can then see clients and live events, and act on the cluster"
     )
     url: BackendUrl | None = Field(
         None,

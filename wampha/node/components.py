@@ -51,7 +51,7 @@ class ComponentHost:
 
     def on_serving(self) -> None:
         """Start the components, or request the lock of each `run: one`. Called each time the client ports open."""
-        if self._stopped:
+        if self._stopped or self._serving:
             return
         self._serving = True
         self._reconfigure()

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import attrs
+from twisted.internet import defer
 
 from wampha.cluster.links import Links
+from wampha.config.schema import Drain
 from wampha.ledger.base import NodeLedger
 from wampha.logger import Logger
 from wampha.metrics import Counters
@@ -47,7 +49,9 @@ class Lifecycle(LedgerListener):
     _clock: Clock
     _warning_timer: Cancellable | None = attrs.field(default=None, init=False)
     _refusal_timer: StallTolerantTimer | None = attrs.field(default=None, init=False)
+    _ports_closed: defer.Deferred[Any] | None = attrs.field(default=None, init=False)  # by the last drain
     stage: Stage = attrs.field(default=Stage.JOINING, init=False)
+    drained: bool = attrs.field(default=False, init=False)  # an operator keeps clients away; independent of the stage
 
     def __repr__(self) -> str:
         return f"<Lifecycle {self._name} {self.stage.value}>"
@@ -85,6 +89,33 @@ class Lifecycle(LedgerListener):
         """Enter the leaving stage. Called when all clients have left or the time for draining is over."""
         self._move(Event.EMPTIED)
 
+    def drain_clients(self, drain: Drain) -> None:
+        """Close the client ports and disconnect the clients, but keep running. Do nothing if already drained."""
+        if not self.drained:
+            self.drained = True
+            self._log.warn("{name} is drained: it accepts no clients until it is taken back", name=self._name)
+            self._recent_events.add("stage", stage="drained")
+            self._ports_closed = self._listeners.close()
+            self._listeners.refuse_opening()
+            self._router.session_manager.drain_clients(spread_s=drain.spread_s, answer_s=drain.answer_s)
+            self._admit()
+
+    def take_back(self) -> None:
+        """End a drain, and open the client ports again."""
+        if self.drained and self._ports_closed is not None:
+            self.drained = False
+            self._log.info("{name} was taken back, and accepts clients again", name=self._name)
+            self._recent_events.add("stage", stage="taken back")
+            self._router.session_manager.take_back()
+            self._ports_closed.addCallback(lambda _: self._admit())
+
+    def _admit(self) -> None:
+        """Open the ports if the node serves, which also starts its components. A drained node starts only those."""
+        if self.stage is Stage.SERVING and self.drained:
+            self._components.on_serving()
+        elif self.stage is Stage.SERVING:
+            self._listeners.open()
+
     def waits_for(self) -> str | None:
         """Return the likely reason why this node does not serve, or None if standalone. Ask only while it does not."""
         if self._links is None:
@@ -119,7 +150,7 @@ class Lifecycle(LedgerListener):
         self._lease_gate.changed(serving)
         if self.stage is Stage.SERVING:
             self._lease_gate.rejecting = False
-            self._listeners.open()
+            self._admit()
             if self._links:
                 self._components.on_clustered()
         elif self.stage is Stage.SUSPENDED:

@@ -27,6 +27,9 @@ from wampha.errors import StartError
 from wampha.ledger.pysyncobj_adapter import Options
 from wampha.limits import LiveLimits
 from wampha.logger import Logger
+from wampha.messages.payload import Transcoder
+from wampha.messages.serializers import JsonSerializer
+from wampha.messages.writing import JsonWriter
 from wampha.metrics import Counters
 from wampha.names.uri import Ids
 from wampha.names.workers import node_of
@@ -38,6 +41,7 @@ from wampha.node.decoy_key import DecoyKey
 from wampha.node.growth import ClusterGrowth
 from wampha.node.lifecycle import Lifecycle
 from wampha.node.listeners import ClientListeners
+from wampha.node.operators import login_rules, prepare_operators, trusted_proxies
 from wampha.node.page_address import page_address, page_hosts
 from wampha.node.reload import (
     LogLevelPart,
@@ -46,8 +50,13 @@ from wampha.node.reload import (
     prepare_realms,
 )
 from wampha.node.shutdown import Shutdown
+from wampha.observe.drains import Drains, DrainState
+from wampha.observe.live import Live
 from wampha.observe.logs import Audit, Logs
-from wampha.observe.monitor import Monitor
+from wampha.observe.monitor import Controls, Monitor
+from wampha.observe.operator_session import SessionHost
+from wampha.observe.operators import Operators
+from wampha.observe.passwords import Passwords
 from wampha.observe.reactor_lag import ReactorLag
 from wampha.observe.recent_events import RecentEvents
 from wampha.observe.status import StatusReport, process_usage, table_sizes
@@ -151,6 +160,7 @@ class Node:
             reactor=reactor,
         )
         self.lifecycle: Final = self._make_lifecycle()
+        self.controls: Final = self._make_controls()
         self._reloader: Final = self._make_reloader(logs)
         self.monitor: Final = self._make_monitor()
 
@@ -210,6 +220,17 @@ class Node:
         )
         stopped: defer.Deferred[None] = shutdown.run()
         return stopped
+
+    def set_drained(self, drained: bool) -> None:
+        """Drain the clients without stopping, or accept clients again."""
+        if drained:
+            self.lifecycle.drain_clients(self.settings.node.drain)
+        else:
+            self.lifecycle.take_back()
+
+    def drain_state(self) -> DrainState:
+        clients = self.router.session_manager.listener_clients()
+        return DrainState(self.lifecycle.drained, sum(each.established for each in clients))
 
     def reload(self) -> defer.Deferred[ReloadResult]:
         """Reload the configuration and certificates, and apply the settings that can change without a restart.
@@ -286,6 +307,7 @@ class Node:
             "started_s": self._started_ms / 1000,
             "stage": self.lifecycle.stage.value,
             "ready": self.lifecycle.ready,
+            "drained": self.lifecycle.drained,
             "listening": self.listeners.open_to_clients,
             "waits_for": None if ledger["serving"] else self.lifecycle.waits_for() or ledger.get("refused"),
             **ledger,
@@ -379,6 +401,7 @@ class Node:
                 self._access_points.prepare,
                 lambda settings: prepare_realms(self.router, settings, self._compared(settings)),
                 self.components.prepare,
+                partial(prepare_operators, self.controls.operators),
                 self._prepare_settings,
             ),
             certificates=self._certificates,
@@ -386,6 +409,24 @@ class Node:
             counters=self.counters,
             audit=self._audit,
             reports=node_of(self.settings.node.name) == self.settings.node.name,
+        )
+
+    def _make_controls(self) -> Controls:
+        router, counters, clock = self.router, self.counters, self._clock
+        passwords = Passwords(
+            limits=router.session_manager.authentication.limits,
+            workers=self._threads,
+            random_source=RandomSource(self._rng.randbytes, _utc),
+            decoy_key=self._decoy_key.value,  # type: ignore[arg-type]  # it changes in place
+            counters=counters,
+        )
+        rules = login_rules(self.settings)
+        serializer = JsonSerializer(limits=self._limits, counters=counters, writer=JsonWriter(Transcoder()))
+        return Controls(
+            operators=Operators(rules=rules, passwords=passwords, router=router, audit=self._audit, clock=clock),
+            drains=Drains(node=self, ledger=self.ledger, cluster_queries=router.cluster_queries, clock=clock),
+            live=Live(SessionHost(router, self.ledger, clock), serializer),
+            proxies=trusted_proxies(self.settings, self.client_listeners.connection_limit, counters, clock),
         )
 
     def _make_monitor(self) -> Monitor:
@@ -399,6 +440,7 @@ class Node:
             page=page_address(self.settings),
             data_dir=self.settings.node.data_dir,
             show_clients=self.settings.monitoring is not None and self.settings.monitoring.show_clients,
+            controls=self.controls,
             router=self.router,
             ledger=self.ledger,
             links=self.links,

@@ -21,7 +21,8 @@ def page_hosts(settings: Settings) -> tuple[str, ...]:
     if monitoring is None:
         return ()
     address = bind_address(monitoring.endpoint)
-    if not (monitoring.hosts or monitoring.show_clients or (address is not None and is_loopback(address.interface))):
+    shows_clients = monitoring.show_clients or monitoring.auth is not None
+    if not (monitoring.hosts or shows_clients or (address is not None and is_loopback(address.interface))):
         return ANY_HOST  # the port is open to the network and names no client
     addresses = (cluster.advertise, *(voter.address for voter in cluster.voters)) if cluster else ()
     hosts = [socket.gethostname(), urlsplit(monitoring.url or "").hostname or "", *map(host_of, addresses)]
@@ -33,7 +34,7 @@ def page_hosts(settings: Settings) -> tuple[str, ...]:
 def page_address(settings: Settings) -> str | None:
     """Return the dashboard's URL, or None if it is unknown or monitoring is off.
 
-    Without `monitoring.url`, only a cluster member with `show_clients` reveals a URL that is not on loopback.
+    Without `monitoring.url`, only a cluster member with `show_clients` or `auth` reveals a URL that is not on loopback.
     """
     monitoring = settings.monitoring
     if monitoring is None:
@@ -45,7 +46,7 @@ def page_address(settings: Settings) -> str | None:
         return None
     host = address.interface
     if not is_loopback(host):
-        if not monitoring.show_clients or settings.cluster is None:
+        if not (monitoring.show_clients or monitoring.auth) or settings.cluster is None:
             return None
         host = host_of(settings.cluster.advertise)
     scheme = "https" if monitoring.endpoint.startswith("ssl:") else "http"

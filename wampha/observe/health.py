@@ -21,6 +21,7 @@ _FULL: Final = {  # by the exhausted resource
     "files": "rejecting new clients: too many open files; raise the limit (ulimit -n, LimitNOFILE)",
     "connections": "rejecting new clients: limits.connections_max is reached; raise it or add nodes",
 }
+_DRAINED: Final = "drained by an operator; take it back in the dashboard or with `wampha take-back`"
 _STOPPING: Final = (Stage.DRAINING.value, Stage.LEAVING.value)
 
 
@@ -38,13 +39,14 @@ class Check(NamedTuple):
 def checks(status: Status) -> list[Check]:
     """Run the readiness checks on a node's status. A node should get clients only if all pass."""
     stage = status["stage"]
+    drained = status.get("drained", False)
     failures = {
-        "staying": stage in _STOPPING and "shutting down",
+        "staying": "shutting down" if stage in _STOPPING else drained and _DRAINED,
         "lease": not status["serving"] and (status["waits_for"] or "no lease from a leader"),
         "caught_up": stage == Stage.JOINING.value and "has not caught up with the cluster yet",
         "opened": status.get("recovering", False)
         and "restarted with empty state; waiting for the leader to restore its vote",
-        "listening": not status["listening"] and "the client ports are not open",
+        "listening": not (status["listening"] or drained) and "the client ports are not open",
     }
     return [Check(name, reason or None) for name, reason in failures.items()]
 

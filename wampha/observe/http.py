@@ -8,21 +8,28 @@ Twisted limits the request headers to 16 KiB. A connection closes after `IDLE_S`
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Callable, Collection, Mapping
 from http import HTTPStatus
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
 import attrs
 import msgspec
+from twisted.internet.address import UNIXAddress
 from twisted.internet.protocol import ServerFactory, connectionDone
 from twisted.python.failure import Failure
 
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.observe.hosts import ANY_HOST, PROGRAM_HEADER, is_allowed
+from wampha.sockets import address_of, format_address, over_tls
+from wampha.transport.forwarded_client import ForwardingError, make_peer
 from wampha.transport.http_channel import BaseRequest, HttpChannel
+
+if TYPE_CHECKING:
+    from wampha.transport.trusted_proxies import TrustedProxies
 
 CONNECTIONS_MAX: Final = 64
 BODY_BYTES_MAX: Final = 16 * 1024
@@ -41,6 +48,16 @@ _HEADERS: Final = {
     "Server": "wampha",
     "X-Content-Type-Options": "nosniff",
 }
+_FOREIGN: Final = "This node accepts no request that a page of another site has sent."
+
+
+class Operator(NamedTuple):
+    """A user who has logged in to the monitoring port (`operators.py`)."""
+
+    name: str
+    may_act: bool
+    role: str | None = None  # the WAMP role for live events, publishing and calling
+    realm: str | None = None  # the only realm for that role, or None for all
 
 
 class HttpRequest(NamedTuple):
@@ -48,6 +65,12 @@ class HttpRequest(NamedTuple):
 
     query: Mapping[str, str]  # the first value of each parameter
     accept: str
+    body: bytes = b""
+    kind: str = ""  # the body's content type, without parameters
+    token: str = ""  # from `Authorization: Bearer`
+    peer: str = ""  # such as `tcp4:192.0.2.1:50000`; behind a trusted proxy, the address of its client
+    secure: bool = False  # it came over HTTPS or from this machine
+    operator: Operator | None = None  # set by the routes that need a login
 
 
 class HttpResponse(NamedTuple):
@@ -90,9 +113,11 @@ class _Request(BaseRequest):
         self._check_size(length or 0)
 
     def handleContentChunk(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Discard the body, which no handler reads. Refuse the request with 413 above `BODY_BYTES_MAX`."""
+        """Keep a part of the body. Refuse the request with 413 above `BODY_BYTES_MAX`."""
         self._body_bytes += len(data)
         self._check_size(self._body_bytes)
+        if not self.refused:
+            self.content.write(data)
 
     def _check_size(self, size: int) -> None:
         if size > BODY_BYTES_MAX:
@@ -101,7 +126,7 @@ class _Request(BaseRequest):
             )
 
     def process(self) -> None:
-        """Pass a complete request to its handler, or refuse an unknown host name (403), path (404) or method (405)."""
+        """Pass a complete request to its handler, or refuse a foreign page (403), a path (404) or a method (405)."""
         server: Server = self.channel.factory
         server.counters.add("monitoring_requests")
         methods = server.routes.get(self.path.decode("latin-1"), {})
@@ -114,6 +139,8 @@ class _Request(BaseRequest):
         elif handler is None:
             self.setHeader("Allow", ", ".join(methods))
             self._respond(text(f"This path accepts only {' and '.join(methods)}.", HTTPStatus.METHOD_NOT_ALLOWED))
+        elif method == "POST" and self._header("sec-fetch-site") not in ("", "same-origin"):
+            self._respond(text(_FOREIGN, HTTPStatus.FORBIDDEN))
         else:
             try:
                 handler(self._parse(), self._respond)
@@ -130,7 +157,35 @@ class _Request(BaseRequest):
     def _parse(self) -> HttpRequest:
         _, _, query = self.uri.decode("latin-1").partition("?")  # Twisted's `args` omits parameters without "="
         found = parse_qsl(query, keep_blank_values=True)
-        return HttpRequest(dict(reversed(found)), (self.getHeader(b"accept") or b"").decode("latin-1"))
+        scheme, _, token = self._header("authorization").partition(" ")
+        peer, secure = self._sender()
+        return HttpRequest(
+            query=dict(found) | dict(reversed(found)),  # in the given order, with the first value of each
+            accept=self._header("accept"),
+            body=self.content.getvalue(),
+            kind=self._header("content-type").partition(";")[0].strip().lower(),
+            token=token if scheme.lower() == "bearer" else "",
+            peer=peer,
+            secure=secure,
+        )
+
+    def _header(self, name: str) -> str:
+        return b", ".join(self.requestHeaders.getRawHeaders(name.encode(), [])).decode("latin-1")
+
+    def _sender(self) -> tuple[str, bool]:
+        """Return the sender's address, and True if the request came over HTTPS or from this machine."""
+        transport, proxies = self.channel.transport, self.channel.factory.proxies
+        if proxies is not None:
+            names = (name.decode("latin-1").lower() for name, _ in self.requestHeaders.getAllRawHeaders())
+            try:
+                client = proxies.client_of(transport, {name: self._header(name) for name in names}, needed=False)
+            except ForwardingError:
+                return address_of(transport), False
+            if client is not None:
+                return format_address(client.peer), bool(client.encrypted)
+        # A proxy on this machine may report that it got the request without TLS.
+        is_local = _is_local(transport.getPeer()) and self._header("x-forwarded-proto").lower() != "http"
+        return address_of(transport), over_tls(transport) or is_local
 
     def _respond(self, response: HttpResponse) -> None:
         """Send the response, unless the client has disconnected or already got one."""
@@ -139,6 +194,13 @@ class _Request(BaseRequest):
             for name, value in {**_HEADERS, **response.headers}.items():
                 self.setHeader(name, value)
             self.send(response.body, response.kind)
+
+
+def _is_local(peer: Any) -> bool:
+    if isinstance(peer, UNIXAddress):
+        return True
+    plain: Any = make_peer(ipaddress.ip_address(peer.host.partition("%")[0]), 0)  # unwraps an IPv4-mapped address
+    return ipaddress.ip_address(plain.host).is_loopback
 
 
 class _Channel(HttpChannel):
@@ -167,6 +229,7 @@ class Server(ServerFactory[Any]):
     counters: Counters
     reactor: Any
     hosts: Collection[str] = ANY_HOST  # patterns of the public host names that requests may use
+    proxies: TrustedProxies | None = None
     channels: dict[_Channel, None] = attrs.field(factory=dict, init=False)  # oldest first
     protocol = _Channel
     noisy = False

@@ -1,6 +1,8 @@
-"""Serves the cluster's sessions, topics and procedures as JSON. The size and cost of the responses are limited.
+"""Serves the cluster's sessions, topics, procedures and stored events as JSON, at a limited size and cost.
 
-GET /sessions /topics /procedures  [?search=TEXT] [&realm=NAME] [&sort=BY] [&limit=N]
+GET /sessions /topics /procedures /stored  [?search=TEXT] [&realm=NAME] [&sort=BY] [&limit=N] [&rates=1]
+GET /sessions                              also [&node=NAME] [&holding=ID of a subscription or registration]
+GET /session?session=ID                    the details of one session
 """
 
 from __future__ import annotations
@@ -13,18 +15,23 @@ from typing import Any, Final
 from wampha.names.workers import has_workers
 from wampha.observe import session_list, topic_list
 from wampha.observe.http import Handler, HttpRequest, Respond, Routes, text
+from wampha.observe.rates import NO_RATES, ClusterRates, Rates
 from wampha.observe.searches import ROWS_MAX, ListQuery, Searches
+from wampha.observe.session_details import SessionDetails
 from wampha.observe.shared_answers import SharedAnswers
+from wampha.observe.stored_list import STORED_SORTS, StoredList
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.router import Router
+from wampha.routing.traffic_meter import PROCEDURES, TOPICS
 
 _DEFAULT_LIMIT: Final = 100  # rows
 
-BuildList = Callable[[ListQuery, Callable[[dict[str, Any]], None]], None]
+_Callback = Callable[[dict[str, Any]], None]
+BuildList = Callable[[ListQuery, _Callback], None]
 
 
 class Lists:
-    """The HTTP handlers that list sessions, topics and procedures."""
+    """The HTTP handlers that list sessions, topics, procedures and stored events."""
 
     def __init__(self, *, ledger: Ledger, router: Router, shared_answers: SharedAnswers, clock: Clock) -> None:
         self._ledger: Final = ledger
@@ -33,15 +40,33 @@ class Lists:
         sessions = session_list.SessionList(ledger=ledger, router=router, searches=searches, clock=clock)
         topics = topic_list.TopicList(ledger=ledger, router=router, searches=searches)
         procedures = topic_list.ProcedureList(ledger=ledger, searches=searches)
+        self._rates: Final = ClusterRates(router)
+        self._details: Final = SessionDetails(ledger=ledger, router=router, session_list=sessions, rates=self._rates)
         # path -> (function that builds the list, sort orders with the default first)
         self._kinds: Final[Mapping[str, tuple[BuildList, tuple[str, ...]]]] = {
             "/sessions": (sessions.ask, tuple(session_list.SORTS)),
-            "/topics": (topics.ask, tuple(topic_list.TOPIC_SORTS)),
-            "/procedures": (procedures.ask, tuple(topic_list.PROCEDURE_SORTS)),
+            "/topics": (partial(self._with_rates, TOPICS, topics.ask), tuple(topic_list.TOPIC_SORTS)),
+            "/procedures": (partial(self._with_rates, PROCEDURES, procedures.ask), tuple(topic_list.PROCEDURE_SORTS)),
+            "/stored": (StoredList(ledger, searches).ask, tuple(STORED_SORTS)),
         }
 
     def routes(self) -> Routes:
-        return {path: {"GET": self._handler(path)} for path in self._kinds}
+        return {path: {"GET": self._handler(path)} for path in self._kinds} | {"/session": {"GET": self._session}}
+
+    def _session(self, request: HttpRequest, respond: Respond) -> None:
+        if session := _number(request.query.get("session", "")):
+            self._shared_answers.ask(session, partial(self._build, self._details.ask, session), respond)
+        else:
+            respond(text("The parameter `session` must be a session ID.", HTTPStatus.BAD_REQUEST))
+
+    def _with_rates(
+        self, kind: str, ask: Callable[[ListQuery, _Callback, Rates], None], query: ListQuery, callback: _Callback
+    ) -> None:
+        """Build a list of topics or procedures. Collect the rates first if the query asks for them."""
+        if query.rates:
+            self._rates.ask(lambda rates: ask(query, lambda found: callback(rates.added_to(kind, found)), rates))
+        else:
+            ask(query, callback, NO_RATES)
 
     def _handler(self, path: str) -> Handler:
         ask, sorts = self._kinds[path]
@@ -56,7 +81,7 @@ class Lists:
 
         return handle
 
-    def _build(self, ask: BuildList, list_query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
+    def _build(self, ask: Callable[[Any, _Callback], None], list_query: ListQuery | int, callback: _Callback) -> None:
         """Build a list, and replace the names of workers in it with the names of their nodes."""
         if not self._ledger.serving():
             callback = partial(_mark_outdated, callback)
@@ -78,7 +103,16 @@ def _parse_query(query: Mapping[str, str], sorts: tuple[str, ...]) -> ListQuery:
     sort = query.get("sort") or sorts[0]
     if sort not in sorts:
         raise ValueError(f"sort must be one of {', '.join(sorts)}.")
-    limit = query.get("limit") or str(_DEFAULT_LIMIT)
-    if not (limit.isascii() and limit.isdigit() and len(limit) < 10 and 1 <= int(limit) <= ROWS_MAX):
+    limit = _number(query.get("limit") or str(_DEFAULT_LIMIT))
+    if not 1 <= limit <= ROWS_MAX:
         raise ValueError(f"limit must be a number from 1 to {ROWS_MAX}.")
-    return ListQuery(query.get("search", "").casefold(), query.get("realm") or None, sort, int(limit))
+    holding = _number(query.get("holding", ""))
+    if query.get("holding") and not holding:
+        raise ValueError("holding must be the ID of a subscription or registration.")
+    search, rates = query.get("search", "").casefold(), bool(query.get("rates")) or sort == "rate"
+    return ListQuery(search, query.get("realm") or None, sort, limit, rates, query.get("node") or None, holding)
+
+
+def _number(given: str) -> int:
+    """Parse a positive number of up to 16 digits, as IDs have. Return 0 for anything else."""
+    return int(given) if given.isascii() and given.isdigit() and len(given) <= 16 else 0

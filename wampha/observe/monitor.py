@@ -1,10 +1,11 @@
-"""The read-only monitoring port: health checks, metrics, the cluster status and the dashboard.
+"""The monitoring port: health checks, metrics, the cluster status and the dashboard.
 
 /livez /startupz /readyz /healthz [?verbose]
 /metrics                                        prometheus.py
 /status                                         cluster_status.py, JSON
 /history /problems                              history.py, JSON
-/sessions /topics /procedures                   lists.py, JSON; only with `monitoring.show_clients`
+/sessions /topics /procedures                   lists.py, JSON; with `monitoring.show_clients` or a login
+/login, and the routes that act                 operators.py; only with `monitoring.auth`
 /                                               page/
 """
 
@@ -16,7 +17,7 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from twisted.internet import defer
 from twisted.internet.endpoints import serverFromString
@@ -25,12 +26,14 @@ from twisted.python.failure import Failure
 from wampha.errors import StartError
 from wampha.metrics import Counters, Distribution
 from wampha.observe.cluster_status import ClusterStatus
+from wampha.observe.drains import Drains
 from wampha.observe.health import Check, checks, cluster_problems, with_problems
 from wampha.observe.history import History
 from wampha.observe.history_file import HistoryFile
 from wampha.observe.http import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
 from wampha.observe.kills import Kills
 from wampha.observe.lists import Lists
+from wampha.observe.operators import Operators
 from wampha.observe.prometheus import Exposition, Reading, SessionCounts
 from wampha.observe.quorum import no_quorum_reason
 from wampha.observe.reactor_lag import ReactorLag
@@ -41,6 +44,10 @@ from wampha.routing.ports import Clock, Ledger
 from wampha.routing.router import Router
 from wampha.sockets import cannot_listen
 from wampha.twisted_internals import stop_listening
+
+if TYPE_CHECKING:
+    from wampha.observe.live import Live  # imports Autobahn's serializers, which must wait for txaio
+    from wampha.transport.trusted_proxies import TrustedProxies
 
 _READ_INTERVAL_S: Final = 0.05  # minimum time between two readings of the metrics, which take about 5 ms each
 
@@ -94,6 +101,15 @@ class RoundTrips(Protocol):
     def round_trips(self) -> Mapping[str, Distribution]: ...
 
 
+class Controls(NamedTuple):
+    """The parts that let operators log in and act."""
+
+    operators: Operators
+    drains: Drains
+    live: Live
+    proxies: TrustedProxies | None
+
+
 class Monitor:
     """A node's monitoring routes, and the port that serves them."""
 
@@ -105,6 +121,7 @@ class Monitor:
         page: str | None,
         show_clients: bool,
         data_dir: str | None = None,
+        controls: Controls,
         router: Router,
         ledger: Ledger,
         links: RoundTrips | None,
@@ -121,6 +138,7 @@ class Monitor:
         self._static: Final = {**static_fields, "clients_shown": show_clients}
         self._page: Final = page
         self._show_clients: Final = show_clients
+        self._controls: Final = controls
         self._router: Final = router
         self._links = links
         self._counters: Final = counters
@@ -176,26 +194,43 @@ class Monitor:
         leadership = {"leader": status.get("leader"), "term": status.get("term")}
         return {**self._static, **leadership, "dead": self._history.dead_nodes(), "at_ms": self._clock.wall_ms()}
 
-    def routes(self) -> Routes:
-        """Return the routes that both the monitoring port and the admin socket always serve."""
+    def _public_routes(self) -> Routes:
+        """Return the routes that never need a login: the dashboard's files, the health checks and the metrics."""
         handlers: dict[str, Handler] = {
             "/livez": _health(list),
             "/startupz": _health(list),
             "/readyz": _health(lambda: checks(self._node.status())),
             "/healthz": _health(lambda: checks(self._node.status())),
             "/metrics": self._on_metrics,
-            "/status": self._on_status,
         }
-        return {**routes(), **self._history.routes(), **{path: {"GET": handler} for path, handler in handlers.items()}}
+        return {**routes(), **{path: {"GET": handler} for path, handler in handlers.items()}}
 
-    def admin_routes(self) -> Routes:
-        """Return the admin socket's additional routes, which reveal client identities and end sessions."""
-        return {**self._lists.routes(), **self._kill.routes(), **self._history.admin_routes()}
+    def _overview_routes(self) -> Routes:
+        return {"/status": {"GET": self._on_status}, **self._history.routes()}
+
+    def _private_routes(self) -> Routes:
+        """Return the routes that name clients or change something. `Operators` checks and audits each POST."""
+        drains = self._controls.drains
+        return {**self._lists.routes(), **self._kill.routes(), **self._history.admin_routes(), **drains.routes()}
+
+    def socket_routes(self) -> Routes:
+        """Return the routes of the admin socket."""
+        found = {**self._public_routes(), **self._overview_routes(), **self._private_routes()}
+        return self._controls.operators.socket_routes(found)
+
+    def port_routes(self) -> Routes:
+        """Return the routes of the monitoring port."""
+        operators = self._controls.operators
+        lists = self._lists.routes() if self._show_clients and not operators.has_login else {}
+        return operators.port_routes(
+            public=self._public_routes(),
+            overview={**self._overview_routes(), **lists},
+            private={**self._private_routes(), **self._controls.live.routes()},
+        )
 
     def listen(self, endpoint_string: str, reactor: Any, hosts: Collection[str]) -> None:
         """Open the monitoring port and start the history. Raises StartError for an invalid or unavailable endpoint."""
-        lists = self._lists.routes() if self._show_clients else {}
-        server = Server({**self.routes(), **lists}, self._counters, reactor, hosts)
+        server = Server(self.port_routes(), self._counters, reactor, hosts, self._controls.proxies)
         results: list[Any] = []
         try:
             endpoint = cast(Any, serverFromString)(reactor, endpoint_string)

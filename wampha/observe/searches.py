@@ -22,6 +22,9 @@ class ListQuery(NamedTuple):
     realm: str | None  # None matches all realms
     sort: str
     limit: int
+    rates: bool = False  # measure and include message rates
+    node: str | None = None  # only sessions on this node
+    holding: int = 0  # only sessions that have the subscription or registration with this id
 
 
 class SearchResult(NamedTuple, Generic[_Row]):

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import repeat
 from typing import Any, Final, NamedTuple
 
 import attrs
 import msgspec
 
+from wampha.names.workers import node_of
 from wampha.observe.searches import ROWS_MAX, ListQuery, Searches, SearchResult, matches, truncate
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.router import Router
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_registry import transport_of
+from wampha.routing.traffic_meter import CALLS, PUBLICATIONS
 from wampha.state.commands import Owner
 from wampha.state.session_table import SessionRow
 
@@ -25,6 +28,13 @@ class SessionsOf(Question, frozen=True, tag="SessionsOf"):
     realm: str | None
     sort: str
     limit: int
+    rates: bool = False
+
+
+class SessionsHolding(SessionsOf, frozen=True, tag="SessionsHolding"):
+    """Asks only for the sessions that have a subscription or registration. An older node would ignore a mere field."""
+
+    holding: int = 0  # its id
 
 
 class Listed(msgspec.Struct, frozen=True, array_like=True):
@@ -43,16 +53,26 @@ class Listed(msgspec.Struct, frozen=True, array_like=True):
     registrations: int | None = None
 
 
+class Traits(msgspec.Struct, frozen=True, array_like=True):
+    """The further fields of a row, which older releases lack."""
+
+    library: str | None = None  # empty if the client does not reveal it
+    publications_per_s: float | None = None  # both rates are None unless requested and measured
+    calls_per_s: float | None = None
+
+
 class ListedSessions(msgspec.Struct, frozen=True, array_like=True):
     """A node's first matching sessions, and its number of all matches."""
 
     count: int
     sessions: list[Listed]
+    traits: list[Traits] = []  # one for each session
 
 
 class _NodeSession(NamedTuple):
     node: str
     session: Listed
+    traits: Traits = Traits()
 
 
 SORTS: Final[Mapping[str, Callable[[_NodeSession], Any]]] = {
@@ -62,6 +82,7 @@ SORTS: Final[Mapping[str, Callable[[_NodeSession], Any]]] = {
     "role": lambda entry: entry.session.authrole.casefold(),
     "realm": lambda entry: entry.session.realm.casefold(),
     "node": lambda entry: entry.node,
+    "rate": lambda entry: -(entry.traits.publications_per_s or 0) - (entry.traits.calls_per_s or 0),
 }
 # The same orders for local sessions. Sorting these directly means that only the returned rows need a `Listed`.
 _LOCAL_SORTS: Final[Mapping[str, Callable[[Session], Any]]] = {
@@ -84,7 +105,8 @@ class SessionList:
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._router.cluster_queries.answer_later(SessionsOf, self._answer_query, answers=ListedSessions)
+        for kind in (SessionsOf, SessionsHolding):
+            self._router.cluster_queries.answer_later(kind, self._answer_query, answers=ListedSessions)
 
     def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
         """Call `callback` with the matching sessions. Raises Unavailable if too many queries are pending.
@@ -94,17 +116,19 @@ class SessionList:
 
         def on_result(result: QueryResult) -> None:
             answered = [
-                _NodeSession(owner.name, each) for owner, answer in result.answers.items() for each in answer.sessions
+                _NodeSession(owner.name, *each)
+                for owner, answer in result.answers.items()
+                for each in zip(answer.sessions, answer.traits or repeat(Traits()), strict=False)
             ]
             count = sum(answer.count for answer in result.answers.values())
 
             def merge(found: SearchResult[SessionRow]) -> None:
                 entries = [*answered, *(_NodeSession(row.owner.name, _from_table(row)) for row in found.rows)]
                 first = sorted(entries, key=lambda each: (sort(each), each.session.id))[: question.limit]
-                sessions = [_to_json(each) for each in first]
+                sessions = [session_json(*each) for each in first]
                 callback({"count": count + found.total, "sessions": sessions, "missing": list(result.missing)})
 
-            if result.missing:
+            if result.missing and not query.holding:
                 self._searches.run(
                     lambda: self._table_rows(result.missing, question.realm),
                     key=lambda row: _table_key(row, question, sort),
@@ -115,13 +139,15 @@ class SessionList:
                 merge(SearchResult([], 0))
 
         sort = SORTS[query.sort]
-        question = SessionsOf(*query)
-        self._router.cluster_queries.ask(question, on_result, nodes=self._home_nodes())
+        common = (query.search, query.realm, query.sort, query.limit, query.rates)
+        question = SessionsHolding(*common, query.holding) if query.holding else SessionsOf(*common)
+        self._router.cluster_queries.ask(question, on_result, nodes=self._home_nodes(query.node))
 
-    def _home_nodes(self) -> list[Owner]:
+    def _home_nodes(self, node: str | None) -> list[Owner]:
         """Return the members to query. Skip this node's old incarnation, which the tables may list after fencing."""
         own = self._ledger.owner
-        return [own, *(owner for owner in self._ledger.tables.up if owner.name != own.name)]
+        members = [own, *(owner for owner in self._ledger.tables.up if owner.name != own.name)]
+        return [owner for owner in members if node in (None, node_of(owner.name))]
 
     def _table_rows(self, nodes: Sequence[str], realm: str | None) -> Iterator[SessionRow]:
         for owner in [owner for owner in self._ledger.tables.up if owner.name in nodes]:
@@ -130,9 +156,14 @@ class SessionList:
                     yield row
 
     def _answer_query(self, question: SessionsOf, answer: Callable[[ListedSessions], None]) -> None:
-        sort = _LOCAL_SORTS.get(question.sort, _LOCAL_SORTS["since"])
+        meter = self._router.traffic_meter
+        with_rates = question.rates and meter.measure()
+        holding = question.holding if isinstance(question, SessionsHolding) else 0
+        sort = self._by_rate if question.sort == "rate" else _LOCAL_SORTS.get(question.sort, _LOCAL_SORTS["since"])
 
         def key(session: Session) -> tuple[Any, ...] | None:
+            if holding and holding not in session.subscriptions and holding not in session.registrations:
+                return None
             is_match = question.realm in (None, session.realm) and (
                 matches(question.search, session.authid, session.authrole, str(session.id))
                 or matches(question.search, session.client.describe())
@@ -140,11 +171,17 @@ class SessionList:
             return (sort(session), session.id) if is_match else None
 
         def done(found: SearchResult[Session]) -> None:
-            answer(ListedSessions(found.total, [self._describe(session) for session in found.rows]))
+            traits = [self.traits(session, with_rates=with_rates) for session in found.rows]
+            answer(ListedSessions(found.total, [self.describe(session) for session in found.rows], traits))
 
         self._searches.run(self._router.open_sessions, key=key, limit=min(question.limit, ROWS_MAX), done=done)
 
-    def _describe(self, session: Session) -> Listed:
+    def _by_rate(self, session: Session) -> float:
+        meter = self._router.traffic_meter
+        return -meter.rate(PUBLICATIONS, session.id) - meter.rate(CALLS, session.id)
+
+    def describe(self, session: Session) -> Listed:
+        """Return the row for one of this node's sessions."""
         transport, serializer = session.client.kind
         return Listed(
             id=session.id,
@@ -158,6 +195,14 @@ class SessionList:
             waiting_bytes=_waiting_bytes(session),
             subscriptions=len(session.subscriptions),
             registrations=len(session.registrations),
+        )
+
+    def traits(self, session: Session, *, with_rates: bool) -> Traits:
+        meter = self._router.traffic_meter
+        return Traits(
+            library=session.features.library,
+            publications_per_s=meter.rate(PUBLICATIONS, session.id) if with_rates else None,
+            calls_per_s=meter.rate(CALLS, session.id) if with_rates else None,
         )
 
 
@@ -185,6 +230,6 @@ def _from_table(row: SessionRow) -> Listed:
     )
 
 
-def _to_json(entry: _NodeSession) -> dict[str, Any]:
-    session = msgspec.structs.asdict(entry.session)
-    return {"session": session.pop("id"), **session, "node": entry.node}
+def session_json(node: str, listed: Listed, traits: Traits) -> dict[str, Any]:
+    session = msgspec.structs.asdict(listed) | msgspec.structs.asdict(traits)
+    return {"session": session.pop("id"), **session, "node": node}

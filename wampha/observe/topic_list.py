@@ -12,11 +12,13 @@ import msgspec
 
 from wampha.errors import Unavailable
 from wampha.names.patterns import PatternIndex
+from wampha.observe.rates import Rates
 from wampha.observe.searches import ROWS_MAX, ListQuery, Searches, SearchResult, matches, truncate
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Ledger
 from wampha.routing.router import Router
 from wampha.routing.singletons import REALM as SINGLETONS
+from wampha.routing.traffic_meter import PROCEDURES, TOPICS
 from wampha.state.commands import Owner
 from wampha.state.tables import Registration, Route
 
@@ -65,11 +67,13 @@ TOPIC_SORTS: Final[Mapping[str, Callable[[Route], Any]]] = {
     "uri": lambda route: route.topic,
     "created": lambda route: -route.created,
     "subscribers": lambda route: 0,  # the tables have no subscriber counts; see `_ask_popular`
+    "rate": lambda route: route.topic,  # among equal rates
 }
 PROCEDURE_SORTS: Final[Mapping[str, Callable[[Registration], Any]]] = {
     "uri": lambda registration: registration.procedure,
     "created": lambda registration: -registration.created,
     "callees": lambda registration: -len(registration.callees),
+    "rate": lambda registration: registration.procedure,  # among equal rates
 }
 
 
@@ -85,13 +89,15 @@ class TopicList:
         self._router.cluster_queries.answer(SubscribersOf, self._answer_subscribers, answers=list[ListedSubscribers])
         self._router.cluster_queries.answer_later(PopularTopics, self._answer_popular, answers=list[Popular])
 
-    def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
+    def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None], rates: Rates) -> None:
         """Call `callback` with the matching topics and their subscriber counts, at once or later."""
         sort = TOPIC_SORTS[query.sort]
 
         def key(entry: _RealmRow) -> tuple[Any, ...] | None:
             route: Route = entry.row
-            return (sort(route), route.id) if matches(query.search, route.topic) else None
+            if not matches(query.search, route.topic):
+                return None
+            return (_rank(query, rates, TOPICS, route.id), sort(route), route.id)
 
         def done(found: SearchResult[_RealmRow]) -> None:
             if query.sort == "subscribers" and found.total > 1:
@@ -167,7 +173,7 @@ class ProcedureList:
     _ledger: Ledger
     _searches: Searches
 
-    def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
+    def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None], rates: Rates) -> None:
         """Call `callback` with the matching procedures and their callees, at once or later."""
         sort = PROCEDURE_SORTS[query.sort]
 
@@ -175,7 +181,7 @@ class ProcedureList:
             registration: Registration = entry.row
             if entry.realm == SINGLETONS or not matches(query.search, registration.procedure):
                 return None
-            return (sort(registration), registration.id)
+            return (_rank(query, rates, PROCEDURES, registration.id), sort(registration), registration.id)
 
         def done(found: SearchResult[_RealmRow]) -> None:
             procedures = [self._procedure_json(*each) for each in found.rows]
@@ -199,6 +205,11 @@ class ProcedureList:
     def _authid(self, realm: str, session: int) -> str:
         row = self._ledger.tables.session_table.get(realm, session)
         return "" if row is None else truncate(row.authid)
+
+
+def _rank(query: ListQuery, rates: Rates, kind: str, row_id: int) -> float:
+    """Return the first part of a sort key: it puts the busiest rows first if the list is sorted by rate."""
+    return -(rates.of(kind, row_id) or 0) if query.sort == "rate" else 0
 
 
 def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> Iterator[_RealmRow]:

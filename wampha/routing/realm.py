@@ -179,6 +179,12 @@ class Realm:
             Uncarried: self._refuse_payload,
         }
 
+    def handle_traffic_with(
+        self, publish: Callable[[Session, Any], None], call: Callable[[Session, Any], None]
+    ) -> None:
+        """Replace the handlers of PUBLISH and CALL. `TrafficMeter` does so while it measures."""
+        self._handlers[Publish], self._handlers[Call] = publish, call
+
     @property
     def undeclared(self) -> Undeclared:
         """The policy for features that a client uses without announcing them."""
@@ -263,6 +269,11 @@ class Realm:
         if bounds == session.bounds:
             return
         session.bounds = bounds
+        self.restart_rate_limit(session)
+
+    def restart_rate_limit(self, session: Session) -> None:
+        """Give the session a new rate limiter, if its limits ask for one."""
+        bounds = session.bounds
         self.lift_rate_limit(session)
         if bounds.messages_per_s:
             session.rate_limiter = RateLimiter(

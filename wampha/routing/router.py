@@ -31,6 +31,7 @@ from wampha.routing.sessions.end_reasons import SUSPENDED
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_manager import SessionManager
 from wampha.routing.singletons import Singletons
+from wampha.routing.traffic_meter import TrafficMeter
 from wampha.state.changes import CookieForgotten, NodeGone
 from wampha.state.commands import Owner
 
@@ -70,6 +71,7 @@ class Router:
         self.configuration_check: Final = ConfigurationCheck(ports, cluster_queries=self.cluster_queries)
         self._all_realms: Final = Realms(ports, host=self)
         self._realms: Final = self._all_realms.by_name
+        self.traffic_meter: Final = TrafficMeter(realms=self._realms, ledger=ports.ledger, clock=ports.clock)
         self.announce: Final = self._all_realms.announce
         self._internal_sessions: Final = InternalSessions(
             realms=self._all_realms, ids=ports.ids, calls=self._calls, timeout_s=ports.limits.authenticator_timeout_s
@@ -165,6 +167,10 @@ class Router:
     def realms(self) -> dict[str, int]:
         """Return the number of realms open on this node, and of dynamic realms in the cluster."""
         return {"open": len(self._realms), "dynamic": self._all_realms.dynamic()}
+
+    def realms_with_role(self, role: str) -> list[str]:
+        """Return the names of this node's open realms that have the role."""
+        return [name for name, realm in self._realms.items() if realm.permissions_of(role) is not None]
 
     def message_counts(self) -> dict[str, dict[str, int]]:
         """Return the number of received messages by type, and of failed logins by method."""

@@ -7,12 +7,14 @@ from typing import Any
 
 import pytest
 
-from tests.support.core import Cluster, Node, Peer
-from wampha.observe import searches, shared_answers, topic_list
+from tests.support.core import Cluster, Node, Peer, hello
+from wampha.observe import rates, searches, session_details, shared_answers, topic_list
 from wampha.observe.http import HttpRequest, HttpResponse
 from wampha.observe.lists import Lists
 from wampha.observe.session_list import SessionsOf
 from wampha.observe.shared_answers import SharedAnswers
+from wampha.routing import traffic_meter
+from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.state.commands import Owner
 
 
@@ -262,3 +264,73 @@ def test_an_unanswered_query_times_out_and_frees_its_slot(watch: Watch) -> None:
     watch.cluster["a"].clock.advance(shared_answers._TIMEOUT_S)
     assert {reply.status for reply in watch.responses} <= {200, 503} and watch.responses[-1].status == 503
     assert not watch.lists["a"]._shared_answers._pending
+
+
+# ---- rates, details and stored events
+
+
+def test_rates_are_measured_only_on_request_and_summed_over_the_nodes(watch: Watch) -> None:
+    subscriber, here, there = watch.join("c"), watch.join("a"), watch.join("b")
+    subscriber.subscribe("a.quiet")
+    subscriber.subscribe("busy.", match="prefix")
+    subscriber.register("busy.call")
+    watch.cluster.commit()
+    realm = watch.cluster["b"].router.session_manager.realm_of(watch.cluster["b"].router.open_sessions()[0])
+    plain = dict(realm._handlers)
+    assert "per_s" not in watch.found("/topics")["topics"][0] and realm._handlers == plain
+    assert watch.found("/topics", rates="1")["topics"][0]["per_s"] is None
+    for number in range(traffic_meter._UNRESOLVED_MAX + 200):
+        there.publish(f"busy.{number}")
+    here.publish("busy.1")
+    here.call("busy.call")
+    here.publish("wamp.refused")
+    for node in watch.cluster.nodes.values():
+        node.clock.advance(traffic_meter.WINDOW_S)
+    topics = watch.found("/topics", sort="rate")["topics"]
+    assert [(each["uri"], each["per_s"]) for each in topics] == [("busy.", 1201), ("a.quiet", 0)]
+    assert watch.found("/procedures", rates="1")["procedures"][0]["per_s"] == 1
+    sessions = watch.found("/sessions", sort="rate", limit="2")["sessions"]
+    assert [(each["publications_per_s"], each["calls_per_s"]) for each in sessions] == [(1200, 0), (1, 1)]
+    watch.cluster["b"].clock.advance(11)
+    assert watch.found("/sessions", rates="1", node="b")["sessions"][0]["publications_per_s"] == 0
+    watch.cluster["b"].clock.advance(traffic_meter.IDLE_S + 2)
+    assert realm._handlers == plain
+
+
+def test_a_rate_beyond_the_busiest_is_unknown(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rates, "_RATES_MAX", 1)
+    peer = watch.join("a")
+    peer.subscribe("x.1")
+    peer.subscribe("x.2")
+    watch.cluster.commit()
+    watch.found("/topics", sort="rate")
+    for topic in ("x.2", "x.2", "x.1"):
+        peer.publish(topic)
+    for node in watch.cluster.nodes.values():
+        node.clock.advance(traffic_meter.WINDOW_S)
+    assert [each["per_s"] for each in watch.found("/topics", rates="1")["topics"]] == [None, 2]
+
+
+def test_the_details_of_a_session_come_from_its_node(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session_details, "_URIS_SHOWN_MAX", 1)
+    watch.join("a")
+    peer = watch.join("b")
+    peer.subscribe("x.", match="prefix")
+    peer.subscribe("y")
+    peer.register("z")
+    watch.cluster.commit()
+    (found,) = watch.found("/session", session=str(peer.session))["sessions"]
+    assert (found["node"], found["authmethod"], found["subscriptions"]) == ("b", "anonymous", 2)
+    rows = (*found["topics"], *found["procedures"])
+    assert [(each["uri"], each["match"]) for each in rows] == [("x.", "prefix"), ("z", "exact")]
+    for row in rows:
+        assert [each["session"] for each in watch.found("/sessions", holding=str(row["id"]))["sessions"]] == [
+            peer.session
+        ]
+    assert watch.found("/session", session="1") == {"sessions": [], "missing": []}
+
+
+def test_a_client_library_is_named_by_a_short_agent() -> None:
+    roles = hello().roles
+    next(iter(roles.values())).agent = "x" * 1000
+    assert ClientFeatures.of(roles).library == "x" * 100

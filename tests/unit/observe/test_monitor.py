@@ -84,6 +84,7 @@ def test_concurrent_scrapes_share_a_few_readings_per_second(monkeypatch: pytest.
         static_fields={},
         page=None,
         show_clients=False,
+        controls=cast(Any, None),
         router=node.router,
         ledger=node.ledger,
         links=None,
@@ -92,7 +93,7 @@ def test_concurrent_scrapes_share_a_few_readings_per_second(monkeypatch: pytest.
         recent_events=cast(Any, None),
         clock=node.clock,
     )
-    ask = watch.routes()["/metrics"]["GET"]
+    ask = watch._public_routes()["/metrics"]["GET"]
     bodies: list[bytes] = []
     for number in range(1000):  # within a second
         ask(HttpRequest({}, "json" if number % 2 else "text"), lambda reply: bodies.append(reply.body))

@@ -289,6 +289,10 @@ class ResumeCoordinator:
     ) -> None:
         realm = self._realms[session.realm]
         session.connection = connection
+        if session.departure is not None:  # an operator drained this node, and has taken it back
+            session.departure = None
+            self.cancel_move(session)
+            realm.restart_rate_limit(session)
         realm.dealer.callees.mark_present(session)
         self._cookies.on_resume(session, connection.client.cookie())
         if realm.rules.sessions_like_crossbar:

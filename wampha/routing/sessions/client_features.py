@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import cache, lru_cache
 from typing import Any, Final
+
+_AGENT_KEPT_MAX: Final = 100  # characters
 
 
 class Undeclared(enum.Enum):
@@ -23,7 +25,7 @@ class Undeclared(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class ClientFeatures:
-    """A client's features, by role. Clients with equal features share one instance."""
+    """A client's features, by role. Clients with equal features and libraries share one instance."""
 
     caller_streams: bool = False  # progressive_call_invocations
     caller_passthru: bool = False  # payload_passthru_mode: may send such calls
@@ -45,6 +47,7 @@ class ClientFeatures:
     caller_forgets: bool = False
     caller_counts_seconds: bool = False
     misses_end_of_stream: bool = False
+    library: str = field(default="", compare=False)  # HELLO's `agent`, or the library that its features identify
 
     @classmethod
     def of(cls, roles: Mapping[str, Any], *, undeclared: Undeclared = Undeclared.REFUSED) -> ClientFeatures:
@@ -54,24 +57,26 @@ class ClientFeatures:
         and an unrequested UNREGISTERED only if it announced the feature.
         """
         announced = frozenset(zip(roles, map(_announced_by, roles.values()), strict=True))
-        return _derive_features(announced, bool(_agent(roles)), undeclared)
+        agent = _agent(roles)
+        name = (agent[:_AGENT_KEPT_MAX] if isinstance(agent, str) else "?") if agent else ""
+        return _derive_features(announced, name, undeclared)
 
 
 @lru_cache(maxsize=128)  # there are few client libraries, but any client can invent new lists
 def _derive_features(
-    announced: frozenset[tuple[str, frozenset[str]]], has_agent: bool, undeclared: Undeclared
+    announced: frozenset[tuple[str, frozenset[str]]], agent: str, undeclared: Undeclared
 ) -> ClientFeatures:
     roles = dict(announced)
 
     def has(role: str, *names: str) -> bool:
         return not roles.get(role, frozenset()).isdisjoint(names)
 
-    known = {} if has_agent else roles
+    known = {} if agent else roles
     python, javascript = _is_autobahn_python(known), _is_autobahn_js(known)
     may_use, assume_all = undeclared is not Undeclared.REFUSED, undeclared is Undeclared.ACCEPTED
     # Two chapters of the advanced profile spell this feature differently.
     cancels = has("callee", "call_canceling", "call_cancelling")
-    return _shared(
+    shared = _shared(
         caller_streams=may_use or has("caller", "progressive_call_invocations"),
         caller_passthru=may_use or has("caller", "payload_passthru_mode"),
         caller_takes_passthru=assume_all or has("caller", "payload_passthru_mode"),
@@ -91,10 +96,12 @@ def _derive_features(
         caller_counts_seconds=python,
         misses_end_of_stream=javascript,
     )
+    library = agent or ("Autobahn|Python" if python else "Autobahn|JS" if javascript else "")
+    return replace(shared, library=library) if library else shared
 
 
 @cache
-def _shared(**flags: bool) -> ClientFeatures:
+def _shared(**flags: Any) -> ClientFeatures:
     return ClientFeatures(**flags)
 
 

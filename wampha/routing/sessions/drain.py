@@ -1,4 +1,4 @@
-"""Drain the sessions of a stopping node at a steady rate, without ending their calls or losing their messages.
+"""Drain the sessions of a node at a steady rate, without ending their calls or losing their messages.
 
 A session is served as usual until it is next. It then passes two steps, each of which lasts at most `answer_s`:
 
@@ -23,7 +23,7 @@ import attrs
 from wampha.routing.ports import Audit, Cancellable, Clock
 from wampha.routing.realm import Realm
 from wampha.routing.resume.resume import ResumeCoordinator
-from wampha.routing.sessions.end_reasons import STOPPING
+from wampha.routing.sessions.end_reasons import STOPPING, Ending
 from wampha.routing.sessions.session import Connection, Departure, Session, audit_fields
 
 BEAT_S: Final = 0.05
@@ -37,7 +37,7 @@ _CLOSING_MIN_S: Final = 0.5  # time for the remaining input, even if `answer_s` 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class SessionDrain:
-    """Closes a stopping node's connections at a steady rate, then calls `done` once, unless `stop` came first."""
+    """Closes a node's connections at a steady rate, then calls `done` once, unless `stop` came first."""
 
     _clock: Clock
     _audit: Audit
@@ -46,6 +46,7 @@ class SessionDrain:
     _resumes: ResumeCoordinator
     _done: Callable[[], None]
     _closes: bool = True  # False for components: they leave by themselves, and may call until then
+    _ending: Ending = STOPPING
     _waiting: deque[Connection] = attrs.Factory(deque)
     _leaving: list[Connection] = attrs.Factory(list)
     _per_step: int = 0
@@ -62,6 +63,10 @@ class SessionDrain:
                 self._begin(session)
             self._linger_until = self._clock.now() + LINGER_S
         self._step()
+
+    def spare_waiting(self) -> None:
+        """Keep the connections whose turn has not come. The others have lost their registrations, so they close."""
+        self._waiting.clear()
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -86,9 +91,10 @@ class SessionDrain:
         self._linger_until = max(self._linger_until, self._clock.now() + after_s + LINGER_S)
 
     def _begin(self, session: Session) -> None:
-        session.departure = Departure(session, self._clock.now() + self._answer_s)
+        earlier, session.departure = session.departure, Departure(session, self._clock.now() + self._answer_s)
         if self._resumes.may_move(session):
-            self._resumes.prepare_move(session)
+            if earlier is None:  # otherwise an operator's drain has done so
+                self._resumes.prepare_move(session)
             if session.connection is None and session.calls:
                 self._linger(self._answer_s)
 
@@ -103,7 +109,7 @@ class SessionDrain:
             elif self._closes and session.client.has_input():
                 self._audit.record("input_discarded", audit_fields(session))
         if self._closes:
-            connection.send_away(STOPPING)
+            connection.send_away(self._ending)
         return True
 
     def _has_finished(self, session: Session, departure: Departure) -> bool:

@@ -62,6 +62,7 @@ LOGGED_OUT: Final = Ending(
     "The user logged out in another session, or another user logged in with this browser.",
 )
 STOPPING: Final = Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being stopped; connect to another one.")
+DRAINED: Final = Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being drained; connect to another one.")
 SUSPENDED: Final = Ending(
     EndReason.UNAVAILABLE, Unavailable.uri, "This node does not serve at the moment; connect to another one."
 )

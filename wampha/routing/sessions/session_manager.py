@@ -27,7 +27,16 @@ from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.client_features import ClientFeatures
 from wampha.routing.sessions.details_like_crossbar import added_details, welcome_authextra
 from wampha.routing.sessions.drain import SessionDrain
-from wampha.routing.sessions.end_reasons import LOGGED_OUT, STOPPING, SUSPENDED, Ending, EndReason, Notify, fenced
+from wampha.routing.sessions.end_reasons import (
+    DRAINED,
+    LOGGED_OUT,
+    STOPPING,
+    SUSPENDED,
+    Ending,
+    EndReason,
+    Notify,
+    fenced,
+)
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import NULL_CONNECTION, Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
@@ -106,6 +115,9 @@ class SessionManager:
         self._admitted: Final[dict[Connection, Callable[[None], None]]] = {}  # logins that wait for the lease
         self.sessions: Final[dict[int, Session]] = {}  # by session id
         self._session_drain: SessionDrain | None = None  # set when the node stops
+        self._client_drain: SessionDrain | None = None  # the last drain that an operator started
+        self.drained = False  # True while an operator keeps the listeners' clients away
+        self._listener_auths: Final = listener_auths
         self._component_drain: SessionDrain | None = None
         self._session_killer: Final = SessionKiller(ports.clock, self)
         self.session_registry: Final = SessionRegistry(ports, session_killer=self._session_killer)
@@ -181,6 +193,11 @@ class SessionManager:
         if self._session_drain:
             raise _unavailable(STOPPING)
 
+    def _check_admitted(self, connection: Connection) -> None:
+        self.check_open()
+        if self.drained and connection.listener_auth in self._listener_auths:
+            raise _unavailable(DRAINED)
+
     def when_serving(self, connection: Connection, finish_login: Callable[[None], None]) -> None:
         """Call `finish_login` as soon as this node serves (protocol rule 2), unless the connection closes first."""
         self._admitted[connection] = finish_login
@@ -195,7 +212,7 @@ class SessionManager:
     def join(self, hello: Any, login: LoginRequest, grant: Grant, connection: Connection) -> tuple[Session, Options]:
         """Open a session for an authenticated client. Return it with WELCOME.Details, or raise SessionRefused."""
         name = grant.realm if isinstance(grant, RealmGrant) else login.realm
-        self.check_open()
+        self._check_admitted(connection)
         listener_auth = connection.listener_auth
         if login.edition != listener_auth.edition and not is_grant_valid(grant, name, listener_auth):
             raise login_unavailable("the configuration changed during the login")
@@ -275,7 +292,7 @@ class SessionManager:
 
     def resume(self, hello: Any, connection: Connection) -> None:
         """Resume the session that HELLO names on `connection`, now or later. Raises SessionRefused."""
-        self.check_open()
+        self._check_admitted(connection)
         if not self.serving():
             raise _unavailable(SUSPENDED)
         self._newcomers.pop(connection, None)  # the steps of resuming have their own deadlines
@@ -310,6 +327,27 @@ class SessionManager:
         self.session_registry.ended(session)
         session.client = NULL_CONNECTION
 
+    # ---- an operator drains the node
+
+    def listener_clients(self) -> list[Connection]:
+        """Return the connections from the listeners, without components, HTTP bridges and the dashboard."""
+        public = set(self._listener_auths)
+        return [each for each in self._connections if each.listener_auth in public]
+
+    def drain_clients(self, *, spread_s: float, answer_s: float) -> None:
+        """Disconnect the listeners' clients gradually, and refuse new ones until `take_back`."""
+        self.drained = True
+        if self._client_drain:
+            self._client_drain.stop()
+        self._client_drain = self._make_drain(answer_s, lambda: None, closes=True)
+        self._client_drain.start(self.listener_clients(), spread_s)
+
+    def take_back(self) -> None:
+        """Admit clients again, and keep those that the drain has not reached."""
+        self.drained = False
+        if self._client_drain:
+            self._client_drain.spare_waiting()
+
     # ---- the node stops
 
     def refuse_newcomers(self, ending: Ending) -> None:
@@ -330,8 +368,8 @@ class SessionManager:
         `done` is called when all have ended, possibly before this returns. It is not called after `close`.
         """
         self.refuse_newcomers(STOPPING)
-        if self._component_drain:
-            self._component_drain.stop()
+        for drain in filter(None, (self._component_drain, self._client_drain)):
+            drain.stop()
         self._session_drain = self._make_drain(answer_s, done, closes=True)
         self._session_drain.start(self._connections, spread_s)
 
@@ -350,12 +388,13 @@ class SessionManager:
             resumes=self.resumes,
             done=done,
             closes=closes,
+            ending=DRAINED if self.drained else STOPPING,
         )
 
     def close(self) -> None:
         """Stop draining, and end all remaining connections and sessions at once."""
-        if self._session_drain:
-            self._session_drain.stop()
+        for drain in filter(None, (self._session_drain, self._client_drain)):
+            drain.stop()
         for connection in list(self._connections):
             connection.dismiss(STOPPING)
         self.resumes.clear(STOPPING)

@@ -1,0 +1,294 @@
+"""The dashboard's login, its permission checks and audit records, and live events."""
+
+from __future__ import annotations
+
+import json
+import random
+from types import SimpleNamespace
+from typing import Any, NamedTuple, cast
+
+import pytest
+from twisted.internet.address import IPv4Address, IPv6Address
+from twisted.internet.task import Clock
+
+from tests.support.core import AtOnce, Node
+from tests.unit.observe.test_http import Transport, parsed
+from wampha.auth.steps import RandomSource
+from wampha.auth.ticket import TicketHolder, hashed
+from wampha.messages.payload import Payload, Transcoder
+from wampha.messages.serializers import JsonSerializer
+from wampha.messages.writing import JsonWriter
+from wampha.observe import live, operator_session, operators
+from wampha.observe.http import HttpRequest, Operator, Respond, Server, text
+from wampha.observe.operators import LoginRules, Operators
+from wampha.observe.passwords import Account, Passwords
+from wampha.routing.access.permissions import Permission, Permissions
+from wampha.routing.realm_rules import RealmRules
+from wampha.state.commands import Ring
+from wampha.transport.trusted_proxies import TrustedProxies
+
+ALICE = Account(Operator("alice", True, "user"), TicketHolder("", ticket="right"))
+BOB = Account(Operator("bob", False, "user", "realm1"), TicketHolder("", hashed=hashed("right", bytes(16))))
+CAROL = Account(Operator("carol", True), TicketHolder("", ticket="right"))
+RULES = LoginRules({each.operator.name: each for each in (ALICE, BOB, CAROL)}, public_overview=False, lifetime_s=600)
+PERMISSIONS = [
+    Permission(uri=uri, match="prefix", allow=frozenset(("subscribe", "publish", "call", "register")))
+    for uri in ("open.", "wamp.")
+]
+PROXY = "10.0.0.1"
+
+
+class Answer(NamedTuple):
+    status: int
+    text: str
+
+    @property
+    def json(self) -> Any:
+        assert self.status == 200, self.text
+        return json.loads(self.text)
+
+
+class Port:
+    """A monitoring port with the live routes and a route of each other kind, in front of a router without sockets."""
+
+    def __init__(self, rules: LoginRules | None = RULES) -> None:
+        self.node = node = Node(permissions=PERMISSIONS, histories=[Ring("exact", "open.history", 100, 10**6)])
+        self.handled: list[HttpRequest] = []
+        passwords = Passwords(
+            limits=node.router.session_manager.authentication.limits,
+            workers=AtOnce(),
+            random_source=RandomSource(random.Random(1).randbytes, str),
+            decoy_key=bytes(32),
+            counters=node.counters,
+        )
+        self.operators = Operators(
+            rules=rules, passwords=passwords, router=node.router, audit=node.audit, clock=node.clock
+        )
+        serializer = JsonSerializer(limits=node.limits, counters=node.counters, writer=JsonWriter(Transcoder()))
+        live_routes = live.Live(operator_session.SessionHost(node.router, node.ledger, node.clock), serializer).routes()
+        routes = self.operators.port_routes(
+            public={"/metrics": {"GET": self._handle}},
+            overview={"/status": {"GET": self._handle}, "/misplaced": {"POST": self._handle}},
+            private={"/sessions": {"GET": self._handle}, "/kill": {"POST": self._handle}, **live_routes},
+        )
+        proxy = SimpleNamespace(header="x-forwarded-for", addresses=[PROXY])
+        proxies = TrustedProxies(proxy, connection_limit=cast(Any, None), counters=node.counters, clock=node.clock)
+        self._server = Server(routes, node.counters, Clock(), proxies=proxies)
+
+    def _handle(self, request: HttpRequest, respond: Respond) -> None:
+        self.handled.append(request)
+        respond(text("done"))
+
+    def ask(self, line: str, token: str = "", body: str = "", peer: str = "127.0.0.1", **headers: str) -> Answer:
+        transport = Transport(peerAddress=(IPv6Address if ":" in peer else IPv4Address)("TCP", peer, 50000))
+        transport.protocol = self._server.buildProtocol(None)
+        transport.protocol.makeConnection(transport)
+        fields = {"Content_Type": "application/json", "Authorization": f"Bearer {token}", **headers}
+        head = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in fields.items())
+        transport.protocol.dataReceived(f"{line} HTTP/1.1\r\n{head}Content-Length: {len(body)}\r\n\r\n{body}".encode())
+        for _ in range(200):
+            if transport.value():
+                break
+            self.node.ledger.commit()
+            self.node.tick()
+        status, _, answer = parsed(transport.value())
+        return Answer(status, answer.decode())
+
+    def try_login(self, name: str, password: str = "right", **more: str) -> Answer:
+        return self.ask("POST /login", body=json.dumps({"authid": name, "ticket": password}), **more)
+
+    def token(self, name: str) -> str:
+        return str(self.try_login(name).json["token"])
+
+    def audited(self, kind: str) -> list[dict[str, Any]]:
+        return [fields for each, fields in self.node.audit if each == kind]
+
+
+@pytest.fixture
+def port() -> Port:
+    return Port()
+
+
+def statuses(port: Port, token: str = "") -> list[int]:
+    lines = ("GET /metrics", "GET /status", "GET /sessions", "POST /kill", "POST /misplaced")
+    return [port.ask(line, token).status for line in lines]
+
+
+def test_reading_needs_a_login_and_every_post_needs_the_right_to_act(port: Port) -> None:
+    assert statuses(port) == statuses(port, "0" * 64) == [200, 401, 401, 401, 401]
+    assert statuses(port, port.token("bob")) == [200, 200, 200, 403, 403]
+    assert statuses(port, port.token("alice")) == [200] * 5
+    assert statuses(Port(RULES._replace(public_overview=True))) == [200, 200, 401, 401, 401]
+
+
+def test_without_a_configured_login_the_port_is_read_only() -> None:
+    port = Port(None)
+    assert statuses(port) == [200, 200, 404, 404, 404]
+    assert port.try_login("alice").status == 405
+    assert port.ask("GET /login").json["configured"] is False
+
+
+def test_actions_and_refusals_are_audited_with_the_operators_name(port: Port) -> None:
+    port.ask("POST /kill?session=7&operator=eve&x%0Ay=1", port.token("alice"))
+    port.ask("POST /kill?session=8", port.token("bob"))
+    common = {"peer": "tcp4:127.0.0.1:50000", "action": "kill"}
+    assert port.audited("operator_action") == [{"operator": "alice", "session": "7", **common}]
+    assert port.audited("operator_denied") == [{"operator": "bob", "session": "8", **common}]
+    assert "right" not in str(port.node.audit)
+
+
+def test_actions_are_limited_so_that_the_audit_log_shows_each(port: Port) -> None:
+    token = port.token("alice")
+    found = [port.ask("POST /kill", token).status for _ in range(operators._ACTIONS_MAX + 1)]
+    assert found == [200] * operators._ACTIONS_MAX + [429]
+    assert len(port.audited("operator_action")) == len(port.handled) == operators._ACTIONS_MAX
+    port.node.clock.advance(1)
+    assert port.ask("POST /kill", token).status == 200
+
+
+@pytest.mark.parametrize(
+    ("sender", "status"),
+    [
+        ({"peer": "::1"}, 200),
+        ({"peer": "::ffff:127.0.0.1"}, 200),
+        ({"peer": "192.0.2.1"}, 403),
+        ({"peer": "192.0.2.1", "X_Forwarded_For": "127.0.0.1", "X_Forwarded_Proto": "https"}, 403),
+        ({"X_Forwarded_Proto": "http"}, 403),
+        ({"peer": PROXY, "X_Forwarded_For": "192.0.2.1", "X_Forwarded_Proto": "https"}, 200),
+        ({"peer": PROXY, "X_Forwarded_For": "127.0.0.1", "X_Forwarded_Proto": "http"}, 403),
+        ({"peer": PROXY, "X_Forwarded_For": "nonsense", "X_Forwarded_Proto": "https"}, 403),
+    ],
+)
+def test_passwords_and_tokens_count_only_over_https_or_loopback(port: Port, sender: Any, status: int) -> None:
+    assert port.try_login("alice", **sender).status == status
+    assert port.ask("GET /status", port.token("alice"), **sender).status == (200 if status == 200 else 401)
+
+
+def test_a_foreign_page_can_neither_log_in_nor_act(port: Port) -> None:
+    assert port.try_login("alice", Content_Type="text/plain").status == 400
+    for site in ("cross-site", "same-site"):
+        assert port.try_login("alice", Sec_Fetch_Site=site).status == 403
+        assert port.ask("POST /kill", port.token("alice"), Sec_Fetch_Site=site).status == 403
+    assert port.handled == []
+
+
+def test_failed_logins_are_limited_and_reveal_no_names(port: Port) -> None:
+    assert port.try_login("bob", "wrong") == port.try_login("eve", "wrong") == port.try_login("", "")
+    for _ in range(port.node.limits.identity_failures_max):
+        assert port.try_login("alice", "wrong").status == 403
+    refused = port.try_login("alice")
+    assert refused.status == 429 and "try again in" in refused.text
+    assert port.try_login("alice", peer=PROXY, X_Forwarded_For="192.0.2.1", X_Forwarded_Proto="https").status == 200
+    assert port.audited("operator_login_failed")[0]["operator"] == "bob"
+    port.node.clock.advance(60)
+    assert port.try_login("alice").status == 200
+
+
+def test_a_login_ends_by_logout_by_age_and_when_its_operator_changes(port: Port) -> None:
+    leaving, alice, carol = port.token("alice"), port.token("alice"), port.token("carol")
+    port.ask("POST /logout", leaving)
+    assert [port.ask("GET /status", each).status for each in (leaving, alice)] == [401, 200]
+    changed = ALICE._replace(password=TicketHolder("", ticket="new"))
+    port.operators.replace(RULES._replace(accounts={"alice": changed, "carol": CAROL}))
+    assert [port.ask("GET /status", each).status for each in (alice, carol)] == [401, 200]
+    assert [port.try_login("alice", each).status for each in ("right", "new")] == [403, 200]
+    port.node.clock.advance(RULES.lifetime_s)
+    assert port.ask("GET /status", carol).status == 401
+
+
+def test_too_many_logins_end_the_operators_own_oldest(port: Port) -> None:
+    carol, *tokens = [port.token("carol"), *(port.token("alice") for _ in range(operators._TOKENS_MAX + 1))]
+    assert [port.ask("GET /status", each).status for each in (carol, *tokens[:2])] == [200, 401, 200]
+
+
+# ---- live events
+
+
+def start_watch(port: Port, token: str, query: str = "topic=open.a") -> str:
+    return f"GET /events?watch={port.ask(f'POST /watch?realm=realm1&{query}', token).json['watch']}"
+
+
+def test_watching_publishing_and_calling_follow_the_role_and_realm(port: Port) -> None:
+    alice, bob, carol = map(port.token, ("alice", "bob", "carol"))
+    events = start_watch(port, bob)
+    assert port.ask("POST /publish?realm=realm1&topic=open.a", alice, '[[12345678901234567890],{"k":"v"}]').json
+    (event,) = port.ask(events, bob).json["events"]
+    assert (event["topic"], event["args"], event["kwargs"]) == ("open.a", "[12345678901234567890]", '{"k":"v"}')
+    for line, token, reason in (
+        ("POST /watch?realm=realm1&topic=closed.a", bob, "may not subscribe"),
+        ("POST /watch?realm=realm1&match=prefix", bob, "may not subscribe"),
+        ("POST /watch?realm=realm2&topic=open.a", bob, "only the realm realm1"),
+        ("POST /watch?realm=realm1&topic=open.a", carol, "needs a WAMP role"),
+        ("POST /publish?realm=realm1&topic=open.a", bob, "may only read"),
+        ("POST /publish?realm=realm1&topic=closed.a", alice, "may not publish"),
+        ("POST /publish?realm=nowhere&topic=open.a", alice, "nowhere"),
+    ):
+        refused = port.ask(line, token)
+        assert refused.status == 403 and reason in refused.text, line
+    assert port.ask("POST /call?realm=realm1&procedure=closed.a", alice).json["error"] == "wamp.error.not_authorized"
+    assert port.ask(events, alice).status == 410, "a watch belongs to its operator"
+    port.node.tick()
+    assert port.node.router.sessions() == 1
+
+
+@pytest.mark.parametrize("body", ["{", "[1]", "[[],{},3]", "[" * 5000 + "]" * 5000])
+def test_an_invalid_payload_is_refused_with_a_message(port: Port, body: str) -> None:
+    refused = port.ask("POST /publish?realm=realm1&topic=open.a", port.token("alice"), body)
+    assert refused.status == 400 and refused.text.strip()
+
+
+def test_a_call_without_an_answer_times_out_and_ends_its_session(port: Port) -> None:
+    callee = port.node.join()
+    callee.registered("open.slow")
+    assert port.ask("POST /call?realm=realm1&procedure=open.slow", port.token("alice")).status == 504
+    port.node.tick()
+    assert port.node.router.sessions() == 1
+
+
+def test_a_node_without_a_lease_publishes_nothing(port: Port) -> None:
+    port.node.ledger.is_serving = False
+    assert port.ask("POST /publish?realm=realm1&topic=open.a", port.token("alice")).status == 503
+    assert port.node.counters["publications"] == 0
+
+
+def test_a_busy_topic_is_sampled_and_large_payloads_are_left_out(port: Port) -> None:
+    token, publisher = port.token("alice"), port.node.join()
+    events = start_watch(port, token)
+    for size, sent, shown, key in ((1, 70, 50, "args"), (60_000, 9, 5, "args"), (70_000, 1, 1, "note")):
+        for _ in range(sent):
+            publisher.publish("open.a", Payload.of(["x" * size]))
+            port.node.ledger.commit()
+        found = port.ask(events, token).json
+        assert (len(found["events"]), found["skipped"]) == (shown, sent - shown)
+        assert all(key in each for each in found["events"])
+
+
+def test_stored_events_come_first_if_requested(port: Port) -> None:
+    token = port.token("alice")
+    for number in (1, 2):
+        assert port.ask("POST /publish?realm=realm1&topic=open.history&retain=1", token, f"[[{number}]]").json
+    found = port.ask("POST /watch?realm=realm1&topic=open.history&stored=1", token).json
+    assert [each["args"] for each in found["history"]] == ["[1]", "[2]"]
+    (event,) = port.ask(f"GET /events?watch={found['watch']}", token).json["events"]
+    assert (event["args"], event["retained"]) == ("[2]", True)
+    assert "No history" in port.ask("POST /watch?realm=realm1&topic=open.a&stored=1", token).json["note"]
+
+
+def test_a_watch_ends_when_its_role_loses_the_permission(port: Port) -> None:
+    token = port.token("alice")
+    events = start_watch(port, token)
+    port.node.join().publish("open.a")
+    port.node.router.reconfigure([RealmRules("realm1", {"user": Permissions(())})])
+    assert port.ask(events, token).status == 403
+
+
+def test_watches_are_limited_and_end_when_their_page_stops_asking(port: Port) -> None:
+    token = port.token("alice")
+    for _ in range(live._WATCHES_MAX):
+        events = start_watch(port, token)
+        port.node.clock.advance(0.2)
+    assert port.ask("POST /watch?realm=realm1&topic=open.a", token).status == 429
+    for _ in range(3):
+        port.node.clock.advance(live.WATCH_IDLE_S / 2)
+        assert port.ask(events, token).status == 200
+    assert port.node.router.sessions() == 1

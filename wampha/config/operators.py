@@ -1,0 +1,60 @@
+"""Settings for the login to the dashboard: `monitoring.auth`."""
+
+from __future__ import annotations
+
+from typing import Literal, Self
+
+from pydantic import Field, model_validator
+
+from wampha.config.authentication import TicketHash
+from wampha.config.proxies import PROXY_PROTOCOL, TrustedProxies
+from wampha.config.section import Authid, RealmName, RoleName, Section
+
+
+class OperatorSettings(Section):
+    """A user of the dashboard. Without a ticket, it is the listeners' ticket principal of the same name."""
+
+    access: Literal["read", "act"] = Field(
+        "read",
+        description="read: see the cluster, its clients and topics, and watch events; act: also end sessions, drain "
+        "nodes, publish and call",
+    )
+    ticket: str | None = Field(
+        None, min_length=1, repr=False, description="the password in plain text; prefer `ticket_hash`"
+    )
+    ticket_hash: TicketHash | None = Field(None, repr=False, description="the password's hash, from `wampha hash`")
+    role: RoleName | None = Field(
+        None,
+        description="WAMP role whose permissions apply when the operator watches events, publishes or calls; default: "
+        "the ticket principal's role, or else none of these is allowed",
+    )
+    realm: RealmName | None = Field(
+        None,
+        description="the only realm in which the operator may use `role`; default: the ticket principal's realm, or "
+        "else every realm that has the role",
+    )
+
+    @model_validator(mode="after")
+    def _check_one(self) -> Self:
+        if self.ticket is not None and self.ticket_hash is not None:
+            raise ValueError("should have ticket or ticket_hash, but not both")
+        return self
+
+
+class MonitoringAuth(Section):
+    """The login to the dashboard. The node accepts passwords only over HTTPS or from its own machine."""
+
+    operators: dict[Authid, OperatorSettings] = Field(min_length=1, description="the operators by user name")
+    public_overview: bool = Field(
+        False, description="show the overview, `/status` and `/history` without a login; they name no client"
+    )
+    lifetime_s: int = Field(43200, ge=60, le=2_592_000, description="seconds until an operator must log in again")
+    trusted_proxies: TrustedProxies | None = Field(
+        None, description="reverse proxies that terminate TLS for the dashboard, and report the operator's address"
+    )
+
+    @model_validator(mode="after")
+    def _check_header(self) -> Self:
+        if self.trusted_proxies is not None and self.trusted_proxies.header == PROXY_PROTOCOL:
+            raise ValueError("should have x-forwarded-for or forwarded in trusted_proxies.header")
+        return self

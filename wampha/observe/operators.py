@@ -1,0 +1,215 @@
+"""The login to the monitoring port, and the permission check and audit record of every request.
+
+GET  /login    describes the login, and the operator if the request has a token
+POST /login    takes {"authid": ..., "ticket": ...} and returns a token for `Authorization: Bearer TOKEN`
+POST /logout
+
+A browser never adds the token to a request by itself, as it would add a cookie. So a foreign page cannot act.
+Every route that is not a GET is an *action*: it needs `access: act`, and goes to the audit log.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable, Mapping
+from functools import partial
+from http import HTTPStatus
+from typing import Any, Final, NamedTuple
+
+import attrs
+import msgspec
+
+from wampha.observe.http import JSON, Handler, HttpRequest, HttpResponse, Operator, Respond, Routes, json, text
+from wampha.observe.passwords import Account, Passwords
+from wampha.routing.ports import Audit, Clock
+from wampha.routing.router import Router
+
+_TOKENS_MAX: Final = 32  # per operator; a further login ends the oldest one
+_ACTIONS_MAX: Final = 10  # per second; the audit log would summarize more than 20
+_FOR_READERS: Final = frozenset(("/watch", "/unwatch"))  # POST routes that change nothing for clients
+_PARAMETER: Final = re.compile(r"(?!(?:operator|peer|action)$)[a-z]{1,20}")  # names that are safe as audit fields
+
+_NO_LOGIN: Final = text("Log in first. A login ends after a while, and when the node restarts.", 401)._replace(
+    headers={"WWW-Authenticate": 'Bearer realm="wampha"'}
+)
+_NOT_SECURE: Final = (
+    "This node accepts logins only over HTTPS or from its own machine. Use an SSH tunnel, an ssl: endpoint, or a "
+    "proxy in monitoring.auth.trusted_proxies."
+)
+
+
+class LoginRules(NamedTuple):
+    """The settings of `monitoring.auth`."""
+
+    accounts: Mapping[str, Account]  # by name
+    public_overview: bool
+    lifetime_s: float
+
+
+class _Credentials(msgspec.Struct):
+    authid: str
+    ticket: str
+
+
+class _Login(NamedTuple):
+    account: Account  # as it was at the login
+    expires_at: float
+
+
+@attrs.define(eq=False, repr=False, kw_only=True)
+class Operators:
+    """Logs operators in, and wraps routes so that they check permissions and write the audit log."""
+
+    _rules: LoginRules | None  # None without `monitoring.auth`
+    _passwords: Passwords
+    _router: Router
+    _audit: Audit
+    _clock: Clock
+    _logins: dict[bytes, _Login] = attrs.field(factory=dict, init=False)  # by the token's hash, oldest first
+    _recent: dict[str, tuple[float, int]] = attrs.field(factory=dict, init=False)  # audit kind -> (second, records)
+
+    def __attrs_post_init__(self) -> None:
+        self.replace(self._rules)
+
+    def replace(self, rules: LoginRules | None) -> None:
+        """Apply new settings. End the logins of operators who were changed or removed."""
+        self._rules = rules
+        self._passwords.replace(rules.accounts if rules else {})
+        self._logins = {key: login for key, login in self._logins.items() if self._is_valid(login)}
+
+    def port_routes(self, *, public: Routes, overview: Routes, private: Routes) -> Routes:
+        """Return the routes of the monitoring port. With a login, only `public` is open to everyone.
+
+        Without a login, the port serves the GET routes of `public` and `overview`.
+        """
+        if self._rules is None:
+            found = {path: {"GET": each["GET"]} for path, each in {**public, **overview}.items() if "GET" in each}
+            return {**found, "/login": {"GET": self._describe}}
+        return {
+            **_wrapped({**overview, **private}, self._checked),
+            **_wrapped({**public, **overview} if self._rules.public_overview else public, self._checked, "GET"),
+            "/login": {"GET": self._describe, "POST": self._log_in},
+            "/logout": {"POST": self._log_out},
+        }
+
+    def socket_routes(self, routes: Routes) -> Routes:
+        """Return `routes` for the admin socket. Its file permissions control access, so actions are only audited."""
+        return _wrapped(routes, self._audited, "GET")
+
+    @property
+    def has_login(self) -> bool:
+        return self._rules is not None
+
+    # ---- checking requests
+
+    def _checked(self, path: str, method: str, handler: Handler, request: HttpRequest, respond: Respond) -> None:
+        operator = self._operator_of(request)
+        if operator is None:
+            respond(_NO_LOGIN)
+        elif method != "GET" and (refusal := self._admit_action(path, operator, request)):
+            respond(refusal)
+        else:
+            handler(request._replace(operator=operator), respond)
+
+    def _admit_action(self, path: str, operator: Operator, request: HttpRequest) -> HttpResponse | None:
+        """Write the audit record of an action. Return a refusal if the action must not run."""
+        fields = {"operator": operator.name, "peer": request.peer, **_action_fields(path, request)}
+        if not operator.may_act and path not in _FOR_READERS:
+            self._audit.record("operator_denied", fields)
+            return text(f"Operator {operator.name} may only read. This needs `access: act` in monitoring.auth.", 403)
+        kind = "operator_watch" if path in _FOR_READERS else "operator_action"
+        second = self._clock.now() // 1
+        last, count = self._recent.get(kind, (second, 0))
+        count = count + 1 if last == second else 1
+        self._recent[kind] = (second, count)
+        if count > _ACTIONS_MAX:
+            return text(f"This node accepts {_ACTIONS_MAX} actions per second. Try again.", 429)
+        self._audit.record(kind, fields)
+        return None
+
+    def _audited(self, path: str, method: str, handler: Handler, request: HttpRequest, respond: Respond) -> None:
+        self._audit.record("admin_action", _action_fields(path, request))
+        handler(request, respond)
+
+    def _operator_of(self, request: HttpRequest) -> Operator | None:
+        login = self._logins.get(_key(request.token)) if request.secure else None
+        return login.account.operator if login is not None and self._is_valid(login) else None
+
+    def _is_valid(self, login: _Login) -> bool:
+        current = self._rules.accounts.get(login.account.operator.name) if self._rules else None
+        return current == login.account and self._clock.now() < login.expires_at
+
+    # ---- logging in and out
+
+    def _describe(self, request: HttpRequest, respond: Respond) -> None:
+        operator = self._operator_of(request)
+        description = {
+            "configured": self._rules is not None,
+            "public_overview": self._rules is None or self._rules.public_overview,
+            "refusal": None if request.secure else _NOT_SECURE,
+            "operator": operator and self._operator_json(operator),
+        }
+        respond(json(description))
+
+    def _operator_json(self, operator: Operator) -> dict[str, Any]:
+        realms = [operator.realm] if operator.realm else self._router.realms_with_role(operator.role or "")
+        access = "act" if operator.may_act else "read"
+        return {"name": operator.name, "access": access, "role": operator.role, "realms": realms}
+
+    def _log_in(self, request: HttpRequest, respond: Respond) -> None:
+        if not request.secure:
+            respond(text(_NOT_SECURE, HTTPStatus.FORBIDDEN))
+            return
+        try:
+            # A foreign page cannot send this content type, so it cannot guess passwords or use up the rate limit.
+            given = msgspec.json.decode(request.body if request.kind == JSON else b"", type=_Credentials)
+        except ValueError:
+            respond(text(f'Send {{"authid": ..., "ticket": ...}} as {JSON}.', HTTPStatus.BAD_REQUEST))
+            return
+
+        def on_checked(result: Account | HttpResponse) -> None:
+            fields = {"operator": given.authid, "peer": request.peer}
+            if isinstance(result, Account):
+                self._audit.record("operator_logged_in", fields)
+                respond(json({"token": self._new_token(result), "operator": self._operator_json(result.operator)}))
+            else:
+                self._audit.record("operator_login_failed", {**fields, "status": int(result.status)})
+                respond(result)
+
+        self._passwords.check(given.authid, given.ticket, request.peer, on_checked)
+
+    def _new_token(self, account: Account) -> str:
+        assert self._rules is not None, "the route exists only with a login"
+        own = [key for key, login in self._logins.items() if login.account == account]
+        if len(own) >= _TOKENS_MAX:
+            del self._logins[own[0]]
+        token = self._passwords.new_token()
+        self._logins[_key(token)] = _Login(account, self._clock.now() + self._rules.lifetime_s)
+        return token
+
+    def _log_out(self, request: HttpRequest, respond: Respond) -> None:
+        if login := self._logins.pop(_key(request.token), None):
+            self._audit.record("operator_logged_out", {"operator": login.account.operator.name, "peer": request.peer})
+        respond(text("You are logged out."))
+
+
+def _wrapped(routes: Routes, wrapper: Callable[..., None], exempt: str = "") -> Routes:
+    """Put `wrapper` in front of each handler, except those for the method `exempt`."""
+    return {
+        path: {
+            method: each if method == exempt else partial(wrapper, path, method, each)
+            for method, each in methods.items()
+        }
+        for path, methods in routes.items()
+    }
+
+
+def _action_fields(path: str, request: HttpRequest) -> dict[str, str]:
+    """Return the audit fields of an action: its name and parameters. They omit the body, which holds payloads."""
+    return {"action": path[1:], **{name: value for name, value in request.query.items() if _PARAMETER.fullmatch(name)}}
+
+
+def _key(token: str) -> bytes:
+    """Hash a token, so that the time of a lookup reveals nothing about other tokens."""
+    return hashlib.sha256(token.encode()).digest()

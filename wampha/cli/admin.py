@@ -1,25 +1,29 @@
-"""`wampha drain`, `wampha reload` and `wampha log-level`: control a running node through its admin socket."""
+"""`wampha drain`, `take-back`, `reload` and `log-level`: control a running node, mostly through its admin socket."""
 
 from __future__ import annotations
 
+import functools
 import socket
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlencode
 
 import click
 import msgspec
 
-from wampha.cli.admin_client import TIMEOUT_S, admin_request, session_count
+from wampha.cli.admin_client import TIMEOUT_S, admin_request, fetch_list, session_count
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.forward_proxy import host_and_port
+from wampha.cli.operator_login import OperatorLogin, login_options
 from wampha.cli.values import is_terminal, print_note
 
 DEFAULT_SOCKET: Final = Path("/run/wampha/admin.sock")
 SOCKET_NAME: Final = "admin.sock"
 _POLL_S: Final = 0.1
+_URL_OPTION: Final = click.option("--url", help="use this monitoring URL of any node instead of an admin socket")
 
 
 class _Reloaded(msgspec.Struct):
@@ -46,6 +50,16 @@ def socket_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "-c", "--config", type=click.Path(path_type=Path), help="find the admin socket from this configuration file"
     )
     return where(config(command))
+
+
+def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --socket, --config, --url and the login. The command receives the socket or URL as `where`, and `login`."""
+
+    @functools.wraps(command)
+    def with_address(path: Path | None, config: Path | None, url: str | None, **options: Any) -> Any:
+        return command(where=socket_path(path, config) if url is None else url, **options)
+
+    return socket_options(_URL_OPTION(login_options(with_address)))
 
 
 def socket_path(path: Path | None, config: Path | None, alternative: str = "") -> Path:
@@ -83,9 +97,11 @@ def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
 
 
 def status_address(config: Path) -> str | Path:
-    """Return the node's monitoring URL or socket. If monitoring is off, return its admin socket."""
-    monitoring = _read_config(config, ("monitoring", "endpoint")).get("monitoring", {})
-    if monitoring is None:
+    """Return the node's monitoring URL or socket. Prefer the admin socket if monitoring is off or needs a login."""
+    settings = _read_config(config, ("monitoring", "endpoint"))
+    monitoring, node = settings.get("monitoring", {}), settings.get("node")
+    has_login = isinstance(monitoring, dict) and monitoring.get("auth")
+    if monitoring is None or (has_login and isinstance(node, dict) and node.get("run_dir")):
         return socket_path(None, config)
     from wampha.config.endpoints import bind_address  # noqa: PLC0415 - slow
     from wampha.config.schema import MonitoringSettings  # noqa: PLC0415
@@ -97,27 +113,79 @@ def status_address(config: Path) -> str | Path:
         raise CommandFailed(Exit.FAILED, f"{config}: monitoring.endpoint {error}") from None
     if place is None or place.port is None:
         return socket_path(None, config) if place is None or place.path is None else Path(place.path)
-    return f"http://{host_and_port(place.interface or '127.0.0.1', place.port)}"
+    scheme = "https" if str(endpoint).startswith("ssl:") else "http"
+    return f"{scheme}://{host_and_port(place.interface or '127.0.0.1', place.port)}"
 
 
 @click.command()
 @socket_options
-@click.option("--wait", is_flag=True, help="wait until the node has stopped")
+@click.option("--keep-running", is_flag=True, help="only drain the clients, until `wampha take-back`")
+@click.option("--node", help="with --keep-running: drain this node of the cluster instead of the one that is asked")
+@_URL_OPTION
+@login_options
+@click.option("--wait", is_flag=True, help="wait until the node has stopped, or with --keep-running has no clients")
 @click.option("--timeout", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="seconds for --wait")
-def drain(path: Path | None, config: Path | None, wait: bool, timeout: float) -> None:
-    """Stop a node gracefully, as SIGTERM does.
+def drain(path: Path | None, config: Path | None, wait: bool, timeout: float, **options: Any) -> None:
+    """Stop a node gracefully, as SIGTERM does, or only drain its clients.
 
     The node disconnects its clients, which can then reconnect to other nodes. It then leaves the cluster and exits.
+    With --keep-running it stays in the cluster without clients, as with the dashboard's Drain button.
 
     \b
         wampha drain -c config.yaml
         wampha drain --wait --socket /run/wampha/admin.sock
+        wampha drain --keep-running --node b -c config.yaml
     """
+    if options["keep_running"]:
+        where = options["url"] or socket_path(path, config)
+        _drain_clients(where, options["node"], options["login"], timeout if wait else None)
+        return
+    if options["url"] or options["node"]:
+        raise click.UsageError("--node and --url need --keep-running; only a node's own admin socket can stop it")
     address = socket_path(path, config, "kill PID")
     sessions = session_count(address) if wait and is_terminal(sys.stderr) else 0
     print_note(admin_request(address, "/drain"))
     if wait:
         _wait(address, timeout, sessions)
+
+
+class _DrainState(msgspec.Struct):
+    """A node's response to POST /drain-clients and /take-back."""
+
+    node: str
+
+
+def _set_drained(where: str | Path, route: str, node: str | None, login: OperatorLogin) -> _DrainState:
+    response = admin_request(where, f"{route}?{urlencode({'node': node or ''}, errors='surrogateescape')}", login)
+    try:
+        return msgspec.json.decode(response, type=_DrainState)
+    except msgspec.DecodeError:
+        raise CommandFailed(Exit.FAILED, "the node sent a response that this version cannot read") from None
+
+
+def _drain_clients(where: str | Path, node: str | None, login: OperatorLogin, timeout_s: float | None) -> None:
+    """Drain a node's clients. With `timeout_s`, wait until they are gone, or raise CommandFailed."""
+    node = _set_drained(where, "/drain-clients", node, login).node
+    print_note(f"Node {node} is draining its clients. To end that, run: wampha take-back --node {node}")
+    if timeout_s is not None:
+        deadline = time.monotonic() + timeout_s
+        while clients := fetch_list(where, f"/node?{urlencode({'node': node})}", login).get("clients"):
+            if time.monotonic() > deadline:
+                raise CommandFailed(Exit.TIMEOUT, f"node {node} still has {clients} client(s) after {timeout_s:g} s")
+            time.sleep(5 * _POLL_S)
+
+
+@click.command("take-back")
+@click.option("--node", help="take back this node of the cluster instead of the one that is asked")
+@node_options
+def take_back(node: str | None, where: str | Path, login: OperatorLogin) -> None:
+    """Let a drained node accept clients again, after `wampha drain --keep-running` or the dashboard's Drain button.
+
+    \b
+        wampha take-back --node b -c config.yaml
+        wampha take-back --node b --url https://node-a.example.com:9180 --authid alice
+    """
+    print_note(f"Node {_set_drained(where, '/take-back', node, login).node} accepts clients again.")
 
 
 def _wait(address: Path, timeout_s: float, sessions: int) -> None:
@@ -188,4 +256,4 @@ def log_level(level: str, path: Path | None, config: Path | None) -> None:
     print_note(admin_request(socket_path(path, config, "kill -USR1 PID"), f"/log-level?level={level}"))
 
 
-COMMANDS: Final = {"drain": drain, "reload": reload, "log-level": log_level}
+COMMANDS: Final = {"drain": drain, "take-back": take_back, "reload": reload, "log-level": log_level}

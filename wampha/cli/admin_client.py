@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import http.client
 import socket
+import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+import click
 import msgspec
 
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.forward_proxy import ForwardProxy, ProxyFailed, host_and_port, proxy_for
+from wampha.cli.operator_login import OperatorLogin
 from wampha.names.urls import shown_url
 from wampha.observe.hosts import PROGRAM_HEADER
 
 TIMEOUT_S: Final = 10.0  # a node itself waits up to 1 s for the other nodes
 ANSWER_BYTES_MAX: Final = 32 * 1024 * 1024
+_DEFAULT_PORTS: Final = {"http": 9180, "https": 443}
+_REFUSALS: Final = (http.client.UNAUTHORIZED, http.client.FORBIDDEN, http.client.TOO_MANY_REQUESTS)
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -32,9 +38,9 @@ class _UnixConnection(http.client.HTTPConnection):
         self.sock.connect(str(self._path))
 
 
-def fetch_status(where: str | Path) -> dict[str, Any]:
+def fetch_status(where: str | Path, login: OperatorLogin | None = None) -> dict[str, Any]:
     """Fetch the cluster's status from the node at a URL or Unix socket. Raises CommandFailed."""
-    result = _get(where, "/status")
+    result = _send(where, "GET", "/status", login)
     try:
         status: Any = msgspec.json.decode(result.body)
     except msgspec.DecodeError:
@@ -44,20 +50,77 @@ def fetch_status(where: str | Path) -> dict[str, Any]:
     return status
 
 
-def _get(where: str | Path, request: str) -> _Response:
+def _send(where: str | Path, method: str, request: str, login: OperatorLogin | None) -> _Response:
+    """Send a request to a socket or URL. If the node asks for a login, log in and repeat the request."""
     if isinstance(where, Path):
-        return _request(_UnixConnection(where), "GET", request, f"cannot reach a node at {where}", _SOCKET_ADVICE)
-    return _get_from_url(where, request)
+        return _request(_UnixConnection(where), method, request, f"cannot reach a node at {where}", _SOCKET_ADVICE)
+    login = login or OperatorLogin()
+    if method == "GET" and not login.token and _parse_url(where)[0] == "http":
+        result = _get_from_url(where, request)
+    else:
+        result = _send_directly(where, method, request, login)
+    if result.status != http.client.UNAUTHORIZED:
+        return result
+    _log_in(where, login)
+    return _send_directly(where, method, request, login)
+
+
+def _parse_url(url: str) -> tuple[str, str, int]:
+    """Return the scheme, host and port of a monitoring URL. Raises CommandFailed."""
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        if parts.scheme in _DEFAULT_PORTS and parts.hostname:
+            return parts.scheme, parts.hostname, parts.port or _DEFAULT_PORTS[parts.scheme]
+    raise CommandFailed(Exit.USAGE, f'"{shown_url(url)}" should be http://HOST:PORT or https://HOST:PORT')
+
+
+def _log_in(url: str, login: OperatorLogin) -> None:
+    """Store a new token in `login`, and log out when the command ends. Raises CommandFailed."""
+    from wampha.config.endpoints import is_loopback  # noqa: PLC0415 - slow
+
+    scheme, host, _ = _parse_url(url)
+    if scheme == "http" and not is_loopback(host):
+        advice = "use https://, an SSH tunnel to 127.0.0.1, or the node's admin socket with -c FILE"
+        raise CommandFailed(Exit.REFUSED, f"{shown_url(url)} needs a login, but would expose the password; {advice}")
+    body = msgspec.json.encode(login.credentials())
+    try:
+        token = msgspec.json.decode(_text(_send_directly(url, "POST", "/login", login, body)), type=_LoggedIn).token
+    except msgspec.DecodeError:
+        raise CommandFailed(Exit.FAILED, f"{shown_url(url)} answered the login with no token") from None
+
+    def log_out() -> None:
+        with suppress(CommandFailed):
+            _send_directly(url, "POST", "/logout", login)
+
+    if not login.token and (context := click.get_current_context(silent=True)):
+        context.call_on_close(log_out)
+    login.token = token
+
+
+class _LoggedIn(msgspec.Struct):
+    token: str
+
+
+def _send_directly(url: str, method: str, request: str, login: OperatorLogin, body: bytes | None = None) -> _Response:
+    """Send a request without a forward proxy, which could read a password or token."""
+    scheme, host, port = _parse_url(url)
+    if scheme == "http":
+        connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
+    else:
+        try:
+            context = ssl.create_default_context(cafile=login.ca)
+        except OSError as error:
+            raise CommandFailed(Exit.USAGE, f"--ca: cannot use {login.ca}: {error.strerror}") from None
+        connection = http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)
+    headers = {"Authorization": f"Bearer {login.token}"} if login.token else {}
+    advice = _URL_ADVICE if scheme == "http" else "check --url, and --ca for a private certificate authority"
+    failure = f"cannot reach a node at {shown_url(url)}"
+    return _request(connection, method, request, failure, advice, headers=headers, body=body)
 
 
 def _get_from_url(url: str, request: str) -> _Response:
-    try:
-        parts = urlsplit(url)
-        host, port = parts.hostname, parts.port or 9180
-    except ValueError:
-        host, port, parts = None, 0, urlsplit("")
-    if parts.scheme != "http" or not host:
-        raise CommandFailed(Exit.USAGE, f'"{shown_url(url)}" should be http://HOST:PORT')
+    """Send a GET without a login to an http:// URL, through the forward proxy if the environment names one."""
+    _, host, port = _parse_url(url)
     try:
         proxy = proxy_for("http", host, port)
         if proxy is not None:
@@ -66,8 +129,7 @@ def _get_from_url(url: str, request: str) -> _Response:
     except (ProxyFailed, CommandFailed) as failure:
         failed = failure
     try:  # connect directly: NO_PROXY may omit a host on the local network
-        connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
-        return _request(connection, "GET", request, f"cannot reach a node at {shown_url(url)}", _URL_ADVICE)
+        return _send_directly(url, "GET", request, OperatorLogin())
     except CommandFailed as direct:
         raise CommandFailed(direct.status, f"{failed}; without the proxy: {direct}") if failed else direct from None
 
@@ -77,7 +139,7 @@ def _get_through_proxy(proxy: ForwardProxy, url: str, target: str, request: str)
     connection = connection_class(proxy.host, proxy.port, timeout=TIMEOUT_S)
     failure = f"cannot reach {shown_url(url)} through {proxy}"
     result = _request(connection, "GET", f"http://{target}{request}", failure, _PROXY_ADVICE, headers=proxy.headers)
-    if result.status not in (http.client.OK, http.client.NOT_FOUND):
+    if result.status not in (http.client.OK, http.client.NOT_FOUND, http.client.UNAUTHORIZED):
         challenge, location = (
             ", ".join(result.headers.get_all(name, [])) for name in ("proxy-authenticate", "location")
         )
@@ -105,12 +167,12 @@ def session_count(path: Path) -> int:
         return 0
 
 
-def fetch_list(where: str | Path, request: str) -> dict[str, Any]:
+def fetch_list(where: str | Path, request: str, login: OperatorLogin | None = None) -> dict[str, Any]:
     """Fetch a list such as `/sessions` from a monitoring URL or an admin socket. Raises CommandFailed."""
-    result = _get(where, request)
+    result = _send(where, "GET", request, login)
     name = where if isinstance(where, Path) else shown_url(where)
     if result.status == http.client.NOT_FOUND and isinstance(where, str):
-        advice = "use the node's monitoring port and set `monitoring.show_clients: true`, or use -c FILE instead"
+        advice = "use the node's monitoring port and set `monitoring.show_clients: true` or a login, or use -c FILE"
         raise CommandFailed(Exit.FAILED, f"{name} does not serve this list; {advice}")
     try:
         found: Any = msgspec.json.decode(_text(result))
@@ -121,16 +183,21 @@ def fetch_list(where: str | Path, request: str) -> dict[str, Any]:
     return found
 
 
-def admin_request(path: Path, request: str) -> str:
-    """Send a request such as `/drain` to the admin socket and return the response's text. Raises CommandFailed."""
-    return _text(_request(_UnixConnection(path), "POST", request, f"cannot reach a node at {path}", _SOCKET_ADVICE))
+def admin_request(where: str | Path, request: str, login: OperatorLogin | None = None) -> str:
+    """Send an action such as `/kill` to an admin socket or URL. Return the response's text, or raise CommandFailed."""
+    result = _send(where, "POST", request, login)
+    if isinstance(where, str) and result.body.startswith(b"This path does not exist"):
+        advice = "add operators to its `monitoring.auth`, or use its admin socket with -c FILE"
+        raise CommandFailed(Exit.FAILED, f"{shown_url(where)} is read-only; {advice}")
+    return _text(result)
 
 
 def _text(result: _Response) -> str:
     """Return the response's body. Raises CommandFailed for an error status."""
     text = result.body.decode(errors="replace").strip()
     if result.status >= http.client.BAD_REQUEST:
-        raise CommandFailed(Exit.FAILED, text or f"the node returned HTTP {result.status}")
+        status = Exit.REFUSED if result.status in _REFUSALS else Exit.FAILED
+        raise CommandFailed(status, text or f"the node returned HTTP {result.status}")
     return text
 
 
@@ -148,10 +215,12 @@ def _request(
     advice: str,
     *,
     headers: Mapping[str, str] = MappingProxyType({}),
+    body: bytes | None = None,
 ) -> _Response:
     """Send a request and close the connection. Raise CommandFailed if no HTTP response arrives; return any status."""
     try:
-        connection.request(method, request, headers={**headers, PROGRAM_HEADER: "cli"})
+        kind = {"Content-Type": "application/json"} if body else {}
+        connection.request(method, request, body, {**headers, **kind, PROGRAM_HEADER: "cli"})
         response = connection.getresponse()
         return _Response(response.status, response.headers, response.read(ANSWER_BYTES_MAX))
     except TimeoutError:

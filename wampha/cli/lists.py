@@ -1,37 +1,48 @@
-"""`wampha sessions`, `wampha topics` and `wampha procedures`: cluster-wide lists from any node."""
+"""`wampha sessions`, `session`, `topics`, `procedures` and `stored`: cluster-wide lists from any node."""
 
 from __future__ import annotations
 
 import shutil
 import time
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode
 
 import click
 
-from wampha.cli.admin import socket_options, socket_path
+from wampha.cli.admin import node_options
 from wampha.cli.admin_client import fetch_list
+from wampha.cli.exit_status import CommandFailed, Exit
+from wampha.cli.kill import SessionId
+from wampha.cli.operator_login import OperatorLogin
 from wampha.cli.status import format_duration, unreadable_response
 from wampha.cli.table import table
-from wampha.cli.values import Printer, print_note, to_json
+from wampha.cli.values import Printer, escaped, print_note, to_json
 
 Json = Mapping[str, Any]
+
+_MEASURE_S: Final = 2.2  # nodes measure rates only on request, in windows of one second
+_RATES: Final = click.option("--rates", is_flag=True, help="measure for two seconds, and add the messages per second")
+_JSON: Final = click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
 
 
 def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add the options that all lists share. The first of `sorts` is the default order."""
-    url = click.option("--url", help="ask this monitoring URL instead of a socket; needs monitoring.show_clients")
     realm = click.option("--realm", help="show only this realm")
     sort = click.option("--sort", type=click.Choice(sorts), default=sorts[0], show_default=True, help="sort order")
     limit = click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="maximum rows")
-    as_json = click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
-    return lambda command: socket_options(url(realm(sort(limit(as_json(command))))))
+    return lambda command: node_options(realm(sort(limit(_JSON(command)))))
 
 
 @click.command()
 @click.argument("search", default="")
-@_options("since", "waits", "authid", "role", "realm", "node")
+@_options("since", "waits", "authid", "role", "realm", "node", "rate")
+@click.option("--node", help="show only the sessions on this node")
+@click.option(
+    "--holding", type=click.IntRange(1), help="show only the sessions with this subscription or registration ID"
+)
+@_RATES
 def sessions(search: str, **options: Any) -> None:
     """List the sessions in the cluster, with their user, address, age and node.
 
@@ -49,7 +60,8 @@ def sessions(search: str, **options: Any) -> None:
 
 @click.command()
 @click.argument("search", default="")
-@_options("uri", "created", "subscribers")
+@_options("uri", "created", "subscribers", "rate")
+@_RATES
 def topics(search: str, **options: Any) -> None:
     """List the topics and patterns that have subscribers.
 
@@ -64,7 +76,8 @@ def topics(search: str, **options: Any) -> None:
 
 @click.command()
 @click.argument("search", default="")
-@_options("uri", "created", "callees")
+@_options("uri", "created", "callees", "rate")
+@_RATES
 def procedures(search: str, **options: Any) -> None:
     """List the registered procedures and patterns, with their callees and invocation policy.
 
@@ -77,27 +90,110 @@ def procedures(search: str, **options: Any) -> None:
     _show("procedures", search, ("PROCEDURE", "MATCH", "REALM", "POLICY", "CALLEES", "WHO"), _procedure_row, options)
 
 
+@click.command()
+@click.argument("search", default="")
+@_options("uri", "size", "last")
+def stored(search: str, **options: Any) -> None:
+    """List the topics that have a retained event, and the event histories, with their sizes.
+
+    SEARCH selects those whose URI contains it. To see a retained event itself, use `wampha sub --retained`.
+
+    \b
+        wampha stored --sort size -c config.yaml
+    """
+    _show("stored", search, ("TOPIC", "MATCH", "REALM", "KIND", "EVENTS", "SIZE", "LAST"), _stored_row, options)
+
+
+@click.command("session")
+@click.argument("session_id", metavar="SESSION", type=SessionId(1, 2**53))
+@node_options
+@_RATES
+@_JSON
+def session_details(session_id: int, where: str | Path, login: OperatorLogin, rates: bool, as_json: bool) -> None:
+    """Show a session's user, client library, queue, subscriptions and procedures. SESSION is its ID.
+
+    \b
+        wampha session 1234567890 --rates -c config.yaml
+    """
+    response = _fetch(where, f"/session?session={session_id}", login, measure=rates)
+    if not response.get("sessions"):
+        cause = f", or {', '.join(missing)} did not answer" if (missing := response.get("missing")) else ""
+        raise CommandFailed(Exit.FAILED, f"there is no session {session_id}{cause}")
+    try:
+        Printer().line(to_json(response) if as_json else "\n".join(_detail_lines(response["sessions"][0])))
+    except (KeyError, TypeError, ValueError) as error:
+        raise unreadable_response(error) from None
+
+
+def _detail_lines(session: Json) -> list[str]:
+    facts = {
+        **dict(
+            zip(
+                ("Session", "User", "Role", "Realm", "Address", "Age", "Queued", "Node"),
+                _session_row(session),
+                strict=True,
+            )
+        ),
+        "Login": session["authmethod"],
+        "Transport": f"{session['transport']} {session['serializer']}",
+        "Library": session["library"] or "unknown",
+        "Publications / s": _rate(session["publications_per_s"]),
+        "Calls / s": _rate(session["calls_per_s"]),
+        "Pending calls": session["pending_calls"],
+        "Invocations": session["invocations"],
+        "Pending invocations": session["pending_invocations"],
+        "Subscriptions": session["subscriptions"],
+        "Procedures": session["registrations"],
+    }
+    lines = [f"{name:<21}{escaped(str(value))}" for name, value in facts.items()]
+    for title, rows in (("TOPIC", session["topics"]), ("PROCEDURE", session["procedures"])):
+        cells = [(row["uri"], row["match"], str(row["id"]), _rate(row["per_s"])) for row in rows]
+        lines += ["", *table((title, "MATCH", "ID", "PER SECOND"), cells)] if cells else []
+    return lines
+
+
+def _fetch(where: str | Path, request: str, login: OperatorLogin, *, measure: bool) -> dict[str, Any]:
+    """Fetch a list. With `measure`, the first request only makes the nodes start to measure rates."""
+    if measure:
+        fetch_list(where, request, login)
+        time.sleep(_MEASURE_S)
+    return fetch_list(where, request, login)
+
+
+def _rate(per_s: float | None) -> str:
+    return "?" if per_s is None else f"{per_s:.1f}"
+
+
+def _row_rate(row: Json) -> str:
+    """Format a topic's or procedure's rate, or the sum of a session's publications and calls."""
+    return _rate(row.get("per_s") if row.get("calls_per_s") is None else row["calls_per_s"] + row["publications_per_s"])
+
+
 def _show(
     kind: str, search: str, head: Sequence[str], row: Callable[[Json], Sequence[str]], options: Mapping[str, Any]
 ) -> None:
     query = {"search": search, "sort": options["sort"], "limit": options["limit"], "realm": options["realm"] or ""}
-    address = socket_path(options["path"], options["config"]) if options["url"] is None else options["url"]
-    response = fetch_list(address, f"/{kind}?{urlencode(query, errors='surrogateescape')}")
+    rates = bool(options.get("rates")) or options["sort"] == "rate"
+    query |= {name: options[name] for name in ("node", "holding") if options.get(name)} | (
+        {"rates": 1} if rates else {}
+    )
+    request = f"/{kind}?{urlencode(query, errors='surrogateescape')}"
+    response = _fetch(options["where"], request, options["login"], measure=rates)
     printer = Printer()
     if options["as_json"]:
         printer.line(to_json(response))
         return
     try:
-        rows = [row(each) for each in response[kind]]
+        rows = [(*row(each), _row_rate(each)) if rates else row(each) for each in response[kind]]
         more = response["count"] - len(rows)
         missing = response["missing"]
     except (KeyError, TypeError, ValueError) as error:
         raise unreadable_response(error) from None
     if rows:
         width = shutil.get_terminal_size().columns if printer.on_terminal else None
-        printer.line("\n".join(table(head, rows, width)))
+        printer.line("\n".join(table((*head, "PER SECOND") if rates else head, rows, width)))
     else:
-        print_note(f"No {kind} found.")
+        print_note(f"No {'stored events' if kind == 'stored' else kind} found.")
     if more:
         print_note(f"{more} more not shown. Narrow the search, or raise --limit.")
     if response.get("apart"):
@@ -132,6 +228,16 @@ def _procedure_row(procedure: Json) -> Sequence[str]:
     return *(procedure[key] for key in ("uri", "match", "realm", "policy")), str(count), _name_sessions(callees, count)
 
 
+def _stored_row(row: Json) -> Sequence[str]:
+    ago = format_duration(max(0.0, time.time() - row["last_ms"] / 1000))
+    return (
+        *(row[key] for key in ("uri", "match", "realm", "kind")),
+        str(row["events"]),
+        _size(row["bytes"]),
+        f"{ago} ago",
+    )
+
+
 def _name_sessions(sessions: Sequence[Json], count: int) -> str:
     named = [f"{each['authid'] or each['session']} ({each['node']})" for each in sessions]
     return ", ".join([*named, *([f"{count - len(named)} more"] if count > len(named) else [])])
@@ -149,4 +255,10 @@ def _size(count: int) -> str:
     return f"{count / 1024:.0f} KiB" if count < 2**20 else f"{count / 2**20:.0f} MiB"
 
 
-COMMANDS: Final = {"sessions": sessions, "topics": topics, "procedures": procedures}
+COMMANDS: Final = {
+    "sessions": sessions,
+    "session": session_details,
+    "topics": topics,
+    "procedures": procedures,
+    "stored": stored,
+}

@@ -10,8 +10,9 @@ from urllib.parse import urlencode
 
 import click
 
-from wampha.cli.admin import socket_options, socket_path, status_address
+from wampha.cli.admin import node_options, status_address
 from wampha.cli.admin_client import admin_request, fetch_list
+from wampha.cli.operator_login import OperatorLogin, login_options
 from wampha.cli.status import unreadable_response
 from wampha.cli.table import table
 from wampha.cli.values import Printer, print_note, to_json
@@ -30,7 +31,8 @@ from wampha.cli.values import Printer, print_note, to_json
     "-c", "--config", type=click.Path(path_type=Path), help="find the node from this configuration, not --url"
 )
 @click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
-def problems(url: str, config: Path | None, as_json: bool) -> None:
+@login_options
+def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin) -> None:
     """List the problems that `wampha status` had in the last 24 hours, newest first, and the nodes that died.
 
     Times are local. A node checks for problems every ten seconds, and a second after a node joins, leaves or dies.
@@ -39,7 +41,7 @@ def problems(url: str, config: Path | None, as_json: bool) -> None:
         wampha problems
         wampha problems -c config.yaml
     """
-    response = fetch_list(url if config is None else status_address(config), "/problems")
+    response = fetch_list(url if config is None else status_address(config), "/problems", login)
     try:
         Printer().line(to_json(response) if as_json else "\n".join(_lines(response)))
     except (KeyError, TypeError, ValueError) as error:
@@ -62,8 +64,8 @@ def _local_time(at_ms: int) -> str:
 
 @click.command()
 @click.argument("node")
-@socket_options
-def forget(node: str, path: Path | None, config: Path | None) -> None:
+@node_options
+def forget(node: str, where: str | Path, login: OperatorLogin) -> None:
     """Remove a dead node from the dashboard's list and charts, on all nodes. Otherwise it stays for a day.
 
     A voter remains in the list as long as `cluster.voters` names it.
@@ -72,7 +74,7 @@ def forget(node: str, path: Path | None, config: Path | None) -> None:
         wampha forget d -c config.yaml
     """
     query = urlencode({"node": node}, errors="surrogateescape")
-    print_note(admin_request(socket_path(path, config), f"/forget?{query}"))
+    print_note(admin_request(where, f"/forget?{query}", login))
 
 
 COMMANDS: Final = {"problems": problems, "forget": forget}

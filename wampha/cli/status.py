@@ -14,6 +14,7 @@ from wampha.cli.admin import status_address
 from wampha.cli.admin_client import fetch_status
 from wampha.cli.escapes import one_line
 from wampha.cli.exit_status import CommandFailed, Exit
+from wampha.cli.operator_login import OperatorLogin, login_options
 from wampha.cli.pid_file import running_node
 from wampha.cli.table import table
 from wampha.cli.values import Printer, escaped, to_json
@@ -55,10 +56,11 @@ def _head(status: Status) -> str:
 
 def _row(node: Status, before: Status | None, leader: str | None) -> list[str]:
     counters = node.get("counters", {})
+    stage = "drained" if node.get("drained") and node.get("stage") == "serving" else node.get("stage", "")
     return [
         f"{node['name']} (leads)" if node["name"] == leader else node["name"],
         node.get("role", ""),
-        node.get("stage", "") if node.get("ready") else f"{node.get('stage', '')}, not ready",
+        stage if node.get("ready") else f"{stage}, not ready",
         str(node.get("lag", "")),
         str(node.get("sessions", "")),
         str(node.get("routes", "")),
@@ -159,7 +161,8 @@ _CLEAR: Final = "\x1b[H\x1b[J"
 @click.option(
     "--interval", default=2.0, show_default=True, type=click.FloatRange(0.5, 3600), help="seconds between refreshes"
 )
-def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: float, **crossbar: str | None) -> None:
+@login_options
+def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: float, **options: Any) -> None:
     """Show the cluster's nodes, leader, replication lag, sessions, message rates and current problems.
 
     DROPPED counts events that were not delivered, mostly to slow clients. CUT counts clients that were disconnected as
@@ -174,19 +177,20 @@ def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: 
         wampha status --watch --interval 5
         wampha status --json --url http://127.0.0.1:9180
     """
-    if any(given is not None for given in crossbar.values()):
-        _crossbar_status(**crossbar)
+    login = options.pop("login")
+    if any(given is not None for given in options.values()):  # those for Crossbar.io
+        _crossbar_status(**options)
         return
     printer = Printer()
     where = url if config is None else status_address(config)
     try:
         if watch:
-            _watch(printer, where, as_json, interval)
-        found = fetch_status(where)
+            _watch(printer, where, login, as_json, interval)
+        found = fetch_status(where, login)
         earlier = None
         if not as_json:
             time.sleep(_SAMPLE_GAP_S)
-            earlier, found = found, fetch_status(where)
+            earlier, found = found, fetch_status(where, login)
         _show(printer, found, earlier, as_json)
     except KeyboardInterrupt:
         raise CommandFailed(Exit.DONE if watch else Exit.INTERRUPTED) from None
@@ -202,14 +206,14 @@ def _crossbar_status(cbdir: str | None, expected: str | None) -> None:
         raise CommandFailed(Exit.FAILED)
 
 
-def _watch(printer: Printer, where: str | Path, as_json: bool, interval: float) -> None:
+def _watch(printer: Printer, where: str | Path, login: OperatorLogin, as_json: bool, interval: float) -> None:
     """Print the status repeatedly. Keep trying while the node is unreachable."""
     earlier: Mapping[str, Any] | None = None
     while True:
         try:
-            found = fetch_status(where)
+            found = fetch_status(where, login)
         except CommandFailed as failed:
-            if failed.status is Exit.USAGE:
+            if failed.status in (Exit.USAGE, Exit.REFUSED):
                 raise
             printer.line(to_json({"error": failed.message}) if as_json else _frame(printer, [one_line(failed.message)]))
         else:

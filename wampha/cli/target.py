@@ -110,23 +110,25 @@ class Target:
         return dataclasses.replace(self, urls=self.urls[index:] + self.urls[:index])
 
 
-def _option(option: str, variable: str, meaning: str, *, name: str = "", **more: Any) -> Callable[[Any], Any]:
+def option_with_variable(
+    option: str, variable: str, meaning: str, *, name: str = "", **more: Any
+) -> Callable[[Any], Any]:
     """Return an option that can also be set with the environment variable WAMPHA_`variable`."""
     names = (option, name) if name else (option,)
     return click.option(*names, envvar=f"WAMPHA_{variable}", show_envvar=True, show_default=True, help=meaning, **more)
 
 
-def _secret(option: str, variable: str, meaning: str) -> list[Callable[[Any], Any]]:
+def secret_options(option: str, variable: str, meaning: str) -> list[Callable[[Any], Any]]:
     """Return two options for a secret: one takes its value, and the safer `-file` variant reads it from a file."""
     return [
-        _option(option, variable, f"{meaning}; visible to other users in `ps`"),
-        _option(f"{option}-file", f"{variable}_FILE", f"read {option} from this file", type=_PATH),
+        option_with_variable(option, variable, f"{meaning}; visible to other users in `ps`"),
+        option_with_variable(f"{option}-file", f"{variable}_FILE", f"read {option} from this file", type=_PATH),
     ]
 
 
 _PATH: Final = click.Path(path_type=Path)
 _OPTIONS: Final[list[Callable[[Any], Any]]] = [
-    _option(
+    option_with_variable(
         "--url",
         "URL",
         "the router's URL: ws:// or wss:// (WebSocket), rs:// or rss:// (RawSocket), or ws://unix:/PATH. "
@@ -134,30 +136,40 @@ _OPTIONS: Final[list[Callable[[Any], Any]]] = [
         name="urls",
         default=DEFAULT_URL,
     ),
-    _option("--realm", "REALM", "the realm to join", default="realm1"),
-    _option("--serializer", "SERIALIZER", "message format", type=click.Choice(_SERIALIZERS), default="json"),
-    _option(
+    option_with_variable("--realm", "REALM", "the realm to join", default="realm1"),
+    option_with_variable(
+        "--serializer", "SERIALIZER", "message format", type=click.Choice(_SERIALIZERS), default="json"
+    ),
+    option_with_variable(
         "--authmethod",
         "AUTHMETHOD",
         "authentication method; by default derived from the credentials given (--secret means wampcra)",
         type=click.Choice(METHODS),
     ),
-    _option("--authid", "AUTHID", "the user name to log in with"),
-    *_secret("--ticket", "TICKET", "the ticket for method ticket"),
+    option_with_variable("--authid", "AUTHID", "the user name to log in with"),
+    *secret_options("--ticket", "TICKET", "the ticket for method ticket"),
     # Not WAMPHA_SECRET: cluster configurations use that variable, and clients must not send it.
-    *_secret("--secret", "AUTH_SECRET", "the password for methods wampcra and wamp-scram"),
-    *_secret("--private-key", "PRIVATE_KEY", "the Ed25519 key for method cryptosign, as 64 hexadecimal digits or PEM"),
-    _option("--ca", "CA", "PEM file of the certificate authorities to trust instead of the system's", type=_PATH),
-    _option(
+    *secret_options("--secret", "AUTH_SECRET", "the password for methods wampcra and wamp-scram"),
+    *secret_options(
+        "--private-key", "PRIVATE_KEY", "the Ed25519 key for method cryptosign, as 64 hexadecimal digits or PEM"
+    ),
+    option_with_variable(
+        "--ca", "CA", "PEM file of the certificate authorities to trust instead of the system's", type=_PATH
+    ),
+    option_with_variable(
         "--server-cert",
         "SERVER_CERT",
         "PEM file of the only certificate to accept from the router, whatever its names, CA and dates",
         type=_PATH,
     ),
-    _option("--cert", "CERT", "PEM file of the client certificate, for method tls", type=_PATH),
-    _option("--cert-key", "CERT_KEY", "PEM file of the private key for --cert, if it is a separate file", type=_PATH),
-    _option("--insecure", "INSECURE", "accept any certificate; attackers can read and change traffic", is_flag=True),
-    _option(
+    option_with_variable("--cert", "CERT", "PEM file of the client certificate, for method tls", type=_PATH),
+    option_with_variable(
+        "--cert-key", "CERT_KEY", "PEM file of the private key for --cert, if it is a separate file", type=_PATH
+    ),
+    option_with_variable(
+        "--insecure", "INSECURE", "accept any certificate; attackers can read and change traffic", is_flag=True
+    ),
+    option_with_variable(
         "--connect-timeout",
         "CONNECT_TIMEOUT",
         "seconds to wait at each URL for the connection, and again for the login",
@@ -215,8 +227,8 @@ def _build_target(options: dict[str, Any]) -> Target:
 
 
 def _credentials(options: dict[str, Any]) -> Credentials:
-    ticket, secret = (_secret_value(options, name, f"--{name}") for name in ("ticket", "secret"))
-    text = _secret_value(options, "private_key", "--private-key")
+    ticket, secret = (secret_value(options, name, f"--{name}") for name in ("ticket", "secret"))
+    text = secret_value(options, "private_key", "--private-key")
     key = _private_key(text) if text is not None else None
     methods = [
         name for name, value in (("ticket", ticket), ("wampcra", secret), ("cryptosign", key)) if value is not None
@@ -240,7 +252,7 @@ def _credentials(options: dict[str, Any]) -> Credentials:
     return Credentials(method, options["authid"], ticket, secret, key, certificate=options["cert"] is not None)
 
 
-def _secret_value(options: dict[str, Any], name: str, option: str) -> str | None:
+def secret_value(options: dict[str, Any], name: str, option: str) -> str | None:
     value, path = options[name], options[f"{name}_file"]
     if value is not None and path is not None:
         raise click.UsageError(f"{option} and {option}-file cannot be used together")

@@ -27,7 +27,7 @@ def run(monkeypatch: pytest.MonkeyPatch, answer: dict[str, Any], *arguments: str
     """Run a list command against a fake node. Return its result and its request."""
     asked: list[str] = []
 
-    def fetch_list(path: Path, request: str) -> dict[str, Any]:
+    def fetch_list(path: Path, request: str, login: object) -> dict[str, Any]:
         asked.append(request)
         return answer
 

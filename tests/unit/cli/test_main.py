@@ -226,7 +226,7 @@ def test_help_avoids_slow_imports() -> None:
 @pytest.mark.parametrize(
     ("typed", "offered"),
     [
-        (("wampha", "st"), ["start", "stop", "status"]),
+        (("wampha", "st"), ["start", "stop", "status", "stored"]),
         (("wampha", "bench", ""), ["call", "pub"]),
         (("wampha", "status", "--j"), ["--json"]),
         (("wampha", "keygen", "cl"), ["cluster"]),
@@ -261,7 +261,7 @@ def test_commands_and_options_are_completed() -> None:
         result = CliRunner().invoke(main, [], env=variables, prog_name="wampha")
         return [line.partition(",")[2] for line in result.output.splitlines()]
 
-    assert completed("wampha s", 1) == ["start", "stop", "schema", "status", "sessions", "sub"]
+    assert completed("wampha s", 1) == ["start", "stop", "schema", "status", "sessions", "session", "stored", "sub"]
     assert completed("wampha sub --ma", 2) == ["--match"]
 
 

@@ -181,28 +181,27 @@ def test_the_lists_are_shown_only_with_show_clients(watched: Watched, page: Page
     with watched.cluster["b"].session() as alice, watched.cluster["c"].session() as other:
         alice.subscribe("com.example.\u0639\u0631\u0628\u064a")
         other.register("com.example.<script>")
-        page.show(url(watched), 360, 740)
+        page.show(f"{url(watched)}#/clients", 360, 740)
         page.wait_for(f"{ROWS}.length >= 2")
         choose(page, "list-search", str(alice.id))
         page.wait_for(f"{ROWS}.length === 1")
-        ((_, role, realm, address, node, _, waits, session),) = page.value(ROWS)
-        assert (role, realm, node, waits, session) == ("anonymous", "realm1", "b", "0 B", str(alice.id))
+        ((authid, role, realm, address, _, node, _, waits, _),) = page.value(ROWS)
+        assert (authid, role, realm, node, waits) == (alice.welcome["authid"], "anonymous", "realm1", "b", "0 B")
         assert address.startswith("127.0.0.1:")
         assert page.value("document.documentElement.scrollWidth") == 360, "nothing is wider than the screen"
-        choose(page, "list-search", "com.example")
-        choose(page, "list-kind", "topics")
+        page.value("location.hash = '#/topics?search=com.example'")
         page.wait_for(f"{ROWS}.length === 1 && {ROWS}[0].length === 5")
         assert page.value(ROWS)[0][0] == "com.example.\u0639\u0631\u0628\u064a"
-        choose(page, "list-kind", "procedures")
+        page.value("location.hash = '#/procedures?search=com.example'")
         page.wait_for(f"{ROWS}.length === 1 && {ROWS}[0].length === 6")
         assert page.value(ROWS)[0][0] == "com.example.<script>"
         assert page.value(CONTRAST) == []
     links = page.value("[...document.querySelectorAll('.node h3 a')].map(link => link.href)")
     assert links == [url(watched, "b"), url(watched, "c")]
-    page.show(links[0])
-    page.wait_for(READY)
-    assert "has no login" in page.value("document.querySelector('#lists-hidden').innerText")
-    assert page.value("document.querySelector('#lists').hidden")
+    assert page.value("document.querySelectorAll('.node button').length") == 0, "it is read-only without a login"
+    page.show(f"{links[0]}#/clients")
+    page.wait_for("document.querySelector('#lists-hidden').checkVisibility()")
+    assert page.value("document.querySelector('#lists-shown').hidden")
 
 
 def test_plots_include_data_from_before_the_page_was_opened(watched: Watched, page: Page) -> None:

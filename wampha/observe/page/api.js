@@ -1,10 +1,37 @@
-// Sends requests to the node that serves the dashboard.
+// Sends requests to the node that serves the dashboard. The login's token stays in this tab, and is never a cookie.
 const TIMEOUT_MS = 10000;
+const TOKEN = "wampha-token";
 
-// Fetch a route's JSON. Throws an Error with the node's message if the request fails.
-export async function get(path, parameters = {}) {
-  const query = String(new URLSearchParams(parameters));
-  const response = await fetch(query ? `${path}?${query}` : path, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-  if (!response.ok) throw new Error(await response.text());
-  return response.json();
+export function setToken(token) {
+  if (token) sessionStorage.setItem(TOKEN, token);
+  else sessionStorage.removeItem(TOKEN);
+}
+
+// Return the response's JSON or text. Throws an Error with the node's message and the HTTP `status` if it refuses.
+async function request(method, path, parameters, body) {
+  const query = String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value || value === 0)));
+  const token = sessionStorage.getItem(TOKEN);
+  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
+  const response = await fetch(query ? `${path}?${query}` : path, { method, headers, body, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (response.status === 401) dispatchEvent(new Event("login-ended"));
+  if (!response.ok) throw Object.assign(new Error((await response.text()).trim()), { status: response.status });
+  return response.headers.get("Content-Type") === "application/json" ? response.json() : response.text();
+}
+
+export const get = (path, parameters = {}) => request("GET", path, parameters);
+export const post = (path, parameters = {}, body = undefined) => request("POST", path, parameters, body);
+
+// Call `refresh` now, and again `ms` after each call has finished, but not in a hidden tab. Return a function to stop.
+export function repeat(refresh, ms) {
+  let timer = null;
+  let stopped = false;
+  async function run() {
+    if (!document.hidden) await refresh(() => stopped);
+    if (!stopped) timer = setTimeout(run, ms);
+  }
+  run();
+  return () => {
+    stopped = true;
+    clearTimeout(timer);
+  };
 }

@@ -1,14 +1,39 @@
-// The dashboard's entry point: fetches /status every two seconds and passes it to the parts of the page.
+// The dashboard's entry point: fetches /status every two seconds, and shows the view that the URL names.
 import { get } from "./api.js";
 import { colourOf, renderCharts } from "./charts.js";
 import { renderFigures } from "./figures.js";
-import { $, duration, joinNames, timeOfDay } from "./format.js";
-import { showLists } from "./lists.js";
+import { $, duration, joinNames, setText, timeOfDay } from "./format.js";
+import { setNodeNames, showList } from "./lists.js";
+import { showLive } from "./live.js";
+import { loadLogin, login } from "./login.js";
 import { renderNodes } from "./nodes.js";
 import { renderProblems } from "./problems.js";
 import { ratesOf } from "./rates.js";
+import { showSession } from "./session.js";
+import { currentView, sectionOf, showSection } from "./views.js";
 
 const POLL_MS = 2000;
+const HIDDEN_POLL_MS = 30000; // a hidden tab only keeps the warning in its title current
+
+let clientsShown = null; // `monitoring.show_clients`; null until the first status
+let loginLoaded = false;
+let respondedAt = Date.now();
+let timer = null;
+
+const isLockedOut = () => !login.operator && !login.public_overview;
+
+function showView() {
+  const view = currentView();
+  const needsLogin = isLockedOut() || (login.configured && !login.operator && view.name !== "overview");
+  const mayList = login.configured ? Boolean(login.operator) : clientsShown;
+  document.body.classList.toggle("locked", isLockedOut());
+  showSection(needsLogin ? "login" : sectionOf(view.name));
+  if (needsLogin) $("login-name").focus();
+  if (needsLogin || mayList === null) return;
+  showList(view, mayList);
+  showSession(mayList && view.parameters.session);
+  showLive(view);
+}
 
 function render(overview) {
   const nodes = overview.nodes.map((report) => ({ ...report, rates: ratesOf(report) }));
@@ -20,29 +45,45 @@ function render(overview) {
   renderFigures(nodes, absent);
   renderCharts(nodes, overview.at_ms);
   renderNodes(overview, nodes, absent);
-  showLists(overview);
+  setNodeNames(names);
   $("seen").textContent = `As seen by node ${overview.node} at ${timeOfDay(overview.at_ms)}${overview.partial ? `; no response from ${joinNames(overview.missing)}` : ""}. Version ${overview.version}.`;
+  if (!login.configured && clientsShown !== overview.clients_shown) {
+    clientsShown = overview.clients_shown;
+    showView();
+  }
 }
 
-// ---- polling
-
-let respondedAt = Date.now();
+function renderFailure() {
+  $("banner").textContent = `The node that serves this dashboard has not responded for ${duration((Date.now() - respondedAt) / 1000)}. The data below is outdated. Try another node's dashboard.`;
+  $("banner").hidden = false;
+  $("verdict").className = "verdict bad";
+  setText($("verdict").lastElementChild, "No response");
+}
 
 async function poll() {
-  const banner = $("banner");
   try {
-    const overview = await get("status");
+    if (!loginLoaded) await loadLogin();
+    loginLoaded = true;
+    if (!isLockedOut()) render(await get("status"));
     respondedAt = Date.now();
-    banner.hidden = true;
-    render(overview);
+    $("banner").hidden = true;
   } catch (error) {
     console.warn("no status:", error);
-    banner.textContent = `The node that serves this dashboard has not responded for ${duration((Date.now() - respondedAt) / 1000)}. The data below is outdated. Try another node's dashboard.`;
-    banner.hidden = false;
-    $("verdict").className = "verdict bad";
-    $("verdict").lastElementChild.textContent = "No response";
+    renderFailure();
   }
-  setTimeout(poll, POLL_MS);
+  pollAfter(document.hidden ? HIDDEN_POLL_MS : POLL_MS);
 }
 
+function pollAfter(ms) {
+  clearTimeout(timer);
+  timer = setTimeout(poll, ms);
+}
+
+addEventListener("hashchange", showView);
+addEventListener("login-changed", () => {
+  showView();
+  if (loginLoaded) pollAfter(0);
+});
+addEventListener("cluster-changed", () => pollAfter(600)); // the node caches its status for half a second
+document.addEventListener("visibilitychange", () => document.hidden || pollAfter(0));
 poll();

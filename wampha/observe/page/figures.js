@@ -27,7 +27,7 @@ const LOSSES = [
 ];
 const DROPPED = ["events_dropped_newest", "events_dropped_oldest", "resumable_events_dropped", "events_undeliverable"];
 const GONE = { down: "was declared dead", left: "left the cluster", succeeded: "restarted or rejoined" };
-const STAGES = { serving: "is serving", suspended: "is suspended", draining: "is draining", leaving: "is leaving", joining: "is joining" };
+const STAGES = { drained: "was drained", "taken back": "was taken back", serving: "is serving", suspended: "is suspended", draining: "is draining", leaving: "is leaving", joining: "is joining" };
 
 function tile(name, value, unit) {
   return element("div", {}, element("dt", {}, name), element("dd", {}, value, unit ? element("small", {}, unit) : null));

@@ -57,3 +57,42 @@ export function fact(name, value) {
 export function badge(text, kind) {
   return element("span", { class: `badge ${kind}` }, text);
 }
+
+// Isolate a client's text, so that a right-to-left name cannot reorder the text around it.
+export const isolated = (text) => element("bdi", {}, text);
+export const plural = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
+// Strip the prefix from an address like tcp4:192.0.2.1:50000.
+export const address = (peer) => peer.replace(/^tcp[46]:/, "") || "detached";
+export const age = (ms) => (ms === null ? "?" : duration(Math.max(0, (Date.now() - ms) / 1000)));
+
+// Set an element's text only if it differs, because screen readers announce every assignment.
+export function setText(target, text) {
+  if (target.textContent !== text) target.textContent = text;
+}
+
+// Give `container` these children, but change only what differs. This preserves focus, selection and scroll position.
+export function patch(container, ...children) {
+  const focused = container.contains(document.activeElement) ? document.activeElement.getAttribute("href") : null;
+  patchChildren(container, children.filter(Boolean));
+  if (focused && document.activeElement.getAttribute("href") !== focused) { // its row has moved
+    [...container.querySelectorAll("a")].find((link) => link.getAttribute("href") === focused)?.focus({ preventScroll: true });
+  }
+}
+
+function patchChildren(parent, children) {
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+  children.forEach((wanted, index) => {
+    const shown = parent.childNodes[index];
+    if (!shown) parent.append(wanted);
+    else if (shown.nodeName !== wanted.nodeName) shown.replaceWith(wanted);
+    else if (shown instanceof Text) setText(shown, wanted.data);
+    else if (!shown.isEqualNode(wanted)) {
+      for (const name of shown.getAttributeNames()) if (!wanted.hasAttribute(name)) shown.removeAttribute(name);
+      for (const { name, value } of wanted.attributes) {
+        if (name === "style") shown.style.cssText = value; // the content security policy forbids setting the attribute
+        else if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
+      }
+      patchChildren(shown, [...wanted.childNodes]);
+    }
+  });
+}

@@ -1,121 +1,179 @@
-// The lists of sessions, topics and procedures. Only the visible list is fetched, with at most 100 rows.
-import { bytes, count, duration, element } from "./format.js";
+// The lists of clients, topics, procedures and stored events. Only the visible list is fetched, with at most 100 rows.
+import { get, repeat } from "./api.js";
+import { $, address, age, badge, bytes, count, element, isolated, patch, rate, setText } from "./format.js";
+import { login, mayAct } from "./login.js";
+import { changeView, currentView, linkTo } from "./views.js";
 
-const REFRESH_MS = 4000;
+const REFRESH_MS = 3000;
 const DEBOUNCE_MS = 300; // pause in typing that starts a search
-const TIMEOUT_MS = 10000;
-const $ = (id) => document.getElementById(id);
+const NAMES_SHOWN = 3;
 
-const sessionNames = (sessions, all) => {
-  const named = sessions.map((each) => `${each.authid || each.session} (${each.node})`);
-  return [...named, ...(all > named.length ? [`${count(all - named.length)} more`] : [])].join(", ");
-};
-const pattern = (row) => (row.match === "exact" ? "" : row.match);
-// Strip the prefix from an address like tcp4:192.0.2.1:50000.
-const address = (peer) => peer.replace(/^tcp[46]:/, "") || "detached";
-const since = (ms, now) => (ms === null ? "?" : duration(Math.max(0, (now - ms) / 1000)));
+const link = (href, text, more = {}) => element("a", { href, ...more }, isolated(text));
+const sessionLink = (row) => link(linkTo(currentView().name, { ...currentView().parameters, session: row.session }), row.authid || row.session);
+const uri = (row) => [element("code", {}, isolated(row.uri)), row.match === "exact" ? null : badge(row.match, "")];
+const holders = (row) => link(linkTo("clients", { holding: row.id, of: row.uri }), count(row.count), { title: "Show these clients" });
+const sent = (row) => rate(row.calls_per_s === null ? null : row.publications_per_s + row.calls_per_s);
 
-// Each column is [name, function that returns the value, true if it is a number].
-const KINDS = {
-  sessions: {
-    sorts: { since: "newest first", waits: "slowest first", authid: "by authid", role: "by role", realm: "by realm", node: "by node" },
+function names(sessions, all) {
+  const shown = sessions.slice(0, NAMES_SHOWN).flatMap((each, index) => [index ? ", " : "", sessionLink(each), element("small", {}, ` on ${each.node}`)]);
+  return [...shown, all > NAMES_SHOWN ? element("small", {}, ` and ${count(all - NAMES_SHOWN)} more`) : null];
+}
+
+function liveLink(text, row, parameters) {
+  return login.operator?.role ? link(linkTo("live", { realm: row.realm, ...parameters }), text, { class: "button", "aria-label": `${text} ${row.uri}` }) : null;
+}
+
+// A column has a name, a function that returns its content, and optionally its `sort` order and a `number` flag.
+const LISTS = {
+  clients: {
+    title: "Clients",
+    path: "sessions",
+    hint: "Search by user, role, address or session ID",
     columns: [
-      ["authid", (row) => row.authid],
-      ["role", (row) => row.authrole],
-      ["realm", (row) => row.realm],
-      ["from", (row) => address(row.peer)],
-      ["node", (row) => row.node],
-      ["age", (row, now) => since(row.since_ms, now), true],
-      ["queued", (row) => (row.waiting_bytes === null ? "?" : bytes(row.waiting_bytes)), true],
-      ["session", (row) => row.session, true],
+      { name: "User", sort: "authid", value: sessionLink },
+      { name: "Role", sort: "role", value: (row) => isolated(row.authrole) },
+      { name: "Realm", sort: "realm", value: (row) => isolated(row.realm) },
+      { name: "Address", value: (row) => isolated(address(row.peer)) },
+      { name: "Library", value: (row) => (row.library ? isolated(row.library) : null) },
+      { name: "Node", sort: "node", value: (row) => row.node },
+      { name: "Sent / s", sort: "rate", number: true, value: sent },
+      { name: "Queued", sort: "waits", number: true, value: (row) => (row.waiting_bytes === null ? "?" : element("span", { class: row.waiting_bytes ? "warn" : "" }, bytes(row.waiting_bytes))) },
+      { name: "Age", sort: "since", number: true, value: (row) => age(row.since_ms) },
     ],
+    sorts: { since: "Newest first", rate: "Busiest first", waits: "Slowest first", authid: "By user", role: "By role", realm: "By realm", node: "By node" },
   },
   topics: {
-    sorts: { uri: "by name", created: "newest first", subscribers: "most subscribers first" },
+    title: "Topics",
+    path: "topics",
+    hint: "Search topics that have subscribers",
     columns: [
-      ["topic", (row) => row.uri],
-      ["match", pattern],
-      ["realm", (row) => row.realm],
-      ["sessions", (row) => sessionNames(row.subscribers, row.count)],
-      ["subscribers", (row) => count(row.count), true],
+      { name: "Topic", sort: "uri", value: uri },
+      { name: "Realm", value: (row) => isolated(row.realm) },
+      { name: "Clients", value: (row) => names(row.subscribers, row.count) },
+      { name: "Subscribers", sort: "subscribers", number: true, value: holders },
+      { name: "Publications / s", sort: "rate", number: true, value: (row) => rate(row.per_s) },
     ],
+    action: (row) => liveLink("Watch", row, { topic: row.uri, match: row.match }),
+    sorts: { uri: "By name", rate: "Busiest first", subscribers: "Most subscribers first", created: "Newest first" },
   },
   procedures: {
-    sorts: { uri: "by name", created: "newest first", callees: "most callees first" },
+    title: "Procedures",
+    path: "procedures",
+    hint: "Search procedures",
     columns: [
-      ["procedure", (row) => row.uri],
-      ["match", pattern],
-      ["realm", (row) => row.realm],
-      ["policy", (row) => row.policy],
-      ["sessions", (row) => sessionNames(row.callees, row.count)],
-      ["callees", (row) => count(row.count), true],
+      { name: "Procedure", sort: "uri", value: uri },
+      { name: "Realm", value: (row) => isolated(row.realm) },
+      { name: "Policy", value: (row) => row.policy },
+      { name: "Clients", value: (row) => names(row.callees, row.count) },
+      { name: "Callees", sort: "callees", number: true, value: holders },
+      { name: "Calls / s", sort: "rate", number: true, value: (row) => rate(row.per_s) },
     ],
+    action: (row) => (mayAct() ? liveLink("Call", row, { procedure: row.uri }) : null),
+    sorts: { uri: "By name", rate: "Busiest first", callees: "Most callees first", created: "Newest first" },
+  },
+  stored: {
+    title: "Stored events",
+    path: "stored",
+    hint: "Search retained events and event histories",
+    columns: [
+      { name: "Topic", sort: "uri", value: uri },
+      { name: "Realm", value: (row) => isolated(row.realm) },
+      { name: "Kind", value: (row) => row.kind },
+      { name: "Events", number: true, value: (row) => count(row.events) },
+      { name: "Size", sort: "size", number: true, value: (row) => bytes(row.bytes) },
+      { name: "Last event", sort: "last", number: true, value: (row) => `${age(row.last_ms)} ago` },
+    ],
+    action: (row) => liveLink("Show", row, { topic: row.uri, match: row.match, stored: 1 }),
+    sorts: { uri: "By name", size: "Largest first", last: "Newest first" },
   },
 };
 
-let timer = null;
-let latestRequest = 0; // identifies the latest request, so that older responses are ignored
+const realms = new Set(); // all that the lists have shown
+let nodeNames = [];
+let stop = () => {};
+let typing = null;
 
-function options(select, labels) {
-  select.replaceChildren(...Object.entries(labels).map(([value, text]) => element("option", { value }, text)));
+function setOptions(select, labels, value) {
+  patch(select, ...Object.entries(labels).map(([key, text]) => element("option", { value: key }, text)));
+  if (select.value !== value) select.value = value;
 }
 
-function table(kind, rows, now) {
-  const { columns } = KINDS[kind];
-  const head = columns.map(([name, , isNumber]) => element("th", { scope: "col", class: isNumber ? "number" : undefined }, name));
-  const lines = rows.map((row) =>
+function renderFilters(list, { realm = "", node = "", sort }) {
+  const choices = (all, values) => ({ "": all, ...Object.fromEntries(values.filter(Boolean).sort().map((each) => [each, each])) });
+  setOptions($("list-realm"), choices("All realms", [...realms, realm]), realm);
+  setOptions($("list-node"), choices("All nodes", [...nodeNames, node]), node);
+  setOptions($("list-sort"), list.sorts, sort);
+}
+
+function table(list, rows, sort) {
+  const numeric = (column) => (column.number ? "number" : undefined);
+  const head = list.columns.map((column) =>
     element(
-      "tr",
-      {},
-      ...columns.map(([name, value, isNumber], index) => {
-        const cell = element("bdi", {}, value(row, now)); // isolates right-to-left names from the surrounding text
-        return index ? element("td", { "data-name": name, class: isNumber ? "number" : undefined }, cell) : element("th", { scope: "row" }, cell);
-      }),
+      "th",
+      { scope: "col", class: numeric(column), "aria-sort": column.sort === sort ? (column.number && sort !== "since" ? "descending" : "ascending") : undefined },
+      column.sort ? element("button", { type: "button", "data-sort": column.sort }, column.name) : column.name,
     ),
   );
-  return element("table", {}, element("thead", {}, element("tr", {}, ...head)), element("tbody", {}, ...lines));
+  const cell = (row, column, index) =>
+    element(index ? "td" : "th", index ? { "data-name": column.name, class: numeric(column) } : { scope: "row" }, ...[column.value(row)].flat());
+  const actions = list.action && rows.some(list.action);
+  const lines = rows.map((row) =>
+    element("tr", {}, ...list.columns.map((column, index) => cell(row, column, index)), actions ? element("td", { class: "action" }, list.action(row)) : null),
+  );
+  const last = actions ? element("th", { scope: "col" }, element("span", { class: "visually-hidden" }, "Action")) : null;
+  return element("table", { class: "rows" }, element("thead", {}, element("tr", {}, ...head, last)), element("tbody", {}, ...lines));
 }
 
-async function refresh() {
-  clearTimeout(timer);
-  const number = ++latestRequest;
-  const kind = $("list-kind").value;
-  const query = new URLSearchParams({ search: $("list-search").value, sort: $("list-sort").value });
-  let summary;
+function summary(found, shown) {
+  let text = `${count(found.count)} in total${found.count > shown ? `; showing ${count(shown)}, use the search to find others` : ""}`;
+  if (found.missing.length) text += `; incomplete, because ${found.missing.join(", ")} did not answer`;
+  return found.apart ? `${text}; possibly outdated, because this node has no contact with the cluster` : text;
+}
+
+async function refresh(list, filters, isStopped) {
   try {
-    const response = await fetch(`${kind}?${query}`, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-    if (!response.ok) throw new Error(await response.text());
-    const found = await response.json();
-    if (number !== latestRequest) return;
-    const rows = found[kind];
-    const content = rows.length ? table(kind, rows, Date.now()) : element("p", { class: "none" }, `No ${kind} found.`);
-    if (content.textContent !== $("list").textContent) $("list").replaceChildren(content); // preserves the user's text selection
-    const more = found.count - rows.length;
-    summary = `${count(found.count)} in total${more ? `; showing ${count(rows.length)}, use the search to find others` : ""}`;
-    if (found.missing.length) summary += `; incomplete, because ${found.missing.join(", ")} did not answer`;
+    const found = await get(list.path, { ...filters, rates: 1 });
+    if (isStopped()) return;
+    const rows = found[list.path];
+    for (const row of rows) if (realms.size < 200) realms.add(row.realm);
+    renderFilters(list, filters);
+    patch($("list"), rows.length ? table(list, rows, filters.sort) : element("p", { class: "empty" }, `No ${list.title.toLowerCase()} found.`));
+    setText($("list-more"), summary(found, rows.length));
   } catch (error) {
-    if (number !== latestRequest) return;
-    summary = `Refresh failed, list outdated: ${error.message}`;
+    if (!isStopped()) setText($("list-more"), `Refresh failed, list outdated: ${error.message}`);
   }
-  if ($("list-more").textContent !== summary) $("list-more").textContent = summary;
-  timer = setTimeout(refresh, REFRESH_MS);
 }
 
-function selectList() {
-  options($("list-sort"), KINDS[$("list-kind").value].sorts);
-  refresh();
+// Show the list for a view, and keep it current. With another view, or if the node hides the lists, stop that.
+export function showList({ name, parameters }, allowed) {
+  stop();
+  const list = LISTS[name];
+  if (!list) return;
+  if ($("lists-title").textContent !== list.title) for (const id of ["list", "list-more"]) $(id).replaceChildren();
+  setText($("lists-title"), list.title);
+  $("lists-hidden").hidden = allowed;
+  $("lists-shown").hidden = !allowed;
+  if (!allowed) return;
+  const { search = "", realm, node, holding, of, sort } = parameters;
+  const filters = { search, realm, node, holding, sort: Object.hasOwn(list.sorts, sort) ? sort : Object.keys(list.sorts)[0] };
+  if (!typing) $("list-search").value = search;
+  $("list-search").placeholder = list.hint;
+  $("list-node").hidden = name !== "clients";
+  patch($("list-scope"), holding && element("span", {}, "Only the clients of ", element("code", {}, isolated(of ?? "")), " · ", link(linkTo(name), "Show all")));
+  renderFilters(list, filters);
+  stop = repeat((isStopped) => refresh(list, filters, isStopped), REFRESH_MS);
 }
 
-export function showLists(status) {
-  $("lists-hidden").hidden = Boolean(status.clients_shown);
-  if (!status.clients_shown || !$("lists").hidden) return;
-  $("lists").hidden = false;
-  options($("list-kind"), { sessions: "Sessions", topics: "Topics", procedures: "Procedures" });
-  $("list-kind").addEventListener("change", selectList);
-  $("list-sort").addEventListener("change", refresh);
-  $("list-search").addEventListener("input", () => {
-    clearTimeout(timer);
-    timer = setTimeout(refresh, DEBOUNCE_MS);
-  });
-  selectList();
+export function setNodeNames(known) {
+  nodeNames = known;
 }
+
+for (const key of ["realm", "node", "sort"]) $(`list-${key}`).addEventListener("change", ({ target }) => changeView({ [key]: target.value }));
+$("list").addEventListener("click", ({ target }) => target.dataset.sort && changeView({ sort: target.dataset.sort }));
+$("list-search").addEventListener("input", () => {
+  clearTimeout(typing);
+  typing = setTimeout(() => {
+    typing = null;
+    changeView({ search: $("list-search").value });
+  }, DEBOUNCE_MS);
+});

@@ -1,6 +1,7 @@
 // Shows a card for each node, and the links between the nodes.
 import { colourOf } from "./charts.js";
-import { $, badge, bytes, count, duration, element, fact, milliseconds, rate, timeOfDay } from "./format.js";
+import { $, badge, bytes, count, duration, element, fact, milliseconds, patch, rate, timeOfDay } from "./format.js";
+import { actionButton, setReadyNodes } from "./node-actions.js";
 import { rateOf } from "./rates.js";
 
 // List the components that run on the node, or should. Older nodes report no components.
@@ -30,11 +31,17 @@ function dashboardUrl(node, overview) {
 function card(node, overview) {
   const kind = node.ready ? "good" : node.serving ? "warn" : "bad";
   const leads = node.name === overview.leader && node.serving;
+  const stage = node.drained && node.stage === "serving" ? "drained" : node.stage;
   const page = dashboardUrl(node, overview);
   const article = element(
     "article",
     { class: "node", "data-node": node.name },
-    element("h3", {}, page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(node.stage, kind), badge(node.role, "")),
+    element(
+      "div",
+      { class: "head" },
+      element("h3", {}, page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(stage, kind), badge(node.role, "")),
+      "drained" in node ? actionButton(node.drained ? "Take back" : "Drain", node.name) : null, // an older release cannot drain
+    ),
     node.reasons.length ? element("p", { class: `reason ${node.ready ? "warn" : kind}` }, node.reasons.join("; ")) : null,
     element(
       "dl",
@@ -64,7 +71,7 @@ function absentCard(name, overview) {
   return element(
     "article",
     { class: "node", "data-node": name },
-    element("h3", {}, name, badge(state, "bad")),
+    element("div", { class: "head" }, element("h3", {}, name, badge(state, "bad")), dead ? actionButton("Remove", name) : null),
     element("p", { class: "reason bad" }, text),
   );
 }
@@ -104,6 +111,7 @@ function link(node, name) {
 
 export function renderNodes(overview, nodes, absent) {
   const gone = [...new Set([...absent, ...overview.dead.map((node) => node.name)])];
-  $("nodes").replaceChildren(...nodes.map((node) => card(node, overview)), ...gone.map((name) => absentCard(name, overview)));
+  setReadyNodes(nodes.filter((node) => node.ready).map((node) => node.name));
+  patch($("nodes"), ...nodes.map((node) => card(node, overview)), ...gone.map((name) => absentCard(name, overview)));
   renderLinks(nodes);
 }

@@ -1,0 +1,315 @@
+"""Each function of the dashboard in a real browser, and the commands that do the same, against three real nodes.
+
+The operator alice may act, and bob may only read. The page comes from node a. Node c has two workers.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.test_status_page import CONTRAST, HOSTILE, ROWS, choose
+from tests.support.browser import HOW, Page, browser, program
+from tests.support.commands import commands
+from tests.support.nodes import Cluster, eventually, free_ports, serves
+from tests.support.ports import holder
+from tests.support.wampclient import EVENT, GOODBYE, PUBLISH, Session
+from tests.support.watched import Watched
+from tests.support.web import ask
+from wampha.auth.ticket import hashed
+
+OPERATOR_ROLE = {
+    "name": "operator",
+    "permissions": [
+        {"uri": "shop.*", "allow": {"subscribe": True, "publish": True, "call": True}},
+        {"uri": "history.*", "allow": {"subscribe": True}},
+        {"uri": "wamp.subscription.get_events", "allow": {"call": True}},
+    ],
+}
+OPERATORS = {"alice": {"access": "act", "role": "operator", "ticket_hash": hashed("alice's", bytes(16))}, "bob": {}}
+PRINCIPALS = {"principals": {"bob": {"ticket": "bob's", "role": "operator"}}}  # bob is also a WAMP user
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
+    folder = tmp_path_factory.mktemp("dashboard")
+    cluster = Cluster(folder)
+    free_ports(1)  # the second worker of c listens one port above the first
+    watched = Watched(cluster, folder)
+    for node in cluster:
+        node.settings["monitoring"]["auth"] = {"operators": OPERATORS}
+        node.settings["realms"][0]["roles"].append(OPERATOR_ROLE)
+        node.settings["listeners"][0]["auth"]["ticket"] = PRINCIPALS
+    cluster["c"].settings["node"]["workers"] = 2
+    try:
+        cluster.start()
+        cluster["c"].wait_for_log("worker-2.c accepts")
+        yield watched
+        cluster.check_logs()
+    finally:
+        cluster.end()
+
+
+@pytest.fixture(scope="module")
+def _tabs(nodes: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Page]]:
+    if program() is None:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(f"the dashboard is not tested without Chromium; {HOW}")
+    with browser(tmp_path_factory.mktemp("browser")) as tab, tab() as alice, tab() as bob:
+        for name, page in (("alice", alice), ("bob", bob)):
+            page.call("Emulation.setFocusEmulationEnabled", enabled=True)  # both tabs count as visible
+            page.show(f"http://127.0.0.1:{nodes.ports['a']}/", 1280)
+            log_in(page, name, f"{name}'s")
+            page.wait_for("document.querySelectorAll('.node').length === 3")
+        yield {"alice": alice, "bob": bob}
+
+
+def checked(page: Page) -> Iterator[Page]:
+    """Yield the tab. Afterwards, fail if it reported an error other than a refused request."""
+    yield page
+    go(page, "overview")
+    assert [each for each in page.complaints if "status of 403" not in each] == []
+
+
+@pytest.fixture
+def alice(_tabs: dict[str, Page]) -> Iterator[Page]:
+    yield from checked(_tabs["alice"])
+
+
+@pytest.fixture
+def bob(_tabs: dict[str, Page]) -> Iterator[Page]:
+    yield from checked(_tabs["bob"])
+
+
+def press(page: Page, key: str) -> None:
+    code = {"Enter": 13, "Tab": 9, "Escape": 27}[key]
+    text = "\r" if key == "Enter" else ""
+    for kind in ("keyDown", "keyUp"):
+        page.call("Input.dispatchKeyEvent", type=kind, key=key, windowsVirtualKeyCode=code, text=text)
+
+
+def focus(page: Page, selector: str) -> None:
+    """Wait until the keyboard can reach an element, and focus it."""
+    found = f"document.querySelector({json.dumps(selector)})"
+    page.wait_for(f"({found}.focus(), document.activeElement === {found})")
+
+
+def activate(page: Page, selector: str) -> None:
+    focus(page, selector)
+    press(page, "Enter")
+
+
+def fill(page: Page, **fields: str) -> None:
+    for name, text in fields.items():
+        focus(page, f"#{name.replace('_', '-')}")
+        page.value("document.activeElement.value = ''")
+        page.call("Input.insertText", text=text)
+
+
+def shows(page: Page, selector: str, text: str) -> str:
+    """Wait until a visible element contains the text, and return all of its text."""
+    found = f"document.querySelector({json.dumps(selector)})"
+    return str(
+        page.wait_for(
+            f"{found}.checkVisibility() && {found}.innerText.includes({json.dumps(text)}) && {found}.innerText"
+        )
+    )
+
+
+def log_in(page: Page, name: str, password: str) -> None:
+    fill(page, login_name=name, login_password=password)
+    press(page, "Enter")
+
+
+def go(page: Page, view: str) -> None:
+    page.value(f"location.hash = {json.dumps(f'#/{view}')}")
+
+
+def forced(page: Page, path: str) -> int:
+    """Send an action with the page's token, as if the page offered its button. Return the HTTP status."""
+    return int(page.value(f"import('./api.js').then(api => api.post({path!r})).then(() => 200, error => error.status)"))
+
+
+def test_the_login_refuses_a_wrong_password_and_the_logout_clears_the_page(nodes: Watched, bob: Page) -> None:
+    for path, status in (("/readyz", 200), ("/metrics", 200), ("/status", 401), ("/sessions", 401), ("/history", 401)):
+        assert nodes.get("a", path).status == status, path
+    shows(bob, "#operator", "read only")
+    activate(bob, "#log-out")
+    bob.wait_for("document.body.classList.contains('locked')")
+    assert bob.value("document.querySelectorAll('.node').length + sessionStorage.length") == 0
+    log_in(bob, "bob", "wrong")
+    shows(bob, "#login-error", "unknown user or wrong password")
+    log_in(bob, "bob", "bob's")
+    shows(bob, "#verdict", "All 3 nodes are ready")
+    nodes.cluster["a"].wait_for_log("operator_login_failed operator='bob'")
+
+
+def test_clients_are_filtered_inspected_and_ended(nodes: Watched, alice: Page, bob: Page) -> None:
+    with nodes.cluster["b"].session() as other, Session(nodes.cluster["c"].port, details={"agent": HOSTILE}) as client:
+        client.subscribe("shop.orders")
+        client.register("shop.total")
+        for page in (alice, bob):
+            go(page, "clients?sort=node")
+            page.wait_for(f"{ROWS}.map(row => row[5]).join() === 'b,c'")
+            choose(page, "list-node", "c")
+            page.wait_for(f"{ROWS}.length === 1")
+            activate(page, "#list tbody a")
+            text = shows(page, "#session", "shop.total")
+            assert all(
+                each in text for each in (HOSTILE[:100], "shop.orders", str(client.id), "anonymous", "127.0.0.1:")
+            )
+            assert page.value("document.querySelectorAll('main img, dialog img').length") == 0
+        assert bob.value("document.querySelector('#session-end').hidden")
+        assert forced(bob, f"kill?session={other.id}") == 403
+        press(bob, "Escape")
+        bob.wait_for("!location.hash.includes('session') && document.activeElement.matches('#list a')")
+        activate(alice, "#session-end")
+        fill(alice, confirm_input="Please update.")
+        press(alice, "Enter")
+        assert client.next(GOODBYE)[1]["message"] == "Please update."
+        shows(alice, "#notice", "has ended")
+        other.synchronize()
+    nodes.cluster["a"].wait_for_log(f"operator_action operator='alice' .* action='kill' session='{client.id}'")
+    nodes.cluster["a"].wait_for_log("operator_denied operator='bob' .* action='kill'")
+
+
+def test_topics_and_procedures_show_their_clients_rates_and_stored_events(nodes: Watched, bob: Page) -> None:
+    with nodes.cluster["b"].session() as client, nodes.cluster["c"].session() as publisher:
+        client.subscribe("history.prices")
+        client.register("shop.price")
+        go(bob, "topics?sort=rate")
+
+        def has_rate() -> bool:
+            publisher.publish("history.prices", [{"apple": 3}], retain=True)
+            return bool(bob.value(f"{ROWS}.some(row => row[0] === 'history.prices' && parseFloat(row[4]) > 0)"))
+
+        eventually(has_rate, 15, "a rate above zero")
+        activate(bob, "#list td.number a")
+        shows(bob, "#list-scope", "history.prices")
+        bob.wait_for(f"{ROWS}.length === 1 && {ROWS}[0][0] === {client.welcome['authid']!r}")
+        go(bob, "procedures")
+        assert client.welcome["authid"] in shows(bob, "#list", "shop.price")
+        assert bob.value("document.querySelector('#list .button')") is None, "bob may not call"
+        go(bob, "stored?search=history&sort=size")
+        bob.wait_for(f"{ROWS}.map(row => row[2]).join() === 'history,retained'")
+        activate(bob, "#list tr:last-child .button")
+        assert '"apple": 3' in shows(bob, "#feed", "retained")
+        assert bob.value("document.querySelector('#feed li:last-child .badge').innerText") == "history"
+
+
+def test_live_events_publishing_and_calling_follow_the_permissions(nodes: Watched, alice: Page, bob: Page) -> None:
+    with nodes.cluster["c"].session() as client:
+        client.subscribe("shop.news")
+        client.register("shop.add")
+        for page in (alice, bob):
+            go(page, "live")
+        fill(bob, watch_topic="secret.plans")
+        press(bob, "Enter")
+        shows(bob, "#watch-state", "may not subscribe")
+        fill(bob, watch_topic="shop.")
+        choose(bob, "watch-match", "prefix")
+        press(bob, "Enter")
+        shows(bob, "#watch-state", "Watching")
+        fill(alice, publish_topic="shop.news", publish_args=f"[9007199254740993, {json.dumps(HOSTILE)}]")
+        activate(alice, "#publish-form button")
+        assert client.next(EVENT)[4] == [9007199254740993, HOSTILE]
+        assert "<img" in shows(bob, "#feed", "9007199254740993")
+        fill(alice, publish_topic="secret.plans")
+        press(alice, "Enter")
+        shows(alice, "#publish-result", "may not publish")
+        fill(alice, call_procedure="shop.add", call_args="[1, 2]")
+        activate(alice, "#call-form button")
+        assert client.answer_invocation([{"sum": 3}])[4] == [1, 2]
+        shows(alice, "#call-result", '{"sum": 3}')
+        assert bob.value("document.querySelector('#call-form button').matches(':disabled')")
+        assert forced(bob, "publish?realm=realm1&topic=shop.news") == forced(bob, "call?realm=realm1") == 403
+        for number in range(300):
+            client.start(PUBLISH, {}, "shop.flood", [number])
+        shows(bob, "#watch-state", "only a sample")
+        assert bob.value("document.querySelectorAll('#feed img').length") == 0
+    nodes.cluster["a"].wait_for_log("operator_action operator='alice' .* action='call' realm='realm1' procedure='shop")
+
+
+def test_a_node_with_workers_is_drained_and_taken_back(nodes: Watched, alice: Page, bob: Page) -> None:
+    node = nodes.cluster["c"]
+    worker = int(node.wait_for_log("worker 2 was started, pid").rpartition(" ")[2])
+    assert bob.value("document.querySelectorAll('.node button').length") == 0
+    assert forced(bob, "drain-clients?node=c") == 403
+    with ExitStack() as stack:
+        staying, clients = stack.enter_context(nodes.cluster["b"].session()), list[Session]()
+        while len({holder(each.connection.socket, [worker]) for each in clients}) < 2:  # a client on each worker
+            assert len(clients) < 40
+            clients.append(stack.enter_context(node.session()))
+        activate(alice, "[data-node=c] button")
+        shows(alice, "#confirm", f"{len(clients)} clients will be disconnected gradually, and can move to a and b")
+        activate(alice, "#confirm-yes")
+        assert all(client.is_sent_away() for client in clients)
+        staying.synchronize()
+    assert "drained by an operator" in nodes.becomes("c", "/readyz", 503).text and not serves(node.port)
+    shows(bob, "[data-node=c] h3", "drained")
+    node.expect_log("worker 2 was ended by SIGTERM")
+    os.kill(worker, signal.SIGTERM)  # its replacement must not accept clients either
+    eventually(lambda: node.log().count("worker-2.c is drained") == 2, 30, "a drained new worker", node.log)
+    activate(alice, "[data-node=c] [data-action='Take back']")
+    activate(alice, "#confirm-yes")
+    shows(alice, "#verdict", "All 3 nodes are ready")
+    assert serves(node.port)
+    nodes.cluster["a"].wait_for_log("operator_action operator='alice' .* action='drain-clients' node='c'")
+
+
+@pytest.mark.parametrize("dark", [False, True])
+def test_every_view_is_readable_on_a_phone(nodes: Watched, alice: Page, dark: bool) -> None:
+    with nodes.cluster["b"].session() as client:
+        client.subscribe("shop." + "long" * 40)
+        alice.show(f"http://127.0.0.1:{nodes.ports['a']}/#/overview", 390, 800, dark=dark)
+        top = "document.querySelector('{}').getBoundingClientRect().top".format
+        alice.wait_for(f"{top('.node')} < {top('#tiles')}")
+        for view, selector, text in (
+            ("topics", "#list", "longlong"),
+            ("live", "#live", "Watch a topic"),
+            (f"clients?session={client.id}", "#session", "longlong"),
+        ):
+            go(alice, view)
+            shows(alice, selector, text)
+            assert alice.value("document.documentElement.scrollWidth") == 390, view
+            assert alice.value(CONTRAST) == [], view
+
+
+def test_the_command_line_has_the_same_functions_and_permissions(nodes: Watched, tmp_path: Path) -> None:
+    url = ("--url", f"http://127.0.0.1:{nodes.ports['a']}")
+    alice, bob = ((*url, "--authid", name, "--ticket", f"{name}'s") for name in ("alice", "bob"))
+    with commands(tmp_path) as wampha, nodes.cluster["b"].session() as client:
+        client.subscribe("shop.cli")
+        client.publish("shop.cli", [1], retain=True)
+        for arguments, reason in (
+            (("status", *url), "needs a login"),
+            (("sessions", *url, "--authid", "bob", "--ticket", "wrong"), "wrong password"),
+            (("kill", str(client.id), *bob), "may only read"),
+        ):
+            refused = wampha(*arguments)
+            assert refused.code == 4 and reason in refused.err, refused.err
+        assert "shop.cli" in wampha("session", str(client.id), *bob).out
+        assert "retained" in wampha("stored", "shop.cli", *bob).out
+        assert wampha("topics", "shop.cli", "--rates", "--json", *bob).lines[0]["topics"][0]["per_s"] is not None
+        assert wampha("drain", "--keep-running", "--node", "b", "--wait", *alice).code == 0
+        assert client.is_sent_away()
+        assert "The nodes are: a, b, c" in wampha("take-back", "--node", "x", *alice).err
+        assert "accepts clients again" in wampha("take-back", "--socket", str(nodes.socket("b"))).err
+    nodes.becomes("b", "/readyz", 200)
+    nodes.cluster["b"].wait_for_log("admin_action action='take-back'")
+
+
+def test_a_reload_that_removes_an_operator_ends_the_login(nodes: Watched, _tabs: dict[str, Page]) -> None:
+    node = nodes.cluster["a"]
+    settings: dict[str, Any] = json.loads(json.dumps(node.settings))
+    del settings["monitoring"]["auth"]["operators"]["bob"]
+    node.log_path.with_suffix(".yaml").write_text(json.dumps(settings))
+    assert ask(nodes.socket("a"), "/reload", "POST").json["restart"] == []
+    _tabs["bob"].wait_for("document.body.classList.contains('locked')")
+    assert forced(_tabs["alice"], "take-back") == 200

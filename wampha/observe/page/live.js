@@ -1,0 +1,148 @@
+// Watches a topic, publishes a test event and calls a procedure, with the permissions of the operator's WAMP role.
+import { get, post, repeat } from "./api.js";
+import { $, badge, count, element, isolated, plural, setText, timeOfDay } from "./format.js";
+import { login, mayAct } from "./login.js";
+import { payload } from "./payload.js";
+
+const POLL_MS = 1000;
+const EVENTS_SHOWN = 200;
+const SAMPLED_MS = 5000; // the note about sampling stays this long after an event was skipped
+
+let watch = null; // the running watch: { id, stop, shown, skipped, skippedAt }
+let starts = 0; // identifies the latest start, so that an earlier one is dropped
+
+function eventItem(event) {
+  const at = new Date(event.at ?? event.at_ms);
+  const kind = event.at ? badge("history", "") : event.retained ? badge("retained", "") : null;
+  const head = element("p", {}, element("time", { datetime: at.toISOString() }, timeOfDay(at)), element("code", {}, isolated(event.topic)), kind, event.publisher ? element("small", {}, "from ", isolated(event.publisher)) : null);
+  return element("li", {}, head, payload(event));
+}
+
+function addEvents(events) {
+  $("feed").prepend(...events.map(eventItem).reverse());
+  while ($("feed").children.length > EVENTS_SHOWN) $("feed").lastChild.remove();
+}
+
+function setState(text, kind) {
+  setText($("watch-state"), text);
+  $("watch-state").className = kind;
+}
+
+async function poll(current, isStopped) {
+  try {
+    const { events, skipped } = await get("events", { watch: current.id });
+    if (isStopped()) return;
+    addEvents(events);
+    current.shown += events.length;
+    current.skipped += skipped;
+    if (skipped) current.skippedAt = performance.now();
+    $("watch-count").textContent = `${plural(current.shown, "event")} shown${current.skipped ? `, ${count(current.skipped)} skipped` : ""}`;
+    if (performance.now() - current.skippedAt < SAMPLED_MS) setState("This topic is busy, so you see only a sample of its events.", "warn");
+    else setState(`Watching. ${current.note}`.trim(), "good");
+  } catch (error) {
+    if (!isStopped()) stopWatching(error.message, "bad");
+  }
+}
+
+function stopWatching(text = "Stopped.", kind = "none") {
+  starts += 1;
+  if (!watch) return;
+  watch.stop();
+  post("unwatch", { watch: watch.id }).catch(() => {}); // otherwise the node ends the watch after 30 s
+  watch = null;
+  if (document.activeElement === $("watch-stop")) $("watch-start").focus();
+  $("watch-stop").hidden = true;
+  setState(text, kind);
+}
+
+async function startWatching() {
+  stopWatching();
+  const number = starts;
+  for (const id of ["feed", "watch-count"]) $(id).replaceChildren();
+  try {
+    const parameters = { realm: $("live-realm").value, topic: $("watch-topic").value, match: $("watch-match").value, stored: $("watch-stored").checked && 1 };
+    const { watch: id, history = [], note } = await post("watch", parameters);
+    if (number !== starts) return await post("unwatch", { watch: id });
+    addEvents(history);
+    const current = { id, shown: history.length, skipped: 0, skippedAt: -Infinity, note: note ? `No event history: ${note}` : "" };
+    current.stop = repeat((isStopped) => poll(current, isStopped), POLL_MS);
+    watch = current;
+    $("watch-stop").hidden = false;
+  } catch (error) {
+    if (number === starts) setState(error.message, "bad");
+  }
+}
+
+// Return the text of a JSON field unchanged, so that large numbers stay exact. Throws if it has the wrong type.
+function jsonField(id, empty, expected) {
+  const text = $(id).value.trim() || empty;
+  try {
+    JSON.parse(text);
+  } catch (error) {
+    throw new Error(`${expected} ${error.message}`);
+  }
+  if (text[0] !== empty[0]) throw new Error(expected);
+  return text;
+}
+
+// Make the form `name` send its arguments to the route of that name, and show what `describe` makes of the answer.
+function sendOnSubmit(name, parameters, describe) {
+  $(`${name}-form`).addEventListener("submit", async (event) => {
+    event.preventDefault();
+    const result = $(`${name}-result`);
+    result.replaceChildren(element("p", { class: "none" }, "Waiting for the answer …"));
+    try {
+      const args = jsonField(`${name}-args`, "[]", 'The arguments must be a JSON list, such as ["hello", 2].');
+      const kwargs = jsonField(`${name}-kwargs`, "{}", 'The keyword arguments must be a JSON object, such as {"name": "Ada"}.');
+      const began = performance.now();
+      const answer = await post(name, { realm: $("live-realm").value, ...parameters() }, kwargs === "{}" ? `[${args}]` : `[${args},${kwargs}]`);
+      result.replaceChildren(...describe(answer, Math.round(performance.now() - began)));
+    } catch (error) {
+      result.replaceChildren(element("p", { class: "bad" }, error.message));
+    }
+  });
+}
+
+// Show the view, and fill its forms from a link. Leaving the view stops the watch.
+export function showLive({ name, parameters }) {
+  if (name !== "live") return stopWatching();
+  const { role, realms = [] } = login.operator ?? {};
+  $("live-hidden").hidden = Boolean(role);
+  $("live-shown").hidden = !role;
+  if (!role) return;
+  $("live-role").textContent = role;
+  $("live-realms").replaceChildren(...realms.map((realm) => element("option", { value: realm })));
+  $("live-realm").value = parameters.realm ?? ($("live-realm").value || realms[0] || "");
+  $("live-read-only").hidden = mayAct();
+  for (const fields of $("live").querySelectorAll("fieldset")) fields.disabled = !mayAct();
+  if (parameters.procedure) {
+    $("call-procedure").value = parameters.procedure;
+    $("call-args").focus();
+  } else if (parameters.match) {
+    $("watch-topic").value = parameters.topic ?? "";
+    $("watch-match").value = parameters.match;
+    $("watch-stored").checked = Boolean(parameters.stored);
+    if (parameters.match === "exact") $("publish-topic").value = parameters.topic ?? "";
+    $("watch-start").focus();
+    if (followedLink) startWatching();
+  }
+  followedLink = false;
+}
+
+let followedLink = false; // only a click in the lists starts a watch, never a URL that another page has opened
+$("list").addEventListener("click", ({ target }) => (followedLink = Boolean(target.closest("a.button"))));
+$("watch-form").addEventListener("submit", (event) => {
+  event.preventDefault();
+  startWatching();
+});
+$("watch-stop").addEventListener("click", () => stopWatching());
+sendOnSubmit(
+  "publish",
+  () => ({ topic: $("publish-topic").value, retain: $("publish-retain").checked && 1 }),
+  (answer) => [element("p", { class: "good" }, `Published, with the ID ${answer.publication}.`)],
+);
+sendOnSubmit(
+  "call",
+  () => ({ procedure: $("call-procedure").value }),
+  (answer, ms) => [element("p", { class: answer.error ? "bad" : "good" }, ...(answer.error ? ["Error: ", isolated(answer.error)] : [`Result after ${ms} ms`])), payload(answer)],
+);

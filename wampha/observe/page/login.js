@@ -1,0 +1,47 @@
+// The login form, and the operator's name and rights. The page only hides what is forbidden: the node checks it.
+import { get, post, setToken } from "./api.js";
+import { $ } from "./format.js";
+
+export const login = { configured: false, public_overview: true, refusal: null, operator: null }; // as in GET /login
+export const mayAct = () => login.operator?.access === "act";
+
+function setOperator(operator) {
+  login.operator = operator;
+  $("operator").hidden = !operator;
+  $("operator-name").textContent = operator?.name ?? "";
+  $("operator-access").textContent = mayAct() ? "may act" : "read only";
+  $("log-in").hidden = Boolean(operator) || !login.configured || !login.public_overview;
+  dispatchEvent(new Event("login-changed"));
+}
+
+export async function loadLogin() {
+  Object.assign(login, await get("login"));
+  // A proxy on the node's machine may serve this page without TLS, which only the browser notices.
+  const refusal = login.refusal ?? (isSecureContext ? null : "This page was loaded without HTTPS, so it sends no password.");
+  $("login-fields").disabled = Boolean(refusal);
+  $("login-error").textContent = refusal ?? "";
+  setOperator(login.operator);
+}
+
+$("login-form").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  $("login-error").textContent = "";
+  try {
+    const { token, operator } = await post("login", {}, JSON.stringify({ authid: $("login-name").value, ticket: $("login-password").value }));
+    setToken(token);
+    setOperator(operator);
+    $("main").focus({ preventScroll: true });
+  } catch (error) {
+    $("login-error").textContent = error.message;
+  }
+  $("login-password").value = "";
+});
+
+// Reloading removes everything that the operator has seen from the page.
+function forget() {
+  setToken(null);
+  location.reload();
+}
+
+$("log-out").addEventListener("click", () => post("logout").finally(forget));
+addEventListener("login-ended", () => (login.operator || !login.configured) && forget());

@@ -1,0 +1,29 @@
+// Shows a payload as indented, coloured JSON. It works on the text, because JSON.parse would round large numbers.
+import { bytes, element } from "./format.js";
+
+const TOKENS = /"(?:[^"\\]|\\.)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s"[\]{},:]+/g;
+const ONE_LINE = 72; // characters; a shorter value is not indented
+const COLOURED = 2000; // tokens; a longer value stays plain, so that the page has few elements
+
+function formatted(json) {
+  const tokens = json.match(TOKENS) ?? [];
+  const lineBreak = (depth, otherwise) => (json.length > ONE_LINE ? `\n${"  ".repeat(Math.max(0, depth))}` : otherwise);
+  let depth = 0;
+  const parts = tokens.map((token, index) => {
+    if (token === "[" || token === "{") return token + lineBreak(++depth, "");
+    if (token === "]" || token === "}") return lineBreak(--depth, "") + token;
+    if (token === ",") return token + lineBreak(depth, " ");
+    if (token === ":") return ": ";
+    const kind = tokens[index + 1] === ":" ? "key" : token[0] === '"' ? "string" : "literal";
+    return tokens.length > COLOURED ? token : element("span", { class: kind }, token);
+  });
+  return tokens.length > COLOURED ? [parts.join("")] : parts;
+}
+
+// Return the element for a message's `args` and `kwargs`, or for the `note` that replaces them.
+export function payload({ args, kwargs, note, bytes: size }) {
+  if (note) return element("p", { class: "none" }, size ? `${note} (${bytes(size)})` : note);
+  const parts = Object.entries({ args, kwargs }).filter(([, json]) => json && !/^(\[\s*\]|\{\s*\})$/.test(json));
+  if (!parts.length) return element("p", { class: "none" }, "No arguments.");
+  return element("dl", { class: "payload" }, ...parts.flatMap(([name, json]) => [element("dt", {}, name), element("dd", {}, element("pre", {}, ...formatted(json)))]));
+}

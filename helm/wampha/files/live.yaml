@@ -61,6 +61,8 @@
 - /listeners/*/tls/*
 - /listeners/*/trusted_proxies/addresses
 - /log
+- /monitoring/auth/lifetime_s
+- /monitoring/auth/operators
 - /node/drain
 - /realm_templates
 - /realms

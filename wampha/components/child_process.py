@@ -138,10 +138,14 @@ class ProcessRun(ProcessProtocol):
             self._output.add(childFD, data, self._pause)
 
     def signal(self, number: int) -> None:
-        """Send a signal to the process and its whole process group."""
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(self.pid, number)
-            return
+        """Send a signal to the process. SIGTERM and SIGKILL go to its whole process group.
+
+        A worker's group includes a component that is just starting, which SIGHUP would kill.
+        """
+        if number in (signal.SIGTERM, signal.SIGKILL):
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(self.pid, number)
+                return
         with contextlib.suppress(ProcessLookupError, PermissionError):  # it has not created its group yet
             os.kill(self.pid, number)
 

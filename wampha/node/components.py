@@ -7,10 +7,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
-from twisted.internet import defer
+from twisted.internet import defer, task
 
 from wampha.config.schema import Settings
 from wampha.metrics import Counters
+from wampha.routing.sessions.drain import BEAT_S
 from wampha.routing.sessions.session_manager import SessionManager
 from wampha.routing.singletons import Singletons
 from wampha.threads import Threads
@@ -89,7 +90,17 @@ class ComponentHost:
         finished: defer.Deferred[None] = defer.Deferred()
         finished.addTimeout(_CALLS_SHARE * drain.deadline_s, self._reactor, onTimeoutCancel=lambda *_: None)
         self._sessions.drain_components(answer_s=drain.answer_s, done=lambda: finished.callback(None))
-        return finished.addCallback(lambda _: components.stop())
+        return defer.DeferredList([finished, self._other_invocations()]).addCallback(lambda _: components.stop())
+
+    @defer.inlineCallbacks
+    def _other_invocations(self) -> Any:
+        """If a component logs in like any client, wait up to `answer_s` for the calls that all clients work on now."""
+        if all(component.role for component in self._settings.components):
+            return
+        until = self._reactor.seconds() + self._settings.node.drain.answer_s
+        pending = [(each, set(each.invocations)) for each in self._sessions.sessions.values() if each.invocations]
+        while self._reactor.seconds() < until and any(not ids.isdisjoint(each.invocations) for each, ids in pending):
+            yield task.deferLater(self._reactor, BEAT_S)
 
     def status(self) -> dict[str, Any]:
         return self._components.status() if self._components is not None else {}

@@ -91,7 +91,7 @@ class ClusterQueries:
         self._decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(_Unheard)
         self._pending: Final[dict[int, _PendingQuery]] = {}  # by number, oldest first
         self._number = 0  # the last query's number; never reused
-        self._stopped = False
+        self.stopped = False
 
     # ---- registering and asking
 
@@ -141,7 +141,7 @@ class ClusterQueries:
                 kind.handler(question, partial(self._answered_here, pending, owner))
             elif not self._outbox.forward(owner, message):
                 self._record_missing(pending, owner)
-        if self._stopped:
+        if self.stopped:
             del self._pending[pending.number]
         elif not self._finish(pending):
             pending.timer = StallTolerantTimer(self._clock, self._limits.gather_timeout_s, self._time_out, pending)
@@ -205,7 +205,7 @@ class ClusterQueries:
 
     def stop(self) -> None:
         """Drop all pending queries at shutdown. Later questions are still sent, but their answers are ignored."""
-        self._stopped = True
+        self.stopped = True
         self.clear()
 
     # ---- one query

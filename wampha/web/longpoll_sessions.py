@@ -142,7 +142,7 @@ class LongPollSessions:
         """Stop waiting for the reply to a forwarded request."""
         self._requests.pop(request.number, None)
 
-    def _end(self, request: _ForwardedRequest, problem: str) -> None:
+    def _end(self, request: _ForwardedRequest, problem: str | None) -> None:
         if self._requests.pop(request.number, None) is not None:
             request.on_reply(LongPollReply(request.number, problem), lambda _: None)
 
@@ -151,11 +151,16 @@ class LongPollSessions:
             self._timer = self._reactor.callLater(_CHECK_S, self._fail_orphans)
 
     def _fail_orphans(self) -> None:
-        """Fail each pending request whose target node has died, or that this node's former incarnation sent."""
+        """Fail each pending request whose target node has died, or that this node's former incarnation sent.
+
+        If this node has stopped, no reply will come. A `receive` then gets an empty response, and is repeated.
+        """
         self._timer = None
         for request in list(self._requests.values()):
             if request.session.owner not in self._ledger.tables.up or request.asker != self._ledger.owner:
                 self._end(request, UNREACHABLE)
+            elif self._cluster_queries.stopped:
+                self._end(request, None if request.step == "receive" else UNREACHABLE)
         self._schedule_check()
 
     def query(

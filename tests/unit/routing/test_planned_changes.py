@@ -250,6 +250,15 @@ def test_a_drain_lifts_the_rate_limit_for_input_that_outlasts_answer_s() -> None
     assert "input_discarded" in [kind for kind, _ in node.audit]
 
 
+def test_a_session_is_found_although_a_node_on_its_way_has_left() -> None:
+    cluster = Cluster("a", "b", "c", "d", resumption=RULES)
+    peer = joined(cluster["a"])
+    for name in "bcd":
+        peer = moved(cluster, name, peer)
+    cluster.die("c")
+    assert moved(cluster, "a", peer).session == peer.session
+
+
 # ---- a client resumes while its earlier input waits
 
 

@@ -180,3 +180,12 @@ def test_a_session_id_is_valid_only_at_its_path() -> None:
     elsewhere = balanced.sites["b"].sessions
     assert elsewhere is not None
     assert elsewhere.find("/lp", "77-abc") is None
+
+
+def test_a_node_that_stops_releases_the_polls_that_it_has_forwarded() -> None:
+    balanced = Balanced()
+    waiting = balanced.client.begin("receive")
+    balanced.settle()
+    balanced.cluster["b"].router.close()
+    balanced.sites["b"].bench.pass_time(1.1)
+    assert waiting.answer().status == 204

@@ -56,6 +56,7 @@ class Takeover:
     hello: Any
     realm: Realm
     owner: Owner  # the node that is being asked for the session
+    moved_to: Owner | None  # the node that it once migrated to from here, unless that node was asked already
     resumption: Resumption = attrs.field(init=False)  # unset until the old node has described the session
     hops: int = 1
     waiting: int = 0  # subscriptions and registrations that the cluster has not decided yet
@@ -98,13 +99,15 @@ class Takeovers:
 
     def begin(self, connection: Connection, hello: Any, realm: Realm, moved_to: Owner | None) -> None:
         """Start to fetch the session from its node. Raise SessionRefused now, or resume or refuse the client later."""
-        owner = moved_to or self._find_node(home_of(hello.resume_token))
-        if owner is None or owner == self._ledger.owner:
+        owner = self._find_node(home_of(hello.resume_token))
+        if owner in (None, self._ledger.owner):  # otherwise the token is newer than this node's own record
+            owner, moved_to = moved_to, None
+        if owner is None:
             self._counters.add("resumptions_refused")
             raise no_such_session()
         if hello.resume_session in self._takeovers or len(self._takeovers) >= _ARRIVALS_MAX:
             raise SessionUnavailable(Unavailable.uri, _TRY_AGAIN)
-        takeover = Takeover(connection, hello, realm, owner)
+        takeover = Takeover(connection, hello, realm, owner, moved_to)
         self._takeovers[hello.resume_session] = takeover
         try:
             self._look_for(takeover)
@@ -141,17 +144,23 @@ class Takeovers:
             takeover.timer = StallTolerantTimer(self._clock, self._decide_timeout_s, self._fail, takeover)
             wanted = partial(self._wanted, takeover)
             self._flush_barrier.wait(wanted, partial(self._adopt, takeover, answer.session_state))
-        elif answer.elsewhere in (None, self._ledger.owner) or takeover.hops >= _HOPS_MAX:
+        else:
+            self._follow(takeover, answer.elsewhere)
+
+    def _follow(self, takeover: Takeover, owner: Owner | None) -> None:
+        """Ask the next node, because the last one said that the session has migrated to `owner`, or is unknown."""
+        if owner in (None, self._ledger.owner):
+            owner, takeover.moved_to = takeover.moved_to, None
+        if owner is None or takeover.hops >= _HOPS_MAX:
             self._counters.add("resumptions_refused")
             self._refuse(takeover, no_such_session())
-        else:
-            assert answer.elsewhere is not None
-            takeover.owner = answer.elsewhere
-            takeover.hops += 1
-            try:
-                self._look_for(takeover)
-            except Unavailable as error:
-                self._refuse(takeover, SessionUnavailable(error.uri, error.message))
+            return
+        takeover.owner = owner
+        takeover.hops += 1
+        try:
+            self._look_for(takeover)
+        except Unavailable as error:
+            self._refuse(takeover, SessionUnavailable(error.uri, error.message))
 
     def _ask(self, takeover: Takeover, question: Question, then: Callable[[Takeover, Any], None]) -> None:
         """Ask the old node until it answers, because it may be paused. Fail the takeover if that node dies."""

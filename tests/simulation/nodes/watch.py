@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 DIGEST_EVERY = 16  # entries
 BOUNDS_EVERY = 10  # looks
+STANDALONE = {"cluster": None, "term": 0}  # the status of a standalone node lacks these keys
 TRANSPORT_BYTES_MAX = 2 * 1024 * 1024  # Twisted's 64 KiB, one piece of a link's queue, and one turn's writes
 
 
@@ -101,7 +102,7 @@ class Watch:
     def look(self) -> None:
         """Check invariants 1-3, and that only one cluster serves at a time (rule 54)."""
         world = self._world
-        statuses = [(host, host.node.ledger.status()) for host in world.hosts.values() if host.running]
+        statuses = [(host, STANDALONE | host.node.ledger.status()) for host in world.hosts.values() if host.running]
         served = {status["cluster"] for _, status in statuses if status["serving"]}
         if len(served) > 1:
             world.violated("state", f"{len(served)} clusters are served at once")

@@ -157,6 +157,7 @@ class FakeLedger:
         self.owner = owner
         self.events = events
         self.machine = Machine(counters)
+        self.machine.report_for(owner.name)
         self.queue: deque[tuple[Command, Callable[[Outcome], None]]] = deque()
         self.proposed: list[Command] = []
         self.hold = False

@@ -9,6 +9,7 @@ import pytest
 
 from bench.errors import BenchError
 from bench.pair import interval, run
+from bench.routers import describe_python
 
 
 def test_the_interval_of_a_median_holds_the_true_one_in_nineteen_of_twenty_draws() -> None:
@@ -33,3 +34,17 @@ def test_an_unknown_case_is_refused_with_those_that_there_are() -> None:
 def test_a_folder_that_is_no_checkout_is_not_measured_as_if_it_were_one(tmp_path: Path) -> None:
     with pytest.raises(BenchError, match="is no checkout of wampha"):
         run([str(tmp_path)])
+
+
+@pytest.mark.parametrize(
+    ("build", "is_optimized"),
+    [("/usr '--enable-shared'", True), ("/usr/local '--enable-optimizations'", True), ("/opt/pyenv '--x'", False)],
+)
+def test_an_unoptimized_python_causes_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], build: str, is_optimized: bool
+) -> None:
+    python = tmp_path / "python"
+    python.write_text(f'#!/bin/sh\n[ "$1" = --version ] && echo Python 3.11.2 || echo "{build}"\n')
+    python.chmod(0o755)
+    assert describe_python(python) == f"Python 3.11.2 ({'' if is_optimized else 'un'}optimized build)"
+    assert ("without --enable-optimizations" in capsys.readouterr().err) != is_optimized

@@ -289,7 +289,7 @@ class Router:
         self.session_manager.fenced(answers, reason)
 
     def ticked(self) -> None:
-        """Run the periodic work of all routing parts, such as retries and timeouts, every 50-100 ms (rule 33)."""
+        """Run the retries and timeouts of all routing parts: every 50-100 ms, or 0.8 s if idle (rule 33)."""
         self._rows.ticked()
         self.singletons.ticked()
         self._session_updates.on_tick()

@@ -22,6 +22,10 @@ _FULL: Final = {  # by the exhausted resource
     "connections": "rejecting new clients: limits.connections_max is reached; raise it or add nodes",
 }
 _DRAINED: Final = "drained by an operator; take it back in the dashboard or with `wampha take-back`"
+_DISK_NOTES: Final = {  # by the kind of problem
+    "journal_unwritable": "the disk of node.data_dir is full, slow or failing; see `wampha status`",
+    "journal_damaged": "the journal in node.data_dir was damaged; see `wampha status`",
+}
 _STOPPING: Final = (Stage.DRAINING.value, Stage.LEAVING.value)
 
 
@@ -49,6 +53,14 @@ def checks(status: Status) -> list[Check]:
         "listening": not (status["listening"] or drained) and "the client ports are not open",
     }
     return [Check(name, reason or None) for name, reason in failures.items()]
+
+
+def storage_notes(status: Status) -> list[str]:
+    """Say whose stored data founded the cluster, and if the disk fails. The texts name no path, so they are public."""
+    notes = [_DISK_NOTES[each["kind"]] for each in status.get("problems", ()) if each["kind"] in _DISK_NOTES]
+    if founder := status.get("data_from"):
+        notes.append(f"the cluster was founded with the stored data of {founder}")
+    return notes
 
 
 # ---- one node

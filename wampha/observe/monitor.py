@@ -27,7 +27,7 @@ from wampha.errors import StartError
 from wampha.metrics import Counters, Distribution
 from wampha.observe.cluster_status import ClusterStatus
 from wampha.observe.drains import Drains
-from wampha.observe.health import Check, checks, cluster_problems, with_problems
+from wampha.observe.health import Check, checks, cluster_problems, storage_notes, with_problems
 from wampha.observe.history import History
 from wampha.observe.history_file import HistoryFile
 from wampha.observe.http import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
@@ -197,10 +197,10 @@ class Monitor:
     def _public_routes(self) -> Routes:
         """Return the routes that never need a login: the dashboard's files, the health checks and the metrics."""
         handlers: dict[str, Handler] = {
-            "/livez": _health(list),
-            "/startupz": _health(list),
-            "/readyz": _health(lambda: checks(self._node.status())),
-            "/healthz": _health(lambda: checks(self._node.status())),
+            "/livez": _on_liveness,
+            "/startupz": _on_liveness,
+            "/readyz": self._on_readiness,
+            "/healthz": self._on_readiness,
             "/metrics": self._on_metrics,
         }
         return {**routes(), **{path: {"GET": handler} for path, handler in handlers.items()}}
@@ -282,6 +282,10 @@ class Monitor:
     def _expose(self, scrapes: list[tuple[str, Respond]], reading: Reading) -> None:
         self._clock.call_later(0, _encode, Exposition(reading), scrapes)  # encode in a separate event-loop iteration
 
+    def _on_readiness(self, request: HttpRequest, respond: Respond) -> None:
+        status = self._node.status()
+        respond(_health(request, checks(status), storage_notes(status)))
+
     def _on_status(self, request: HttpRequest, respond: Respond) -> None:
         self._cluster_status.ask(lambda status: respond(json(_with_diagnosis(status))))
 
@@ -298,13 +302,13 @@ def _encode(exposition: Exposition, scrapes: list[tuple[str, Respond]]) -> None:
         respond(responses[accept])
 
 
-def _health(run_checks: Callable[[], list[Check]]) -> Handler:
-    def handle(request: HttpRequest, respond: Respond) -> None:
-        results = run_checks()
-        status = 200 if all(check.ok for check in results) else HTTPStatus.SERVICE_UNAVAILABLE
-        if "verbose" in request.query:
-            respond(json(checks_as_json(results), status))
-        else:
-            respond(text(checks_as_text(results), status))
+def _on_liveness(request: HttpRequest, respond: Respond) -> None:
+    respond(_health(request, [], []))
 
-    return handle
+
+def _health(request: HttpRequest, results: list[Check], notes: list[str]) -> HttpResponse:
+    """Build a health check's response. Only the verbose form shows `notes`, which do not affect the result."""
+    status = 200 if all(check.ok for check in results) else HTTPStatus.SERVICE_UNAVAILABLE
+    if "verbose" in request.query:
+        return json({**checks_as_json(results), **({"notes": notes} if notes else {})}, status)
+    return text(checks_as_text(results), status)

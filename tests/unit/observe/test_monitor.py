@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.core import Node
 from wampha.observe import monitor
-from wampha.observe.health import checks, with_problems
+from wampha.observe.health import checks, storage_notes, with_problems
 from wampha.observe.http import HttpRequest
 from wampha.observe.monitor import checks_as_json, checks_as_text
 
@@ -103,3 +103,10 @@ def test_concurrent_scrapes_share_a_few_readings_per_second(monkeypatch: pytest.
     assert len(bodies) == 1000
     assert bodies[:2] == [b"1 for text", b"2 for json"]  # a request during a reading gets the next one
     assert len(readings) <= 21
+
+
+def test_a_failing_disk_and_the_origin_of_the_data_are_notes_without_paths() -> None:
+    problems = [{"kind": "journal_unwritable", "message": "cannot write /data"}, {"kind": "full", "message": "full"}]
+    disk, origin = storage_notes({**READY, "problems": problems, "data_from": "b"})
+    assert "full, slow or failing" in disk and "/data" not in disk and origin.endswith("stored data of b")
+    assert storage_notes(READY) == []

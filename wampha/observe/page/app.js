@@ -40,7 +40,9 @@ function render(overview) {
   const names = nodes.map((node) => node.name);
   const absent = [...new Set([...overview.voters, ...overview.missing])].filter((name) => !names.includes(name)).sort();
   for (const name of [...overview.voters, ...names]) colourOf(name);
-  $("cluster").textContent = overview.cluster ? `cluster ${overview.cluster}` : `standalone node ${overview.node}`;
+  const founder = nodes.find((node) => node.data_from)?.data_from;
+  const origin = founder ? `, founded with the stored data of ${founder}` : "";
+  $("cluster").textContent = overview.cluster ? `cluster ${overview.cluster}${origin}` : `standalone node ${overview.node}`;
   renderProblems(overview, nodes, absent);
   renderFigures(nodes, absent);
   renderCharts(nodes, overview.at_ms);

@@ -20,6 +20,7 @@ from tests.support.wampclient import (
     ERROR,
     EVENT,
     GOODBYE,
+    INTERRUPT,
     INVOCATION,
     PUBLISH,
     REGISTER,
@@ -36,7 +37,6 @@ TICK_S: Final = 0.02  # longest wait for a message before the client checks for 
 AGAIN_S: Final = 0.1  # between attempts to join
 ANSWER_S: Final = 30.0  # timeout for an answer at the end of a run; a call ends within seconds after any failure
 LATE_S: Final = 1.5  # time for the last messages to arrive
-_INTERRUPT: Final = 69
 _REPLY: Final = {SUBSCRIBE: 33, UNSUBSCRIBE: 35, REGISTER: 65, UNREGISTER: 67, CALL: RESULT, PUBLISH: 17}
 _NAMES: Final = {
     SUBSCRIBE: "subscribe",
@@ -159,7 +159,7 @@ class RandomClient(threading.Thread):
         elif message[0] == GOODBYE:
             self._ended(h.GOODBYE, message[2])
             return GOODBYE
-        elif message[0] != _INTERRUPT:  # it follows a lost link; this client has already answered the invocation
+        elif message[0] != INTERRUPT:  # it follows a lost link; this client has already answered the invocation
             self._answered(message, now)
         return None
 

@@ -27,11 +27,12 @@ class Setup(NamedTuple):
     name: str
     workers: int
     realm: str  # of the load
+    data_dir: bool = False
 
 
 SETUPS: Final = (
     Setup("workers", workers=2, realm="tenants.acme"),
-    Setup("disk", workers=1, realm="tenants.acme"),
+    Setup("disk", workers=1, realm="tenants.acme", data_dir=True),
     Setup("fixed-realm", workers=1, realm="shop"),
 )
 
@@ -99,7 +100,7 @@ class FeatureCluster(Cluster):
         cluster = self.cluster_settings(name)
         cluster["tls"] = {"certificate": f"{name}.pem", "key": f"{name}.key", "ca": "node-ca.pem"}
         del cluster["secret"]  # so links prove that the certificates are used
-        own = {"workers": setup.workers} if setup.workers > 1 else {"data_dir": f"data-{name}"}
+        own = {"workers": setup.workers, "data_dir": f"data-{name}" if setup.data_dir else None}
         backend = {"class": "backend.Hosted", "realm": setup.realm, "role": "anonymous"}
         return {
             "node": {"name": name, "drain": {"spread_s": 1}, **own},

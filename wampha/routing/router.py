@@ -32,7 +32,7 @@ from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_manager import SessionManager
 from wampha.routing.singletons import Singletons
 from wampha.routing.traffic_meter import TrafficMeter
-from wampha.state.changes import CookieForgotten, NodeGone
+from wampha.state.changes import CookieForgotten, NodeGone, RegistrationRemoved
 from wampha.state.commands import Owner
 
 _SESSION_ENDING_CHANGES: Final = frozenset((NodeGone, CookieForgotten))
@@ -228,14 +228,18 @@ class Router:
             realm.subscriptions.on_clustered()
 
     def applied(self, changes: Sequence[Any]) -> None:
-        if not _SESSION_ENDING_CHANGES.isdisjoint(map(type, changes)):  # a fast check, since a batch can be very large
+        kinds = set(map(type, changes))  # for fast checks, since a batch can be very large
+        if not kinds.isdisjoint(_SESSION_ENDING_CHANGES):
             for change in changes:
                 if type(change) is NodeGone:
                     self._relay.lost(change.owner)
                     self.session_manager.node_gone(change.owner)
                 elif type(change) is CookieForgotten:
                     self.session_manager.logged_out(change.digest)
-        with self._call_holds.applying(changes):
+        if RegistrationRemoved in kinds:
+            with self._call_holds.applying(changes):
+                self._rows.applied(changes)
+        else:
             self._rows.applied(changes)
         self._session_registry.applied(changes)
         self._meta.applied(changes)

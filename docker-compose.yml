@@ -6,6 +6,8 @@
 # 127.0.0.1:9181 ... 9183  each node's dashboard, health and metrics
 # 127.0.0.1:9090  Prometheus        127.0.0.1:3000  Grafana (no login)        127.0.0.1:8404  HAProxy statistics
 #
+# The nodes keep retained events and event history in volumes. `docker compose down --volumes` deletes them.
+#
 # The default cluster secret is only for testing. Set your own: WAMPHA_SECRET=$(openssl rand -hex 32) docker compose up ...
 name: wampha
 
@@ -16,7 +18,6 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   tmpfs: ["/run/wampha:mode=1777"]
-  volumes: ["./packaging/compose/node.yaml:/etc/wampha/config.yaml:ro"]
   stop_grace_period: 30s
   restart: unless-stopped
 
@@ -28,18 +29,21 @@ services:
       NODE: node-0
       ADVERTISE: node-0:8071
       SECRET: ${WAMPHA_SECRET:-only-for-trying-out-on-one-machine}
+    volumes: [&configuration "./packaging/compose/node.yaml:/etc/wampha/config.yaml:ro", "data-0:/var/lib/wampha"]
     ports: ["127.0.0.1:9181:9180"]
 
   node-1:
     <<: *node
     hostname: node-1
     environment: {<<: *environment, NODE: node-1, ADVERTISE: "node-1:8071"}
+    volumes: [*configuration, "data-1:/var/lib/wampha"]
     ports: ["127.0.0.1:9182:9180"]
 
   node-2:
     <<: *node
     hostname: node-2
     environment: {<<: *environment, NODE: node-2, ADVERTISE: "node-2:8071"}
+    volumes: [*configuration, "data-2:/var/lib/wampha"]
     ports: ["127.0.0.1:9183:9180"]
 
   balancer:
@@ -68,3 +72,8 @@ services:
       - ./helm/wampha/files/dashboard.json:/etc/dashboards/wampha.json:ro
     ports: ["127.0.0.1:3000:3000"]
     restart: unless-stopped
+
+volumes:
+  data-0:
+  data-1:
+  data-2:

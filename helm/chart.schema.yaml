@@ -51,6 +51,11 @@ properties:
     properties:
       replicas: {enum: [1, 3, 5]}
       resources: *resources
+  persistence:
+    properties:
+      enabled: *flag
+      size: {type: string, pattern: "^[1-9][0-9]*(\\.[0-9]+)?[MGT]i?$"}
+      storageClass: *secret
   observers:
     properties:
       replicas: {type: integer, minimum: 0, maximum: 100}

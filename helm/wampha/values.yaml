@@ -32,6 +32,15 @@ voters:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}
 
+persistence:
+  # Give each voter a volume, so that retained events, histories and login cookies survive a stop of all pods. An
+  # existing release needs the steps in "Persistence" in the README
+  enabled: false
+  # Size of each volume. Allow five times the stored data
+  size: 2Gi
+  # StorageClass of the volumes. Default: the cluster's default class
+  storageClass: ""
+
 observers:
   # Number of non-voting nodes
   replicas: 0

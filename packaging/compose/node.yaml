@@ -3,6 +3,7 @@
 node:
   name: {env: NODE}
   run_dir: /run/wampha
+  data_dir: /var/lib/wampha
 
 cluster:
   name: compose

@@ -154,7 +154,7 @@ def lay_accounts(folder: Path) -> None:
     )
     (etc / "group").write_text(f"root:x:0:\nwampha:x:{USER}:\n")
     (etc / "nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files dns\n")
-    for name in ("tmp", "run/wampha"):  # a tmpfs that is mounted there gets the same mode
+    for name in ("tmp", "run/wampha", "var/lib/wampha"):  # a tmpfs or a new volume there gets the same mode
         (folder / name).mkdir(parents=True)
         (folder / name).chmod(0o1777)
 

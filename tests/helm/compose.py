@@ -1,5 +1,7 @@
 """Run docker-compose.yml with `docker compose`, and check that clients keep working while nodes die and restart.
 
+Then `docker compose down` and `up` must keep the retained events.
+
     python -m tests.helm.compose [--engine FOLDER]
 
 It uses this machine's `docker`. With --engine it builds a Docker engine and substitute images from Debian packages in
@@ -20,8 +22,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.helm.engine import ROOT, STAND_INS, Engine
-from tests.support.nodes import error_lines, eventually
-from tests.support.wampclient import ConnectionEndedError, Session
+from tests.support.nodes import error_lines, eventually, serves
+from tests.support.wampclient import EVENT, ConnectionEndedError, Session
 from tests.support.web import ask
 
 NODES: Final = ("node-0", "node-1", "node-2")
@@ -80,6 +82,28 @@ def play(docker: Docker, inside: Callable[[], Any], tell: Callable[[str], None])
         answered = sum(caller.answered for caller in callers)
         tell(f"{answered} calls answered; {again} times a client came back, after {worst:.1f} s at most")
         assert again > 0 and worst < PAUSE_MAX_S
+    _check_logs(docker)
+
+
+def down_and_up(docker: Docker, inside: Callable[[], Any], tell: Callable[[str], None]) -> None:
+    """Remove all containers and create new ones. A retained event must survive."""
+    with inside(), _session() as session:
+        session.publish("test.kept", ["before"], retain=True)
+    docker("compose", "down")
+    docker("compose", "up", "--wait", *SERVICES)
+    with inside(), _session() as session:
+        session.subscribe("test.kept", get_retained=True)
+        assert session.next(EVENT)[4] == ["before"]
+    tell("docker compose down, docker compose up: the retained event is there")
+    _check_logs(docker)
+
+
+def _session() -> Session:
+    eventually(lambda: all(map(_is_ready, NODES)) and serves(BALANCER), PATIENCE_S, "a session through the balancer")
+    return Session(BALANCER)
+
+
+def _check_logs(docker: Docker) -> None:
     for name in NODES:
         errors = error_lines(docker("compose", "logs", "--no-log-prefix", name))
         assert errors == [], (name, errors)
@@ -159,6 +183,7 @@ def main() -> int:
         tell(f"Docker {json.loads(versions[0])}, compose {versions[1].strip()}")
         stack.callback(docker, "compose", "down", "--volumes")
         play(docker, inside, tell)
+        down_and_up(docker, inside, tell)
     return 0
 
 

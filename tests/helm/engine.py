@@ -115,7 +115,9 @@ class Engine:
         with tempfile.TemporaryDirectory(dir=self._folder) as folder:
             tree = Path(folder, "tree")
             _debootstrap(suite, packages, tree)
-            shutil.copy(_CERTIFICATES, tree / _CERTIFICATES.removeprefix("/"))
+            certificates = tree / _CERTIFICATES.removeprefix("/")
+            certificates.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(_CERTIFICATES, certificates)
             (tree / "etc/pip.conf").write_text(f"[global]\ncert = {_CERTIFICATES}\n")
             archive = Path(folder, "tree.tar")
             subprocess.run(["tar", "-C", str(tree), "-cf", str(archive), "."], check=True)

@@ -19,7 +19,7 @@ from tests.helm.agent import Agent, Pod
 from tests.helm.apiserver import ApiServer
 from tests.helm.balancer import Balancer, Target
 from tests.helm.containers import Network
-from tests.helm.store import PODS, SERVICES, STATEFUL_SETS, Key, Object, Store, is_ready, selects
+from tests.helm.store import PODS, SERVICES, STATEFUL_SETS, Key, Object, Store, is_ready, now, selects
 from tests.helm.workloads import StatefulSets
 
 NAMESPACE: Final = "test"
@@ -109,6 +109,18 @@ class Kubernetes:
     def delete_pod(self, name: str) -> None:
         """Delete a pod like `kubectl delete pod`, without waiting."""
         assert self.store.delete(Key(*PODS, NAMESPACE, name), graceful=True), name
+
+    def orphan(self, name: str) -> None:
+        """Delete a StatefulSet but not its pods, like `kubectl delete statefulset --cascade=orphan`."""
+        key = Key(*STATEFUL_SETS, NAMESPACE, name)
+        self.store.update(key, lambda found: found["metadata"].update(deletionTimestamp=now()))
+        time.sleep(LAG_S)  # the controller must notice that first, or it would adopt the pods again
+        for pod in self.pods():
+            if name_of(pod).rpartition("-")[0] == name:
+                self.store.update(
+                    Key(*PODS, NAMESPACE, name_of(pod)), lambda each: each["metadata"].pop("ownerReferences")
+                )
+        assert self.store.delete(key), name
 
     def scale(self, name: str, replicas: int) -> None:
         """Set a StatefulSet's replica count, as an autoscaler does."""

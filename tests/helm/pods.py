@@ -46,7 +46,7 @@ def lay_out(objects: list[Object], template: Object, folder: Path, foreign: dict
     for mount in container["volumeMounts"]:
         place = folder / mount["mountPath"].removeprefix("/")
         place.mkdir(parents=True, exist_ok=True)
-        for name, content in _files(objects, volumes[mount["name"]], foreign).items():
+        for name, content in _files(objects, volumes.get(mount["name"], {}), foreign).items():
             (place / name).write_bytes(content)
             (place / name).chmod(0o640)
 

@@ -36,10 +36,12 @@ class Release:
         self.revision = 1
         self._config.install(chart, RELEASE, values, wait="watcher", timeout=WAIT_S)
 
-    def upgrade(self, chart: Path, values: dict[str, Any]) -> None:
-        """Run `helm upgrade --wait` with only these values; earlier ones are not reused."""
+    def upgrade(self, chart: Path, values: dict[str, Any], *, wait: bool = True) -> str:
+        """Run `helm upgrade` with only these values, and return its notes. Earlier values are not reused."""
+        strategy = "watcher" if wait else "hookOnly"
+        made = self._config.upgrade(chart, RELEASE, values, reset_values=True, wait=strategy, timeout=WAIT_S)
         self.revision += 1
-        self._config.upgrade(chart, RELEASE, values, reset_values=True, wait="watcher", timeout=WAIT_S)
+        return str(made["notes"])
 
     def rollback(self, revision: int) -> None:
         """`helm rollback --wait`."""

@@ -27,6 +27,7 @@ class Key:
 
 
 PODS: Final = ("", "pods")
+CLAIMS: Final = ("", "persistentvolumeclaims")
 SERVICES: Final = ("", "services")
 STATEFUL_SETS: Final = ("apps", "statefulsets")
 

@@ -47,8 +47,15 @@ def test_the_configuration_fits_each_of_three_nodes() -> None:
 
 def test_every_mounted_file_is_there() -> None:
     mounts = [mount for service in COMPOSE["services"].values() for mount in service.get("volumes", [])]
-    assert len(mounts) == 8
-    assert [mount for mount in mounts if not (ROOT / mount.split(":")[0]).exists()] == []
+    files = [mount for mount in mounts if mount.startswith("./")]
+    assert len(files) == 8
+    assert [mount for mount in files if not (ROOT / mount.split(":")[0]).exists()] == []
+
+
+def test_each_node_has_its_own_volume_for_its_data() -> None:
+    data_dir = load(FOLDER / "node.yaml", environment("node-0")).node.data_dir
+    mounts = [service["volumes"][1] for service in NODES.values()]
+    assert mounts == [f"{volume}:{data_dir}" for volume in COMPOSE["volumes"]]
 
 
 def test_alerts_are_those_of_the_chart() -> None:
@@ -105,6 +112,7 @@ def nodes(image: str, network: Network) -> Iterator[dict[str, Container]]:
             *(name, image, "--read-only", "--read-only-tmpfs=false"),
             *("--cap-drop=all", "--security-opt=no-new-privileges"),
             *("--tmpfs", service["tmpfs"][0], "--volume", mount, *variables),
+            *("--tmpfs", service["volumes"][1].split(":")[1]),  # a volume would outlive the test
         )
     yield running
     logs = {name: node.logs() for name, node in running.items()}

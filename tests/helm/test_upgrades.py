@@ -11,7 +11,7 @@ from cryptography import x509
 
 from tests.helm.charts import NAMESPACE, RELEASE, Refused, render
 from tests.helm.lookups import OLDEST, cluster
-from tests.helm.pods import Object, find, of_kind
+from tests.helm.pods import Object, configuration, find, of_kind
 
 ACCOUNT: Final[Object] = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
 
@@ -184,3 +184,27 @@ def test_pre_stop_replaces_min_ready_seconds_on_older_kubernetes(version: str, w
 def test_a_newer_kubernetes_replaces_no_pod_that_has_the_defaults() -> None:
     old, new = (of_kind(upgrade({}, [], version), "StatefulSet") for version in ("v1.33.0", "v1.34.0"))
     assert old[0]["spec"]["template"] == new[0]["spec"]["template"]
+
+
+STORED: Final[dict[str, Any]] = {"persistence": {"enabled": True}}
+
+
+@pytest.mark.parametrize(
+    ("before", "after"), [({}, STORED), (STORED, {}), (STORED, {"persistence": {"enabled": True, "size": "5Gi"}})]
+)
+def test_a_change_of_the_volumes_is_refused_while_the_stateful_set_exists(
+    before: dict[str, Any], after: dict[str, Any]
+) -> None:
+    with pytest.raises(Refused, match=r"kubectl delete statefulset router-wampha --namespace infra --cascade=orphan"):
+        upgrade(after, of_kind(render(before), "StatefulSet"))
+
+
+def test_only_voters_get_persistent_volumes_and_an_upgrade_keeps_them() -> None:
+    before = find(render(STORED), "StatefulSet", "router-wampha")
+    after = upgrade({**STORED, "commonLabels": {"team": "a"}, "observers": {"replicas": 1}}, [before])
+    voters, observers = (find(after, "StatefulSet", f"router-wampha{end}")["spec"] for end in ("", "-observer"))
+    (claim,) = voters["volumeClaimTemplates"]
+    assert [claim] == before["spec"]["volumeClaimTemplates"] and "volumeClaimTemplates" not in observers
+    mount = {"name": claim["metadata"]["name"], "mountPath": configuration(after)["node"]["data_dir"]}
+    assert all(mount in each["template"]["spec"]["containers"][0]["volumeMounts"] for each in (voters, observers))
+    assert {"name": mount["name"], "emptyDir": {}} in observers["template"]["spec"]["volumes"]

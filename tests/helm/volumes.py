@@ -1,4 +1,4 @@
-"""Provide the environment and volumes of a pod's containers: configuration, secrets and scratch space."""
+"""Provide the environment and volumes of a pod's containers: configuration, secrets, scratch space and claims."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from tests.helm.store import Key, Object, Store
+from tests.helm.store import CLAIMS, Key, Object, Store
 
 _numbers: Final = itertools.count()
 
@@ -53,10 +53,10 @@ class Volumes:
         self._folder.mkdir(parents=True, exist_ok=True)
         self._folder.chmod(folder_mode)
         for name, volume in self._volumes.items():
-            place = self._folder / name
+            place = self._place(name)
             place.mkdir(exist_ok=True)
-            if "emptyDir" in volume:
-                place.chmod(0o2777)
+            if _is_writable(volume):
+                place.chmod(0o2777 if "emptyDir" in volume else 0o2770)  # only `fsGroup` opens a claim to the pod
                 os.chown(place, 0, self._group())
             else:
                 self._update(name, volume)
@@ -64,7 +64,7 @@ class Volumes:
     def refresh(self) -> None:
         """Update the volumes as a kubelet does. A volume whose source was deleted keeps its content."""
         for name, volume in self._volumes.items():
-            if "emptyDir" not in volume:
+            if not _is_writable(volume):
                 with contextlib.suppress(Missing):
                     self._update(name, volume)
 
@@ -79,15 +79,24 @@ class Volumes:
         """Return the container's mounts as options for `podman run`."""
         found = []
         for mount in container.get("volumeMounts", []):
-            source = self._folder / mount["name"]
+            source = self._place(mount["name"])
             if mount.get("subPath"):
                 source = (source / mount["subPath"]).resolve()
-            scratch = "emptyDir" in self._volumes[mount["name"]] and not mount.get("readOnly")
-            found += ["--volume", f"{source}:{mount['mountPath']}:{'rw' if scratch else 'ro'}"]
+            writable = _is_writable(self._volumes[mount["name"]]) and not mount.get("readOnly")
+            found += ["--volume", f"{source}:{mount['mountPath']}:{'rw' if writable else 'ro'}"]
         return found
 
     def remove(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)
+
+    def _place(self, name: str) -> Path:
+        """Return a volume's directory. That of a claim lies beside the pod's directory, and outlives it."""
+        if source := self._volumes[name].get("persistentVolumeClaim"):
+            claim = self._store.get(Key(*CLAIMS, self._namespace, source["claimName"]))
+            if claim is None:
+                raise Missing(f"the claim {source['claimName']!r} is not there")
+            return self._folder.with_name(claim["metadata"]["uid"])
+        return self._folder / name
 
     def _group(self) -> int:
         group: int = self._pod["spec"].get("securityContext", {}).get("fsGroup", 0)
@@ -132,6 +141,10 @@ class Volumes:
                 (place / name).symlink_to(f"..data/{name}")
         if former:
             shutil.rmtree(former)
+
+
+def _is_writable(volume: Object) -> bool:
+    return "emptyDir" in volume or "persistentVolumeClaim" in volume
 
 
 def environment(store: Store, pod: Object, container: Object, address: str) -> dict[str, str]:

@@ -3,6 +3,8 @@
 It creates missing pods at once (`podManagementPolicy: Parallel`). An update replaces one pod at a time, from the
 highest ordinal down. It continues when that pod is Ready, and never checks the lower ones. Like the oldest Kubernetes
 that the chart allows, it ignores `minReadySeconds`, which applies from 1.34 on.
+
+A set adopts orphaned pods. An adopted pod that lacks one of the set's claims blocks the update and all higher ordinals.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ import threading
 import time
 from typing import Final
 
-from tests.helm.store import PODS, STATEFUL_SETS, Key, Object, Store, is_ready
+from tests.helm.store import CLAIMS, PODS, STATEFUL_SETS, Key, Object, Store, is_ready, selects
 
 LOOK_S: Final = 0.1
 _REVISION: Final = "controller-revision-hash"
@@ -46,7 +48,8 @@ class StatefulSets:
             while not self._ending.wait(LOOK_S):
                 sets = self._store.list(*STATEFUL_SETS)
                 for each in sets:
-                    self._reconcile(each)
+                    if not _ends(each):
+                        self._reconcile(each)
                 self._collect({each["metadata"]["uid"] for each in sets})
         except BaseException as failure:
             self._failure = failure
@@ -61,16 +64,26 @@ class StatefulSets:
     def _reconcile(self, workload: Object) -> None:
         spec, revision = workload["spec"], revision_of(workload)
         replicas = spec.get("replicas", 1)
+        self._adopt(workload)
         pods = {ordinal_of(pod): pod for pod in self._pods_of(workload)}
         for ordinal in range(replicas):
             if ordinal not in pods:
                 self._create(workload, ordinal, revision)
+            elif any(volume not in pods[ordinal]["spec"]["volumes"] for volume in _claimed(workload, ordinal)):
+                return
         for ordinal, pod in pods.items():
             if ordinal >= replicas:
                 self._delete(pod)
         if len(pods) == replicas and all(ordinal < replicas for ordinal in pods):
             self._roll(workload, pods, revision)
         self._report(workload, list(pods.values()), revision)
+
+    def _adopt(self, workload: Object) -> None:
+        for pod in self._store.list(*PODS):
+            meta = pod["metadata"]
+            if not meta.get("ownerReferences") and selects(workload["spec"].get("selector"), pod):
+                key = Key(*PODS, meta["namespace"], meta["name"])
+                self._store.update(key, lambda found: found["metadata"].update(ownerReferences=[_owner(workload)]))
 
     def _roll(self, workload: Object, pods: dict[int, Object], revision: str) -> None:
         strategy = workload["spec"].get("updateStrategy", {})
@@ -103,7 +116,6 @@ class StatefulSets:
 
     def _create(self, workload: Object, ordinal: int, revision: str) -> None:
         meta, spec = workload["metadata"], workload["spec"]
-        assert not spec.get("volumeClaimTemplates"), "this toy has no persistent volumes"
         template, name = copy.deepcopy(spec["template"]), f"{meta['name']}-{ordinal}"
         labels = {
             **template["metadata"].get("labels", {}),
@@ -111,11 +123,13 @@ class StatefulSets:
             "statefulset.kubernetes.io/pod-name": name,
             "apps.kubernetes.io/pod-index": str(ordinal),
         }
-        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": meta["name"], "uid": meta["uid"]}
+        for volume, claim in zip(_claimed(workload, ordinal), spec.get("volumeClaimTemplates", []), strict=True):
+            self._store.create(Key(*CLAIMS, meta["namespace"], volume["persistentVolumeClaim"]["claimName"]), claim)
+            template["spec"].setdefault("volumes", []).append(volume)
         pod = {
             "apiVersion": "v1",
             "kind": "Pod",
-            "metadata": {**template["metadata"], "labels": labels, "ownerReferences": [{**owner, "controller": True}]},
+            "metadata": {**template["metadata"], "labels": labels, "ownerReferences": [_owner(workload)]},
             "spec": {**template["spec"], "hostname": name, "subdomain": spec.get("serviceName", "")},
             "status": {"phase": "Pending"},
         }
@@ -143,6 +157,24 @@ class StatefulSets:
         }
         key = Key(*STATEFUL_SETS, meta["namespace"], meta["name"])
         self._store.update(key, lambda found: found.update(status=status))
+
+
+def _owner(workload: Object) -> Object:
+    meta = workload["metadata"]
+    return {
+        "apiVersion": "apps/v1",
+        "kind": "StatefulSet",
+        "name": meta["name"],
+        "uid": meta["uid"],
+        "controller": True,
+    }
+
+
+def _claimed(workload: Object, ordinal: int) -> list[Object]:
+    """Return a pod's volume for each of the set's claim templates."""
+    pod = f"{workload['metadata']['name']}-{ordinal}"
+    names = [claim["metadata"]["name"] for claim in workload["spec"].get("volumeClaimTemplates", [])]
+    return [{"name": name, "persistentVolumeClaim": {"claimName": f"{name}-{pod}"}} for name in names]
 
 
 def revision_of(workload: Object) -> str:

@@ -41,3 +41,4 @@ extraContainers:
     image: example.org/helper:1
     securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 test: {env: {WAMPHA_TICKET: {secret: tickets, key: tester}}}
+persistence: {enabled: true, size: 10Gi, storageClass: fast}

@@ -65,6 +65,10 @@
 {{- if and $before (ne $before (toString (int .Values.voters.replicas))) -}}
 {{- fail (printf "voters.replicas is %d, but this release runs with %s. A running cluster cannot change its voters, because nodes with different voter lists reject each other. Set voters.replicas=%s, and use observers.replicas to serve more clients. To change the number of voters, run helm uninstall, then helm install (this ends all sessions)" (int .Values.voters.replicas) $before $before) -}}
 {{- end -}}
+{{- $stored := dig "metadata" "annotations" "wampha/storage" "" ($live | default dict) -}}
+{{- if and $live (ne $stored (include "wampha.storage" .)) -}}
+{{- fail (printf "persistence changes the voters' volumes from %q to %q, but Kubernetes cannot change the volumes of a StatefulSet. Follow the steps under \"Persistence\" in the chart's README: upgrade the image first, run kubectl delete statefulset %s --namespace %s --cascade=orphan (the pods keep running), and repeat this upgrade" ($stored | default "none") (include "wampha.storage" . | default "none") (include "wampha.fullname" .) .Release.Namespace) -}}
+{{- end -}}
 {{- if ne (.Values.updateStrategy | default "RollingUpdate") "OnDelete" -}}
 {{- include "wampha.checkQuorum" (dict "root" . "live" ($live | default dict)) -}}
 {{- end -}}

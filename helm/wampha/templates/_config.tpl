@@ -3,6 +3,7 @@
 {{- $full := include "wampha.fullname" . -}}
 {{- $config := deepCopy .Values.config -}}
 {{- $_ := set $config "node" (merge (dict "name" (dict "env" "POD_NAME") "run_dir" "/run/wampha" "watch_files_s" 10) ($config.node | default dict)) -}}
+{{- if include "wampha.storage" . }}{{ $_ := set $config.node "data_dir" "/var/lib/wampha" }}{{ end -}}
 {{- $_ := set $config "monitoring" (merge (dict "endpoint" (include "wampha.endpoint" (dict "root" . "port" (include "wampha.monitoringPort" .)))) ($config.monitoring | default dict)) -}}
 {{- $_ := set $config "cluster" (merge (include "wampha.cluster" . | fromYaml) ($config.cluster | default dict)) -}}
 {{- $listeners := list -}}

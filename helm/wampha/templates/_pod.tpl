@@ -78,6 +78,10 @@ spec:
     {{- toYaml . | nindent 4 }}
     {{- end }}
   volumes: {{- include "wampha.volumes" . | nindent 4 }}
+    {{- if and (include "wampha.storage" .) (eq $.role "observer") }}
+    # Observers share the voters' configuration, but write no journal.
+    - {name: wampha-data, emptyDir: {}}
+    {{- end }}
 {{- end }}
 {{- end -}}
 
@@ -114,9 +118,21 @@ spec:
 {{- end }}
 {{- end -}}
 
+{{/* A description of the voters' persistent volumes, or nothing. `helm upgrade --reuse-values` may lack `persistence`. */}}
+{{- define "wampha.storage" -}}
+{{- with .Values.persistence -}}
+{{- if .enabled -}}
+{{ required "persistence.size is missing. Set it, for example to 2Gi" .size }} of {{ .storageClass | default "the default class" }}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "wampha.mounts" -}}
 - {name: config, mountPath: /etc/wampha, readOnly: true}
 - {name: run, mountPath: /run/wampha}
+{{- if include "wampha.storage" . }}
+- {name: wampha-data, mountPath: /var/lib/wampha}
+{{- end }}
 {{- if .Values.peerTls.enabled }}
 - {name: peer-tls, mountPath: /etc/wampha-tls/peers, readOnly: true}
 {{- end }}

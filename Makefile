@@ -5,7 +5,7 @@ BIN := .venv/bin
 ROUTER := .venv/.router
 READY := .venv/.ready
 JS := tests/integration/js
-CHAOS := kills workers availability partitions pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers borrowed
+CHAOS := kills workers availability partitions pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers borrowed power
 QUIETLY := --quiet --disable-pip-version-check
 COMPILE := $(BIN)/pip-compile --quiet --strip-extras --allow-unsafe --generate-hashes \
 	--no-emit-index-url --no-emit-trusted-host --no-emit-find-links

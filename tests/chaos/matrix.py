@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 _FAULTS: Final = "tests/chaos/test_faults.py"
+_LEDGER: Final = "tests/unit/ledger"
 _NODES: Final = "tests/simulation/test_nodes_faults.py"
 _RANDOM: Final = "tests/simulation/test_nodes_random.py::test_three_voters_and_an_observer"
 
@@ -18,10 +19,6 @@ class Row:
     fault: str
     tests: tuple[str, ...] = ()  # pytest node ids
     note: str = ""
-
-
-def _nothing_on_disk(number: int, fault: str) -> Row:
-    return Row(number, fault, note="does not apply to a cluster")
 
 
 ROWS: Final = (
@@ -82,9 +79,17 @@ ROWS: Final = (
     ),
     Row(10, "loss of 1, 5, 20 %", (f"{_FAULTS}::test_links_are_lossy_or_slow",)),
     Row(11, "delay of 50 and 200 ms, jitter, 1 kB/s", (f"{_FAULTS}::test_links_are_lossy_or_slow",)),
-    _nothing_on_disk(12, "disk full"),
-    _nothing_on_disk(13, "journal or snapshot damaged"),
-    _nothing_on_disk(14, "disk errors"),
+    Row(
+        12,
+        "disk full",
+        (f"{_LEDGER}/test_voter_journal.py::test_a_full_disk_keeps_the_old_file_and_delays_no_founding",),
+    ),
+    Row(
+        13,
+        "journal damaged",
+        (f"{_LEDGER}/test_journal.py::test_a_damaged_file_is_kept_and_its_other_records_are_read",),
+    ),
+    Row(14, "disk hangs", (f"{_LEDGER}/test_journal.py::test_a_hanging_disk_does_not_block_and_gets_all_data_later",)),
     Row(
         15,
         "file descriptors exhausted",

@@ -167,6 +167,19 @@ MEASUREMENTS: Final = {
             Line("times that two instances were active", "times that", total=True),
         ),
     ),
+    "power": Measurement(
+        "Stored data",
+        "Three voters with `node.data_dir` are killed while clients set and clear retained events. The other cases add an "
+        "outdated voter, a founder that dies, a new disk and full disks.",
+        (
+            Line("acknowledged changes", "acknowledged changes", total=True),
+            Line("age of the oldest lost change, all voters killed", "age of", "all killed"),
+            Line("age of the oldest lost change, journals cut as by a power failure", "age of", "power failure"),
+            Line("age of the oldest lost change, other cases", "age of", "(?!all killed|power failure)"),
+            Line("time until all voters serve", "time until all serve, worst", "all killed|power failure"),
+            Line("time until two voters serve without the third", "time until two serve, worst", "outdated"),
+        ),
+    ),
     "against": Measurement(
         "Comparison with the first release",
         "Two clusters of three voters run side by side and get the same faults.",

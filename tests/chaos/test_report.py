@@ -15,7 +15,7 @@ from tests.chaos.results import FILE, Figure, Report
 
 pytestmark = pytest.mark.needs_no_hosts
 ROOT = Path(__file__).parents[2]
-ASKED_FOR = {*range(1, 12), *range(15, 29), 38, 40}  # 12 to 14 are disk faults, which do not apply
+ASKED_FOR = {*range(1, 29), 38, 40}
 
 
 def test_the_page_matches_the_results() -> None:

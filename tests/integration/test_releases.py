@@ -32,8 +32,8 @@ from tests.integration.test_client_libraries import (
     converse,
 )
 from tests.integration.test_kept_events import check_library
-from tests.support.nodes import META_REALM, Cluster, NodeProcess, eventually
-from tests.support.releases import FIRST, unpacked
+from tests.support.nodes import META_REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.releases import FIRST, SECOND, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
 from wampha import __version__
 
@@ -94,8 +94,8 @@ def roaming(cluster: Cluster) -> Iterator[list[Roaming]]:
 class Watch:
     """Checks the guarantees between nodes after each restart."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self.versions: Final = dict.fromkeys("abc", FIRST)  # the version that each node should run
+    def __init__(self, cluster: Cluster, release: str = FIRST) -> None:
+        self.versions: Final = dict.fromkeys("abc", release)  # the version that each node should run
         self._cluster: Final = cluster
         self._stage = 0
 
@@ -221,3 +221,27 @@ def test_a_cluster_of_the_first_release_is_upgraded_and_rolled_back(
     assert not outcome.problems(), "\n".join([*outcome.report(), *outcome.problems()[:20]])
     assert {life.node for life in outcome.lives} == {"a", "b", "c"}
     assert len(outcome.lives) >= 2 * CLIENTS
+
+
+def test_stored_events_survive_an_upgrade_a_rollback_and_turning_on_data_dir(
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path
+) -> None:
+    cluster, code = fresh_cluster(), unpacked(SECOND, tmp_path / "second")
+    use_code(cluster, code)
+    watch = Watch(cluster.start(), SECOND)
+    watch.look()
+    for version, folder in ((__version__, None), (SECOND, code), (__version__, None)):
+        use_code(cluster, folder)
+        for node in cluster:
+            restart(node)
+            watch.versions[node.name] = version
+            watch.look()
+    for node in cluster:
+        directory = tmp_path / f"data-{node.name}"
+        node.settings["node"]["data_dir"] = str(directory)
+        restart(node)
+        eventually((directory / "journal").exists, START_S, f"the journal of {node.name}", node.log)
+    for node in cluster:
+        node.kill()
+    cluster.start()
+    watch.look()

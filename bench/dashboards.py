@@ -60,7 +60,9 @@ def run_load(port: int, ready: threading.Event, stop: threading.Event) -> None:
         publisher = sessions[sent // BURST % 10]
         numbers = range(sent, sent + BURST)
         options = {"exclude_me": False}
-        publisher.connection.send_many([PUBLISH, each + 2, options, f"bench.{each % TOPICS}", [each]] for each in numbers)
+        publisher.connection.send_many(
+            [PUBLISH, each + 2, options, f"bench.{each % TOPICS}", [each]] for each in numbers
+        )
         sent += BURST
         time.sleep(max(0.0, began + sent / PUBLICATIONS_PER_S - time.monotonic()))
         for key, _ in selector.select(0):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 import sys
 import tempfile
@@ -11,15 +12,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from examples.nodes import CLIENT_PORTS, Nodes, dashboard_url
+from examples.nodes import CLIENT_PORTS, OPERATOR, PASSWORD, Nodes, dashboard_url
 from tests.support.browser import browser
 from tests.support.wampclient import CALL, EVENT, PUBLISH, ConnectionEndedError, Session
 
 PICTURE: Final = Path(__file__).parent / "status-page.png"
 WATCHED_S: Final = 45.0
-WIDTH, HEIGHT = 1240, 940
+WIDTH, HEIGHT = 1280, 810
 TOPICS: Final = 4
 PUBLISH_EVERY_S: Final = 0.008
+LOG_IN: Final = f"""
+    document.querySelector("#login-name").value = {json.dumps(OPERATOR)};
+    document.querySelector("#login-password").value = {json.dumps(PASSWORD)};
+    document.querySelector("#login-form").requestSubmit();
+"""
 
 
 class Traffic:
@@ -72,6 +78,8 @@ def main() -> int:
         traffic = Traffic()
         with browser(Path(folder)) as tab, tab() as shown:
             shown.show(dashboard_url("node1"), WIDTH, HEIGHT)
+            shown.wait_for("!document.querySelector('#log-in').hidden")
+            shown.value(LOG_IN)
             end = time.monotonic() + WATCHED_S
             while time.monotonic() < end:
                 shown.value("1")  # read the browser's pending messages

@@ -7,7 +7,17 @@ import signal
 import sys
 import threading
 
-from examples.nodes import CLIENT_PORTS, REALM, Nodes, NotStartedError, PortTakenError, chat_url, dashboard_url
+from examples.nodes import (
+    CLIENT_PORTS,
+    OPERATOR,
+    PASSWORD,
+    REALM,
+    Nodes,
+    NotStartedError,
+    PortTakenError,
+    chat_url,
+    dashboard_url,
+)
 
 WATCH_S = 0.2  # interval for checking the node processes
 
@@ -38,7 +48,8 @@ def print_overview(nodes: Nodes) -> None:
         print(f"  {name}   ws://127.0.0.1:{port}/ws   and RawSocket on 127.0.0.1:{port}   pid {nodes.pid(name)}")
     print(f"\n  realm `{REALM}`, all clients have all permissions; logs and configurations in {nodes.directory}")
     print(f"  chat: {chat_url('node1')}  (log in as alice / wonderland, and in a second window as bob / builder)")
-    print(f"  dashboard: {dashboard_url('node1')}  (metrics for Prometheus: {dashboard_url('node1')}metrics)")
+    print(f"  dashboard: {dashboard_url('node1')}  (log in as {OPERATOR} / {PASSWORD})")
+    print(f"  metrics for Prometheus: {dashboard_url('node1')}metrics")
     print(f"  try: .venv/bin/wampha status --url {dashboard_url('node1')}")
     if (nodes.directory / "node1.run").exists():
         print(f"  and: .venv/bin/wampha sessions -c {nodes.directory}/node1.yaml")

@@ -22,6 +22,7 @@ CLIENT_PORTS: Final = {"node1": 8081, "node2": 8082, "node3": 8083}
 MONITORING_PORTS: Final = {"node1": 9181, "node2": 9182, "node3": 9183}
 PEER_PORTS: Final = {"node1": 8071, "node2": 8072, "node3": 8073}
 REALM: Final = "realm1"
+OPERATOR, PASSWORD = "admin", "demo"  # for the dashboard, which listens only on loopback
 CHAT: Final = Path(__file__).resolve().parent / "chat"
 START_S: Final = 60.0  # timeout; a start takes a second on an idle machine
 POLL_S: Final = 0.05
@@ -144,7 +145,13 @@ def settings(name: str, secret: str, directory: Path) -> dict[str, Any]:
                 "auth": {"anonymous": {"role": "anonymous"}},
             }
         ],
-        "monitoring": {"endpoint": f"tcp:{MONITORING_PORTS[name]}:interface=127.0.0.1"},
+        "monitoring": {
+            "endpoint": f"tcp:{MONITORING_PORTS[name]}:interface=127.0.0.1",
+            "auth": {
+                "operators": {OPERATOR: {"ticket": PASSWORD, "access": "act", "role": "anonymous"}},
+                "public_overview": True,
+            },
+        },
     }
 
 

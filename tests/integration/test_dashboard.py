@@ -18,12 +18,13 @@ import pytest
 from tests.integration.test_status_page import CONTRAST, HOSTILE, ROWS, choose
 from tests.support.browser import HOW, Page, browser, program
 from tests.support.commands import commands
-from tests.support.nodes import Cluster, eventually, free_ports, serves
+from tests.support.nodes import Cluster, NodeProcess, client_settings, eventually, free_ports, serves
 from tests.support.ports import holder
 from tests.support.wampclient import EVENT, GOODBYE, PUBLISH, Session
 from tests.support.watched import Watched
 from tests.support.web import ask
 from wampha.auth.ticket import hashed
+from wampha.certs import Authority, write
 
 OPERATOR_ROLE = {
     "name": "operator",
@@ -313,3 +314,18 @@ def test_a_reload_that_removes_an_operator_ends_the_login(nodes: Watched, _tabs:
     assert ask(nodes.socket("a"), "/reload", "POST").json["restart"] == []
     _tabs["bob"].wait_for("document.body.classList.contains('locked')")
     assert forced(_tabs["alice"], "take-back") == 200
+
+
+def test_a_command_logs_in_over_https(tmp_path: Path) -> None:
+    authority = Authority.new(1)
+    write(tmp_path, "ca", authority.key, authority.certificate)
+    write(tmp_path, "node", *authority.sign("node", ["localhost"], 1))
+    client_port, port = free_ports(2)
+    endpoint = f"ssl:{port}:interface=127.0.0.1:privateKey={tmp_path}/node.key:certKey={tmp_path}/node.pem"
+    monitoring = {"endpoint": endpoint, "auth": {"operators": {"ann": {"ticket": "ann's"}}}}
+    node = NodeProcess(tmp_path, "a", client_port, {**client_settings(client_port), "monitoring": monitoring})
+    arguments = ("sessions", "--url", f"https://localhost:{port}", "--authid", "ann", "--ticket", "ann's")
+    with node.serving(), node.session() as client, commands(tmp_path) as wampha:
+        assert "certificate verify failed" in wampha(*arguments).err
+        assert str(client.id) in wampha(*arguments, "--ca", str(tmp_path / "ca.pem")).out
+        node.wait_for_log("operator_logged_out operator='ann'")

@@ -21,7 +21,7 @@ _FULL: Final = {  # by the exhausted resource
     "files": "rejecting new clients: too many open files; raise the limit (ulimit -n, LimitNOFILE)",
     "connections": "rejecting new clients: limits.connections_max is reached; raise it or add nodes",
 }
-_DRAINED: Final = "drained by an operator; take it back in the dashboard or with `wampha take-back`"
+_DRAINED: Final = "drained by an operator; take it back to accept clients again"
 _DISK_NOTES: Final = {  # by the kind of problem
     "journal_unwritable": "the disk of node.data_dir is full, slow or failing; see `wampha status`",
     "journal_damaged": "the journal in node.data_dir was damaged; see `wampha status`",

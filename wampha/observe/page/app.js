@@ -5,7 +5,7 @@ import { renderFigures } from "./figures.js";
 import { $, duration, joinNames, setText, timeOfDay } from "./format.js";
 import { setNodeNames, showList } from "./lists.js";
 import { showLive } from "./live.js";
-import { loadLogin, login } from "./login.js";
+import { loadLogin, login, loginLoaded } from "./login.js";
 import { renderNodes } from "./nodes.js";
 import { renderProblems } from "./problems.js";
 import { ratesOf } from "./rates.js";
@@ -16,7 +16,6 @@ const POLL_MS = 2000;
 const HIDDEN_POLL_MS = 30000; // a hidden tab only keeps the warning in its title current
 
 let clientsShown = null; // `monitoring.show_clients`; null until the first status
-let loginLoaded = false;
 let respondedAt = Date.now();
 let timer = null;
 
@@ -65,7 +64,6 @@ function renderFailure() {
 async function poll() {
   try {
     if (!loginLoaded) await loadLogin();
-    loginLoaded = true;
     if (!isLockedOut()) render(await get("status"));
     respondedAt = Date.now();
     $("banner").hidden = true;

@@ -28,7 +28,7 @@ const LISTS = {
   clients: {
     title: "Clients",
     path: "sessions",
-    hint: "Search by user, role, address or session ID",
+    hint: "Search user, role, address or ID",
     columns: [
       { name: "User", sort: "authid", value: sessionLink },
       { name: "Role", sort: "role", value: (row) => isolated(row.authrole) },
@@ -74,7 +74,7 @@ const LISTS = {
   stored: {
     title: "Stored events",
     path: "stored",
-    hint: "Search retained events and event histories",
+    hint: "Search retained events and histories",
     columns: [
       { name: "Topic", sort: "uri", value: uri },
       { name: "Realm", value: (row) => isolated(row.realm) },

@@ -100,6 +100,7 @@ function sendOnSubmit(name, parameters, describe) {
     } catch (error) {
       result.replaceChildren(element("p", { class: "bad" }, error.message));
     }
+    result.scrollIntoView({ block: "nearest" });
   });
 }
 

@@ -3,6 +3,7 @@ import { get, post, setToken } from "./api.js";
 import { $ } from "./format.js";
 
 export const login = { configured: false, public_overview: true, refusal: null, operator: null }; // as in GET /login
+export let loginLoaded = false;
 export const mayAct = () => login.operator?.access === "act";
 
 function setOperator(operator) {
@@ -21,6 +22,7 @@ export async function loadLogin() {
   $("login-fields").disabled = Boolean(refusal);
   $("login-error").textContent = refusal ?? "";
   setOperator(login.operator);
+  loginLoaded = true;
 }
 
 $("login-form").addEventListener("submit", async (event) => {
@@ -44,4 +46,4 @@ function forget() {
 }
 
 $("log-out").addEventListener("click", () => post("logout").finally(forget));
-addEventListener("login-ended", () => (login.operator || !login.configured) && forget());
+addEventListener("login-ended", () => loginLoaded && forget());

@@ -19,7 +19,7 @@ from wampha.ledger.raft import RaftLedger
 from wampha.messages.relayed import Forward
 from wampha.routing.meta import testaments
 from wampha.routing.meta.sessions import SessionApi
-from wampha.routing.pubsub.subscriptions import Subscriptions
+from wampha.routing.pubsub.subscriptions import Subscription
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.sessions.session import IncomingCall
@@ -133,21 +133,20 @@ def gives_a_procedure_to_whoever_asks_last(patch: Patch) -> None:
         tables = self._apply_context.tables
         standing = tables.registration(command.realm, command.match, command.procedure)
         if standing is not None and standing.callees[0].owner != command.owner and index % 3 == 0:
-            tables.registrations_in(command.realm).remove(command.match, command.procedure)
+            tables.drop_registrations(command.realm, [standing])
         return original(self, index, command)
 
     patch.setattr(RegistrationRules, "_add", add)
 
 
 def delivers_behind_unsubscribed(patch: Patch) -> None:
-    original = Subscriptions._remove
+    original = Subscription.remove_member
 
-    def remove(self: Subscriptions, session: Any, subscription: Any) -> None:
-        if session.open and len(subscription.members) > 1:
-            return
-        original(self, session, subscription)
+    def remove(self: Subscription, session: Any) -> None:
+        if not (session.open and len(self.members) > 1):
+            original(self, session)
 
-    patch.setattr(Subscriptions, "_remove", remove)
+    patch.setattr(Subscription, "remove_member", remove)
 
 
 def keeps_a_dead_node_s_routes(patch: Patch) -> None:

@@ -169,8 +169,8 @@ MEASUREMENTS: Final = {
     ),
     "power": Measurement(
         "Stored data",
-        "Three voters with `node.data_dir` are killed while clients set and clear retained events. The other cases add an "
-        "outdated voter, a founder that dies, a new disk and full disks.",
+        "Three voters with `node.data_dir` are killed while clients set and clear retained events. The other cases add "
+        "an outdated voter, a founder that dies, a new disk and full disks.",
         (
             Line("acknowledged changes", "acknowledged changes", total=True),
             Line("age of the oldest lost change, all voters killed", "age of", "all killed"),

@@ -255,7 +255,8 @@ def fill_disks(trial: Trial, rounds: int) -> None:
                     (trial.directory(name) / "filler").write_bytes(bytes(DISK_BYTES))
             trial.write("abc", 3)
             for node in trial.cluster:
-                eventually(lambda n=node: _is_unwritable(n) == (n.name in full), START_S, "the report", node.log)
+                is_full = node.name in full
+                eventually(lambda n=node, f=is_full: _is_unwritable(n) == f, START_S, "the report", node.log)
             trial.write("abc", 3, then_kill="abc")
             trial.start("abc", ALL_S)
             trial.check("a")

@@ -50,7 +50,7 @@ class Stored:
 
 
 def lost_changes(before: Stored, changes: list[Change], found: Stored) -> list[Change] | None:
-    """Return the acknowledged changes that `found` lacks. Return None if the writer's data never looked like `found`."""
+    """Return the acknowledged changes that `found` lacks. Return None if the data never looked like `found`."""
     stored = before.copy()
     kept = 0 if stored == found else None
     for count, change in enumerate(changes, 1):

@@ -135,7 +135,10 @@ OPTIONS: Final[dict[str, Any]] = {
 
 
 def unset_options(protocol: Any) -> list[str]:
-    """Return the Autobahn options that `protocol` has no class attribute for. Another release may add options."""
+    """Return the names of Autobahn's options that `protocol` lacks as class attributes.
+
+    The list is empty unless another Autobahn release has added options.
+    """
     return [name for name in protocol.CONFIG_ATTRS if not hasattr(protocol, name)]
 
 

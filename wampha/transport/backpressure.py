@@ -1,4 +1,7 @@
-"""Pause clients' input while this node has no lease (protocol rules 1 and 2), or while a message cannot be routed."""
+"""Pause clients' input while this node has no lease (protocol rules 1 and 2), or while a message cannot be routed.
+
+The lease is the node's time-limited permission from the cluster to serve clients.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +27,17 @@ class Reactor(Protocol):
 
 
 class Held(Protocol):
-    """A connection whose input is paused until the node has a lease, or until it may inflate a message."""
+    """A connection whose input is paused until the node has a lease, or until its turn to decompress a message."""
 
     def resume(self) -> int:
-        """Handle the held input, unless the node has lost its lease again. Return the number of bytes handled."""
+        """Handle the input buffered during the pause, unless the lease is lost again. Return the bytes handled."""
 
 
 class LeaseGate:
-    """A gate for client input, open while the node has a lease. Check it after reading each chunk (protocol rule 1)."""
+    """Lets client input through only while the node has a lease, the cluster's time-limited permission to serve.
+
+    Connections must call `open()` after each read, before they handle the data (protocol rule 1).
+    """
 
     def __init__(self, *, serving: Callable[[], bool], reactor: Reactor) -> None:
         """`serving` returns True while the node has a lease. It must read the clock on every call."""
@@ -42,7 +48,7 @@ class LeaseGate:
         self.rejecting = False  # reject new connections, because the gate may stay closed for long
 
     def hold(self, connection: Held) -> None:
-        """Register a paused connection, to be resumed when the gate opens."""
+        """Queue a paused connection, so that its `resume` is called once the node has a lease again."""
         self._waiting[connection] = None
 
     def forget(self, connection: Held) -> None:
@@ -54,7 +60,7 @@ class LeaseGate:
             self.poll()
 
     def poll(self) -> None:
-        """Resume the held connections if the gate is open.
+        """Resume the paused connections if the node has a lease.
 
         The ledger does not notice a lease that ends and returns between two of its checks. So a timer also calls this
         method several times a second while there are connections.
@@ -94,8 +100,9 @@ class Backpressure:
     """The queues of clients whose next message cannot be routed yet (`errors.RetryLater`).
 
     Such a message waits for a slow node to catch up or be lost, or for a decision such as an authorizer's. Its
-    connection keeps it and stops reading, so only the clients that send to a slow node are slowed. That node's queue
-    exceeds the size that triggers backpressure by at most one message, however many clients there are.
+    connection keeps it and stops reading, so only the clients that send to a slow node are slowed.
+
+    The send queue for that node exceeds its backpressure threshold by at most one message, however many clients send.
     """
 
     def __init__(self, counters: Counters) -> None:

@@ -1,4 +1,7 @@
-"""Listen on a Unix socket without file access in the event loop. A thread binds the socket and removes its file."""
+"""Listen on a Unix socket without file access in the event loop, which a hanging disk would block.
+
+The caller runs `bind_private` in a thread, and later removes the socket's file in a thread.
+"""
 
 from __future__ import annotations
 

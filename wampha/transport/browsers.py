@@ -124,10 +124,11 @@ class BrowserCookies:
         self._encrypted: Final = encrypted
 
     def of(self, headers: Mapping[str, str], encrypted: bool | None = None) -> tuple[BrowserCookie, dict[str, str]]:
-        """Return the request's cookie, or a new one with the response headers that set it.
+        """Return the request's cookie and no headers, or else a new cookie and the response headers that set it.
 
-        If cookies allow logins, a cookie without a stored login is replaced too. Names in `headers` are in lower case.
-        `encrypted` is a proxy's report that the browser uses TLS, or None. With TLS, a new cookie is `Secure`.
+        If cookies allow logins, a cookie without a stored login is replaced by a new one. Names in `headers` are in
+        lower case. `encrypted` is a proxy's report that the browser uses TLS, or None. With TLS, a new cookie is
+        `Secure`.
         """
         # Clients that follow Crossbar's example send the `Set-Cookie` header back unchanged.
         value = self._find(headers.get("cookie", "")) or self._find(headers.get("set-cookie", ""))

@@ -113,7 +113,10 @@ class CompressedWebSocketConnection(WebSocketConnection):
         super().consume(data)
 
     def _route_frames(self, data: bytes, at: int = 0) -> int:
-        """Route unfragmented data frames, compressed or not. `_first` has the COMPRESSED bit of the current frame."""
+        """Route unfragmented data frames, compressed or not, from offset `at`. Return where the unhandled data starts.
+
+        This toggles the COMPRESSED bit in `_first`, the expected first byte, to match the current frame.
+        """
         at = super()._route_frames(data, at)
         while at < len(data) and data[at] == self._first ^ COMPRESSED and self.phase is OPEN:
             self._first ^= COMPRESSED
@@ -149,9 +152,10 @@ class CompressedWebSocketConnection(WebSocketConnection):
             self.service.write_batcher.resume_later(self)
 
     def _inflate(self, deflated: _Deflated) -> bytes | None:
-        """Return the inflated message, or None if it is queued for later, or is corrupt or too large.
+        """Return the inflated message, or None if it must wait for its turn, is corrupt, or is too large.
 
-        The last two close the connection. Only inflating reveals the size, so this tries increasing size limits.
+        A corrupt or oversized message closes the connection. Only inflating reveals the size, so this tries increasing
+        size limits.
         """
         assert self._client_handler is not None
         body, exceeds, _ = deflated
@@ -247,7 +251,11 @@ class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, Batche
         self.outbox.group = self.service.groups.group(self._serializer, framing, UNBOUNDED)
 
     def _split(self, body: bytes) -> Iterator[bytes]:
-        """Split a batch. Inflate one above 64 KiB again piece by piece, so that a paused client holds little memory."""
+        """Yield the messages of the inflated batch `body`.
+
+        If it exceeds 64 KiB and arrived compressed, discard `body` and inflate the original again, piece by piece. A
+        paused client then holds little memory.
+        """
         source, self._source = self._source, None
         if source is None or len(body) <= _PORTION_MAX:
             return super()._split(body)

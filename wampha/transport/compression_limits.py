@@ -89,7 +89,10 @@ class CompressionLimits:
         return True
 
     def may_compress(self, size: int) -> bool:
-        """Count `size` outgoing bytes. Return False, to send them uncompressed, above this iteration's CPU limit."""
+        """Return True, and count `size` bytes, if this event-loop iteration's budget allows compressing a message.
+
+        On False, the caller sends the message uncompressed.
+        """
         before = self._compressed_bytes
         if before >= _OUTPUT_BYTES:
             return False

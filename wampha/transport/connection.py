@@ -47,7 +47,7 @@ OPEN: Final = Phase.OPEN
 CLOSING: Final = Phase.CLOSING
 
 _EXTRA_FRAMES_MAX: Final = 256  # pings, pongs and fragments per event-loop iteration: about 5 ms
-_LONG_FRAME: Final = 32 * 1024  # bytes; see `_continue_frame`
+_LONG_FRAME: Final = 32 * 1024  # bytes; only frames at least this long are read ahead
 _READ_AHEAD_MAX: Final = 512 * 1024  # bytes of long frames per event-loop iteration: about 1 ms
 _HEADER_BYTES: Final = 14  # bytes in the longest frame header, which is WebSocket's
 LONG_MESSAGE: Final = 1024 * 1024  # bytes; a longer message is parsed in one iteration and routed in another
@@ -60,7 +60,7 @@ class ClientConnection:
     """
 
     TRANSPORT: ClassVar[str]
-    READS_AHEAD: ClassVar[bool] = True  # see `_continue_frame`
+    READS_AHEAD: ClassVar[bool] = True  # `_continue_frame` may read long frames from the socket itself
     transport: Any
     service: Service
     ending = LOST  # the end reason for the session when the connection closes
@@ -107,7 +107,10 @@ class ClientConnection:
         self.outbox.close()
 
     def close_for_restart(self, reason: str) -> None:
-        """Close cleanly so that the client reconnects. RawSocket and long-poll clients do that after any close."""
+        """Close cleanly, in a way that makes the client reconnect. By default, end the stream after the queued data.
+
+        That is enough for RawSocket and long-poll clients, which reconnect after any close.
+        """
         self.outbox.close()
 
     def close_uncleanly(self) -> None:
@@ -119,7 +122,10 @@ class ClientConnection:
         raise NotImplementedError
 
     def recall_written(self, unwanted: Unwanted) -> int:
-        """Remove unsent messages that `unwanted` selects from the transport. Return their number: 0 for a socket."""
+        """Remove the messages that `unwanted` selects from the transport's own buffer, and return their number.
+
+        Only long-poll can do that. Data written to a socket cannot be taken back, so the default returns 0.
+        """
         return 0
 
     def on_invalid_message(self, body: bytes) -> None:
@@ -156,7 +162,10 @@ class ClientConnection:
     # ---- input
 
     def dataReceived(self, data: bytes, was_held: bool = False) -> None:  # noqa: N802 - Twisted's name
-        """Handle received bytes, or hold them if the node has no lease after the read (protocol rule 1)."""
+        """Handle received bytes. If the node has no lease, buffer them and stop reading instead (protocol rule 1).
+
+        `was_held` is True if the bytes come from that buffer. More may be buffered, so the socket is not read ahead.
+        """
         service = self.service
         if self._held or (self.phase is not CLOSING and not service.lease_gate.open()):
             self._hold(data)
@@ -167,7 +176,7 @@ class ClientConnection:
             self._age = 0
         try:
             if self._partial is not None:
-                self._continue_frame(data, read_ahead=self.READS_AHEAD and not was_held)  # more may be held
+                self._continue_frame(data, read_ahead=self.READS_AHEAD and not was_held)
             elif self._kept is None or self._retry_pending():
                 self.consume(data)
             else:
@@ -188,7 +197,10 @@ class ClientConnection:
         self.transport.pauseProducing()
 
     def resume(self) -> int:
-        """Handle the held input in order, resume reading, and return its size. Return 0 while backpressure applies."""
+        """Resume reading, and handle the input that was buffered during the pause. Return its size in bytes.
+
+        Do nothing and return 0 while backpressure still blocks this client.
+        """
         if self.blocked and self.phase is Phase.OPEN:
             return 0
         held, self._held = self._held, ()
@@ -230,11 +242,12 @@ class ClientConnection:
         self._missing = missing
 
     def _continue_frame(self, data: bytes, *, read_ahead: bool) -> None:
-        """Add received bytes to the incomplete frame, and handle it once enough have arrived.
+        """Add received bytes to the incomplete frame, and handle the frame once it is complete.
 
-        Twisted reads 64 KiB per event-loop iteration. While one long frame directly follows another, `read_ahead`
-        reads more now, so that they share one write. It reads only up to the next frame's header, because short
-        messages take far more time per byte.
+        Twisted reads only 64 KiB per event-loop iteration. With `read_ahead`, this method reads more from the socket
+        while one long frame directly follows another. Their receivers then get several messages in one write.
+
+        Each extra read stops after the next frame's header, because short messages take far more time per byte.
         """
         room = min(_READ_AHEAD_MAX, self.service.limits.client_queue_bytes_max // 32) if read_ahead else 0
         while self._partial is not None:
@@ -254,9 +267,13 @@ class ClientConnection:
                 return
 
     def _may_read_ahead(self, surplus: int) -> bool:
-        """Return True if the `surplus` bytes after a completed frame all belong to one long, incomplete frame.
+        """Return True if the socket may be read again at once, to complete another long frame.
 
-        Return False if many clients wait for output: they share a single frame, but each gets a copy of several.
+        The `surplus` bytes, which followed the frame just handled, must all belong to that one incomplete frame. Input
+        must not be paused, and the connection must not use TLS.
+
+        Only a few clients may have queued output. Receivers share the memory of a single frame, but each needs its own
+        copy to write several together.
         """
         return (
             self._partial is not None
@@ -288,7 +305,7 @@ class ClientConnection:
         self._client_handler.violated(violation)
 
     def _defers(self, body: bytes) -> bool:
-        """Return False for a message of up to 1 MiB. Parse a longer one, pause input, and route it later."""
+        """Return True if the message exceeds 1 MiB. In that case, parse it now, pause input, and route it later."""
         assert self._serializer is not None
         if len(body) <= LONG_MESSAGE:
             return False
@@ -401,7 +418,11 @@ class ClientConnection:
     # ---- deadlines
 
     def tick(self, frozen: bool) -> None:
-        """Advance the opening, silence or closing timeout. Paused input or a missing lease stops the first two."""
+        """Advance the timeout of the current phase by one tick, and ping or disconnect the client if it has expired.
+
+        The handshake and silence timeouts pause while input is paused or the node has no lease (`frozen`). The closing
+        timeout always runs.
+        """
         if (frozen or self._held) and self.phase is not Phase.CLOSING:
             return
         self._age += 1
@@ -488,7 +509,10 @@ class ClientConnection:
             self.close_normally()
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
-        """Close after the queued data, without GOODBYE, so that the client's library reconnects (decision 34)."""
+        """Close after the queued data, without GOODBYE, so that the client's library reconnects (decision 34).
+
+        With `clean`, close properly and give `message` as the reason. Otherwise, close as if the connection broke.
+        """
         if self.phase.value < Phase.CLOSING.value:
             self.closing()
             if clean:
@@ -497,7 +521,11 @@ class ClientConnection:
                 self.close_uncleanly()
 
     def stop_sending(self, message: str) -> None:
-        """Start a clean close for a reconnect, but handle the client's messages until it closes too, or `finish`."""
+        """Accept no more messages for the client, and start a clean close that makes it reconnect.
+
+        Keep routing the client's own messages until it closes its side or `finish` is called. `message` is the reason
+        in WebSocket's close frame.
+        """
         if self.phase is Phase.OPEN:
             self.outbox.group = None
             self.close_for_restart(message)

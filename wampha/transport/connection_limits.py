@@ -74,7 +74,10 @@ class ConnectionLimit:
             self._count(address_of(peer), -1)
 
     def hand_over(self, proxy: Any, client: Any) -> str | None:
-        """Move a connection from the proxy's per-address count to the client's, or return an error if that is full."""
+        """Count a connection under the client's address instead of its proxy's, and return None.
+
+        If the client's address has reached its connection limit, change nothing and return an error message.
+        """
         address = address_of(client)
         refusal = self._address_refusal(address, more=1)
         if refusal is None:
@@ -189,7 +192,10 @@ class DescriptorReserve:
         return self.connections + self._others >= self.clients_max
 
     def take(self) -> bool:
-        """Claim a descriptor for a served file or a backend connection, until `give_back`. False if none is left."""
+        """Claim a descriptor for a served file or a backend connection. Return False if none is left.
+
+        After True, call `give_back` when the descriptor is closed.
+        """
         if self.is_full:
             return False
         self._others += 1
@@ -199,7 +205,10 @@ class DescriptorReserve:
         self._others -= 1
 
     def add_session(self) -> None:
-        """Count a long-poll session. It occupies a descriptor in the budget, which its HTTP connections may use."""
+        """Record that one of the counted connections is a long-poll session, which has no socket of its own.
+
+        Its descriptor in the budget stays available for the session's HTTP connections.
+        """
         self._sessions += 1
 
     def remove_session(self) -> None:
@@ -207,7 +216,10 @@ class DescriptorReserve:
 
     @property
     def has_room_for_sessions(self) -> bool:
-        """Return True if a descriptor is free, or is budgeted for a long-poll session whose requests may need it."""
+        """Return True if a descriptor is left for a request of an open long-poll session.
+
+        Unlike `is_full`, this treats the descriptors that are set aside for such sessions as free.
+        """
         return self.connections + self._others - self._sessions < self.clients_max
 
     def has_place(self) -> bool:

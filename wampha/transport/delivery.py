@@ -40,7 +40,10 @@ class Delivery:
     def __init__(
         self, *, counters: Counters, reactor: Reactor, links: DataLinks | None = None, cluster: Flushable | None = None
     ) -> None:
-        """`links` and `cluster` carry output to other nodes, if any. `cluster` is flushed after the clients."""
+        """`links` forwards messages to other nodes. `cluster` writes their queued output, after that of the clients.
+
+        A standalone node has neither.
+        """
         self.write_batcher: Final = WriteBatcher(reactor, cluster)
         self.backpressure: Final = Backpressure(counters)
         self.pause_source: Final = self.write_batcher.pause_source

@@ -32,7 +32,10 @@ def denial(status: HTTPStatus, text: str) -> Exception:
 
 
 def greeting(here: bool, subprotocols: Iterable[str], status: int = HTTPStatus.UPGRADE_REQUIRED) -> tuple[int, str]:
-    """Return status and text for a plain HTTP request: `status` if `here` (a WAMP endpoint's path), otherwise 404."""
+    """Return the status and text that answer an HTTP request without a WebSocket upgrade.
+
+    If its path is a WAMP endpoint (`here`), return `status` and a hint on how to connect. Otherwise, return 404.
+    """
     if not here:
         return HTTPStatus.NOT_FOUND, f"Nothing is at this path; a WAMP router is at {PATHS[0]}."
     return status, _GREETING.format(", ".join(subprotocols))
@@ -44,7 +47,10 @@ def path_of(request_line: str) -> str:
 
 
 def has_doubtful_length(head: bytes) -> bool:
-    """Return True if a request has `Transfer-Encoding`, unless as one `chunked` without a length (RFC 9112, 6.3)."""
+    """Return True if the request headers `head` leave the body's length ambiguous (RFC 9112, section 6.3).
+
+    That is any use of `Transfer-Encoding` other than a single `chunked` without `Content-Length`.
+    """
     found = [(name, rest.removeprefix(b":").strip(b" \t")) for name, rest in _LENGTH.findall(head.lower())]
     return any(name == b"transfer-encoding" for name, _ in found) and found != [(b"transfer-encoding", b"chunked")]
 

@@ -61,7 +61,7 @@ class WebServer(typing.Protocol):
 
     @property
     def services(self) -> Sequence[Service]:
-        """Return the connection settings of each path that accepts WAMP clients and overrides the listener's."""
+        """Return the connection settings of the paths that accept WAMP clients with settings of their own."""
 
     def choose(self, data: bytes) -> ConnectionFactory | None:
         """Return the factory for a connection whose first request starts with `data`, or None to close it."""
@@ -200,7 +200,10 @@ class _UniversalFactory(Factory):
         return "the port for clients is"
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:  # noqa: N802 - Twisted's name
-        """Accept a connection. If the node is suspended or out of descriptors, close it, so the client fails over."""
+        """Accept a connection, unless the node is suspended (it has no lease) or out of file descriptors.
+
+        In those cases, close the connection at once, so that the client fails over to another node.
+        """
         if self._is_suspended():
             return self._refused()
         full = not self._descriptors.has_place()

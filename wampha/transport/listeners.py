@@ -1,4 +1,6 @@
-"""Open and close all client ports of a node together: open while it serves, closed when it is fenced or stops.
+"""Open and close all client ports of a node together.
+
+They are open while the node serves. They close when it stops, or is fenced: it has lost its cluster membership.
 
     CLOSED -- open() --> WAITING for links -- --> BINDING the addresses --> OPEN
       ^                     |                        |                       |
@@ -71,7 +73,7 @@ class Listeners:
             self.close()
 
     def open(self) -> None:
-        """Bind the ports once this node has a link to every member, so that events reach all nodes, or after 3 s.
+        """Bind the ports once this node has a link to every member, so that events reach all nodes. Wait at most 3 s.
 
         An address that cannot be bound is retried every second. This does nothing unless the state is CLOSED.
         """

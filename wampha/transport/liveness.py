@@ -78,7 +78,8 @@ def through_proxy(headers: Mapping[str, str]) -> bool:
 def enable_keepalive(transport: Any, *, interval_s: float, timeout_s: float) -> None:
     """Make the kernel send keep-alive probes after `interval_s` of silence, at once if that time has passed.
 
-    Without `TCP_INFO`, the kernel closes the connection after `timeout_s` of failed probes. With it, the caller must.
+    On systems without `TCP_INFO`, the kernel closes the connection after `timeout_s` of failed probes. On others, the
+    caller must check `tcp_status` and close it.
     """
     connection = system_socket(transport)
     if connection is None or connection.family == socket.AF_UNIX:
@@ -161,7 +162,10 @@ class TcpProbe:
     """
 
     def __init__(self, connection: Probed, reactor: Reactor) -> None:
-        """Start probing. `on_probe_result` is called once, possibly at once. It gets True if in doubt, too."""
+        """Start probing, and call `connection.on_probe_result` once, possibly before this constructor returns.
+
+        The result is True if the peer responds, or if the system cannot tell.
+        """
         self._transport: Final = connection.transport
         self._reactor: Final = reactor
         self._connection: Final = connection

@@ -55,7 +55,10 @@ class Fetch(Protocol):
 
     @property
     def mark(self) -> str:
-        """Return the token of a browser's request, which its automatic retry repeats; empty for other clients."""
+        """Return the token that identifies a browser's request, or "" for other clients.
+
+        When the browser automatically retries a request, the retry has the same token.
+        """
 
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
         """Respond with `body`, the messages in the serializer named `kind`. An empty body makes the client poll again.
@@ -323,7 +326,10 @@ class LongPollConnection(ClientConnection):
             self.handle_request(request)
 
     def _count(self, size: int, sent: Sent) -> Sent:
-        """Count `size` input bytes as unhandled until the returned wrapper of `sent` runs. Disconnect above 64 MiB."""
+        """Add `size` to the client's unhandled input bytes, and disconnect the client if they exceed 64 MiB.
+
+        Return a wrapper of `sent` that also subtracts `size` again.
+        """
 
         def count_off(problem: str | None) -> None:
             self._waiting_bytes -= size

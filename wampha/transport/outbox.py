@@ -84,7 +84,7 @@ class ClientOutbox:
     kind: tuple[str, str] = ("", "")  # transport and serializer, once both are known
     queue: list[bytes] | Backlog = attrs.Factory(list)  # or a slow client's backlog, whose `append` is for events only
     join: Callable[[Sequence[bytes]], bytes] = attrs.field(init=False, default=b"".join)
-    input_waits: bool = attrs.field(init=False, default=False)  # the client's messages may be waiting to be handled
+    input_waits: bool = attrs.field(init=False, default=False)  # input may be unhandled, so `flush` checks for a reset
     _backlog: Backlog | None = None  # None while the client keeps up
     _direct: bool = False
     _open: bool = True
@@ -201,7 +201,10 @@ class ClientOutbox:
             self._transport.write(data)
 
     def _drop_if_reset(self) -> bool:
-        """Stop writing and return True if the client is gone: a failed write would discard the input that waits."""
+        """If the client has reset the connection, discard all output and return True. Otherwise, update `input_waits`.
+
+        A write would fail, and Twisted would close the connection before the client's last messages are handled.
+        """
         if has_been_reset(self._transport):
             self.drop()
             return True
@@ -218,7 +221,7 @@ class ClientOutbox:
 
     @property
     def all_acknowledged(self) -> bool:
-        """Return True if the client's TCP stack has acknowledged all data; with TLS, if there is no backlog."""
+        """Return True if the client's TCP stack has acknowledged all data. With TLS, check only the backlog."""
         return self._backlog is None and not self._unacknowledged()
 
     # ---- slow_clients.SlowClient

@@ -35,7 +35,10 @@ class OrderedReceiver(Protocol):
 
 
 class SendOrder:
-    """The reorder buffer for one client's JSON messages. Messages without a request id pass at once, except GOODBYE."""
+    """Reorders one long-poll client's JSON messages by request id.
+
+    Messages without a request id pass at once. Only GOODBYE is delayed briefly, so that earlier messages can arrive.
+    """
 
     def __init__(self, reactor: Reactor, receiver: OrderedReceiver) -> None:
         self._reactor: Final = reactor

@@ -85,7 +85,10 @@ class SlowClients:
         self._start()
 
     def later(self, abort: Callable[[], None]) -> None:
-        """Run `abort` (it disconnects or publishes `on_slow`) in a later loop iteration, at most 100 in each."""
+        """Queue the callback `abort` for a later event-loop iteration. Each iteration runs at most 100 callbacks.
+
+        The callback disconnects a slow client, or publishes the meta event `on_slow` about it.
+        """
         if not self._aborts:
             self._reactor.callLater(0, self._run_aborts)
         self._aborts.append(abort)
@@ -237,7 +240,10 @@ class Backlog(deque[bytes]):
         self.update_total()
 
     def _full(self, held_bytes: int) -> bool:
-        """Return True if `held_bytes` plus Twisted's write buffer, remeasured if large, exceed the client's limit."""
+        """Return True if `held_bytes` plus the bytes in Twisted's write buffer exceed the client's queue limit.
+
+        If that buffer was large when last measured, measure it again first.
+        """
         if self._in_transport > _RECHECK_BYTES:
             self._in_transport = unsent = self.client.unsent()
             self._room_bytes = self._slow.bytes_max - unsent
@@ -254,7 +260,10 @@ class Backlog(deque[bytes]):
         self._accounted = 0
 
     def add_required(self, frames: bytes) -> None:
-        """Queue frames that must not be dropped. If full, drop events, or disconnect if too few may be dropped."""
+        """Queue frames that must not be dropped, such as results. If the backlog is full, drop events to make room.
+
+        Disconnect the client instead if the frames that its policy must keep already exceed the limit.
+        """
         keeps_all = not self.COUNTER
         held = self.held_bytes if keeps_all else self.required_held_bytes
         if held > self._room_bytes and self._full(held):
@@ -358,7 +367,10 @@ class DropNewest(Backlog):
             self.lost(before - len(self))
 
     def _renumber_required(self) -> None:
-        """Fix the queue positions of undroppable frames that followed dropped events, so they precede future events."""
+        """After dropping the newest events, move the required (undroppable) frames behind them up to the queue's end.
+
+        Otherwise, events that are queued later would overtake those frames.
+        """
         end = self._removed + len(self)
         behind: list[bytes] = []
         while self._required and self._required[-1][0] > end:

@@ -73,7 +73,10 @@ class TrustedProxies:
         return client if client.encrypted is not None else client._replace(encrypted=over_tls(transport))
 
     def attach_client(self, transport: Any, client: ForwardedClient | None) -> str | None:
-        """Count a proxy's connection as this client's from now on, or return an error if its address has too many."""
+        """Attribute a proxy's connection to `client` from now on, for `getPeer` and the connection limit per address.
+
+        Return an error message if the client's address has too many connections, or else None.
+        """
         if client is None or forwarded_client(transport) is not None:
             return None
         refusal = self._connection_limit.hand_over(transport.getPeer(), client.peer)

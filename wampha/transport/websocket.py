@@ -268,7 +268,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self.service.audit.record("handshake_refused", {**asked, "cause": cause})
 
     def _is_health_check(self, code: int) -> bool:
-        """Return True if a rejected OPTIONS or HTTP/1.0 request, as HAProxy sends, should get the 200 set for GET."""
+        """Return True if a request that Autobahn rejected with `code` is a health check that should get status 200.
+
+        HAProxy checks with OPTIONS or HTTP/1.0. Such a request counts only if the setting `get_status` is 200.
+        """
         return (
             code in (HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.HTTP_VERSION_NOT_SUPPORTED)
             and self.service.get_status == HTTPStatus.OK
@@ -294,7 +297,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
                 self.hold_rest(b"")
 
     def consumeData(self) -> None:  # noqa: N802 - Autobahn's name
-        """Let Autobahn parse `data`. Catch errors here, because Autobahn may call this inside a Deferred."""
+        """Let Autobahn parse its input buffer. On an exception, log it and drop the connection.
+
+        Autobahn may call this inside a Deferred, which would swallow the exception.
+        """
         try:
             super().consumeData()
         except Exception:
@@ -308,7 +314,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         return more
 
     def onFrameEnd(self) -> bool | None:  # noqa: N802 - Autobahn's name
-        """Finish a frame that Autobahn has parsed, and count it unless it completes a message."""
+        """Finish a frame that Autobahn has parsed. Count control frames and non-final fragments, to throttle floods."""
         extra = self.current_frame.opcode & _CONTROL or not self.current_frame.fin
         result: bool | None = super().onFrameEnd()
         if extra:
@@ -431,7 +437,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         """Do nothing: the outbox stays the producer until the end, because it may still hold data."""
 
     def _closeConnection(self, abort: bool = False) -> None:  # noqa: N802 - Autobahn's name
-        """Close the stream for Autobahn. Honor `abort` (a TCP reset) only if the closing handshake is incomplete."""
+        """Close the connection at Autobahn's request, after the queued data.
+
+        Reset it at once instead if `abort` is set and the closing handshake is incomplete.
+        """
         if abort and not self.wasClean:
             self.force_close()
         else:

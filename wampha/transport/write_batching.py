@@ -18,11 +18,11 @@ _CLIENTS_MAX: Final = 2000  # clients written per iteration: about 20 ms of syst
 _FRESH_MAX: Final = 1000  # share for newly queued clients, so that a large fan-out does not delay other traffic
 LARGE: Final = 64 * KIB  # writing this many bytes costs as much as writing to one more client
 _RECEIVERS_MAX: Final = 20_000  # receivers per chunk before its connection is paused: about 3 ms
-# Frames per connection and iteration: about 10 ms. One read can hold 6,500. A TLS record holds fewer than this limit,
-# so no message is still held when the next record closes the connection.
+# Frames per connection and iteration: about 10 ms. One read can hold 6,500. The limit exceeds what a TLS record holds.
+# Otherwise, postponed messages would be lost if the next record closed the connection.
 _FRAMES_MAX: Final = 2000
 PORTION: Final = (None,) * _FRAMES_MAX  # looping over a tuple is the cheapest way to count
-_FEW: Final = 4
+_FEW_CLIENTS: Final = 4  # clients with queued output; with more, no connection reads ahead
 _RESUMED_MAX: Final = 8  # paused connections resumed per iteration
 
 
@@ -82,7 +82,7 @@ class WriteBatcher:
 
     def has_few_clients(self) -> bool:
         """Return True if at most four clients have queued output."""
-        return len(self._dirty) + len(self._postponed) <= _FEW
+        return len(self._dirty) + len(self._postponed) <= _FEW_CLIENTS
 
     def pause_source(self) -> Callable[[], None]:
         """Pause the connection whose input is being handled. Return a function that resumes it."""
@@ -93,7 +93,10 @@ class WriteBatcher:
         return partial(self.resume_later, source)
 
     def end_portion(self, source: InputSource) -> None:
-        """Pause a connection that has handled a full `PORTION` of frames, and resume it after the next poll."""
+        """Pause a connection that has handled its limit of frames for this event-loop iteration (`PORTION`).
+
+        Resume it only after the event loop has polled the other sockets.
+        """
         source.stop_flow()
         self._reactor.callLater(0, self.resume_later, source)
 
@@ -115,7 +118,10 @@ class WriteBatcher:
         self.flush_links()
 
     def postpones(self, client: Queued, size: int) -> bool:
-        """Return True, and flush `client` later, if this iteration's write budget is spent. Otherwise charge `size`."""
+        """Return True if a write of `size` bytes must wait, because this event-loop iteration's budget is spent.
+
+        In that case, `client` is flushed in a later iteration. Otherwise, `size` is deducted from the budget.
+        """
         if self._written > self._room:
             self._postponed.append(client)
             self._continue_later()

@@ -135,7 +135,11 @@ class Bridge(JsonPost):
 
 
 class Exchange:
-    """An HTTP request and its WAMP message, from the wait for a lease or backpressure until the reply or timeout."""
+    """An HTTP request in progress, and the PUBLISH or CALL made from it.
+
+    It waits while the node has no lease or applies backpressure. Then it sends the message, and waits for the router's
+    reply or a timeout.
+    """
 
     blocked = False  # set by `Backpressure` while the message waits
 
@@ -174,7 +178,10 @@ class Exchange:
             self._service.write_batcher.flush()
 
     def resume(self) -> int:
-        """Retry the message after waiting for the lease or backpressure. Return 0 bytes for `LeaseGate`'s budget."""
+        """Try again to send the message, after a wait for the node's lease or for the end of backpressure.
+
+        Always return 0: callers expect the number of input bytes handled, and an exchange buffers none.
+        """
         self.try_send()
         return 0
 

@@ -63,9 +63,10 @@ class BridgeSession(Unconnected):
         return next(self._request_ids)
 
     def receive(self, message: Publish | Call | Uncarried, on_reply: OnReply) -> None:
-        """Pass a message to the router; check the node's lease first. `on_reply` is called once, now or later.
+        """Pass a message to the router, opening the session if needed. `on_reply` is called once, now or later.
 
-        Raises RetryLater, without any effect, if the message must wait.
+        The caller must first check that the node has a lease. Raises RetryLater, without any effect, if the message
+        must wait.
         """
         request = message.message.request if isinstance(message, Uncarried) else message.request
         client_handler = self._client_handler

@@ -97,9 +97,10 @@ class Channel(HttpChannel):
         super().allContentReceived()
 
     def checkPersistence(self, request: Any, version: bytes) -> bool:  # noqa: N802 - Twisted's name
-        """Return True if another request may follow this one.
+        """Return True if the connection may stay open for another request after this one.
 
-        No request follows a WebSocket handshake: a proxy in front may already forward the client's bytes unchecked.
+        It never does after a WebSocket handshake, even a refused one. A proxy in front may already be passing the
+        client's bytes through, so a further request would bypass the proxy's checks.
         """
         if self._closing or self.refusal is not None or request.asks_for_websocket:
             request.responseHeaders.setRawHeaders(b"Connection", [b"close"])

@@ -17,7 +17,7 @@ _EXPOSED: Final = b"Accept-Ranges, Content-Encoding, Content-Range, ETag"  # bro
 
 
 class ReadOnlyResource(Resource):
-    """The base class of paths with a `cross_origin` setting. It applies to all responses, including errors."""
+    """The base class of read-only paths. With `cross_origin` set, all responses get CORS headers, even errors."""
 
     isLeaf = True  # noqa: N815 - Twisted's name
     needs_no_client_address = True

@@ -20,7 +20,10 @@ _log: Final = Logger(namespace="wampha.web")
 
 
 class DiskQueue:
-    """A path's thread pool and its queued tasks. A request has one task at a time, so the connection limit applies."""
+    """A path's thread pool for disk access, and the tasks that wait for it.
+
+    The queue needs no limit of its own: each request has one task at a time, and connections are limited.
+    """
 
     def __init__(self, context: WebContext) -> None:
         self._queued: Final[OrderedDict[Any, tuple[Callable[[], Any], Callable[[Any], None]]]] = OrderedDict()
@@ -35,12 +38,12 @@ class DiskQueue:
         return self._running >= THREADS_MAX and self._reactor.seconds() - self._progress_at > _HANGING_S
 
     def run(self, request: Any, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
-        """Run `work` in a thread, and pass its result to `done`. That is None if `work` failed or never ran."""
+        """Run `work` in a thread, and pass its result to `done`. Pass None if `work` failed or never ran."""
         self._queued[request] = work, done
         self._start_tasks()
 
     def cancel(self, request: Any) -> None:
-        """Drop the request's task, unless the thread pool already has it."""
+        """Remove the request's queued task, and call its `done` with None. A task in the thread pool continues."""
         if request in self._queued:
             _, done = self._queued.pop(request)
             done(None)

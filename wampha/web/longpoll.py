@@ -80,7 +80,10 @@ class LongPoll(Resource):
         return self._service.limits.message_bytes_max
 
     def has_session(self, segments: Sequence[bytes]) -> bool:
-        """Return True if the segments `<id>/<action>` name a session that is open here, or may be on a live node."""
+        """Return True if the path segments `<id>/<action>` name an open session on this node, or another live node.
+
+        The other node is not asked if the session really exists.
+        """
         return (
             len(segments) == 2
             and segments[1].decode("latin-1") in _ACTIONS

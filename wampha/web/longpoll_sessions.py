@@ -1,7 +1,7 @@
 """Find a long-poll session in the cluster, and forward requests to the node that holds it.
 
 A client's requests use several connections, so a load balancer or the kernel can send each to a different node or
-worker. A session id starts with the incarnation of the node that holds the session.
+worker. A session id starts with the identity (incarnation) of the node that holds the session.
 
     node that got the request                             node that holds the session
     ---------------------------------------------------------------------------------
@@ -69,7 +69,10 @@ class LongPollRequest(Question, frozen=True, tag="LongPollRequest"):
 
 
 class LongPollReply(Question, frozen=True, tag="LongPollReply"):
-    """A query that carries the reply to a `LongPollRequest`. Its answer is True if the client was still connected."""
+    """The reply to a `LongPollRequest`, sent back to the node that forwarded the request.
+
+    It travels as a cluster query. That node answers True if the HTTP client was still connected.
+    """
 
     number: int
     problem: str | None = None
@@ -151,9 +154,11 @@ class LongPollSessions:
             self._timer = self._reactor.callLater(_CHECK_S, self._fail_orphans)
 
     def _fail_orphans(self) -> None:
-        """Fail each pending request whose target node has died, or that this node's former incarnation sent.
+        """End the forwarded requests that can no longer get a reply. A timer calls this while any are pending.
 
-        If this node has stopped, no reply will come. A `receive` then gets an empty response, and is repeated.
+        A request fails if the session's node has died, or if this node has rejoined the cluster since it sent the
+        request. If this node has stopped its cluster queries, a `receive` gets an empty response, so that the client
+        polls again. Other requests then fail.
         """
         self._timer = None
         for request in list(self._requests.values()):
@@ -166,9 +171,10 @@ class LongPollSessions:
     def query(
         self, owner: Owner, question: Question, on_answer: Callable[[bool | None], None], tries: int = _QUERY_TRIES
     ) -> None:
-        """Query a node. While its send queue is long or too many queries are pending, wait up to about 5 s.
+        """Send `question` to the node `owner`, and pass the outcome to `on_answer`.
 
-        `on_answer` gets the node's answer, False if the node is dead, or None if no answer arrived.
+        The outcome is the node's answer, False if the node is dead, or None if no answer arrived. Sending waits up to
+        about 5 s while the send queue to that node is long, or too many queries are pending.
         """
 
         def on_result(result: QueryResult) -> None:
@@ -190,7 +196,10 @@ class LongPollSessions:
             on_answer(None)
 
     def reply(self, asker: Owner, reply: LongPollReply, tries: int = _REPLY_TRIES) -> None:
-        """Send the node `asker` a reply without WAMP messages. Retry if unconfirmed, since its client would hang."""
+        """Send a reply that has no WAMP messages to `asker`, the node that forwarded the client's request.
+
+        Retry if that node does not confirm the reply, because the client's request would otherwise hang.
+        """
 
         def on_answer(delivered: bool | None) -> None:
             if delivered is None and tries > 1:

@@ -30,9 +30,10 @@ def check_form(path: bytes) -> None:
 def check_below(
     segments: Sequence[bytes], sections: Iterable[Sequence[bytes]], exact: Iterable[Sequence[bytes]]
 ) -> None:
-    """Raise Refused if a backend could resolve the `segments` after a route's prefix outside it or to a longer route.
+    """Raise Refused if a backend could read the path as one that the matched route does not cover.
 
-    `sections` (prefixes) and `exact` (single paths) are the routes below this one, relative to it.
+    `segments` is the part of the path after the route's prefix. It must neither leave that prefix, nor lead to a more
+    specific route. `sections` (prefixes) and `exact` (single paths) are those routes, relative to the matched one.
     """
     depth = 0  # the lowest of all readings: only the first piece of a segment surely leads down
     for segment in segments:

@@ -270,7 +270,10 @@ class ProxiedRequest(Protocol):
         self._timer = reactor.callLater(self._proxy.timeout_s, self._on_timeout)
 
     def _on_timeout(self) -> None:
-        """Abort the request to a silent backend, or restart the timer if the client still sends or reads slowly."""
+        """Abort the request because the backend is silent. If the client causes the delay, restart the timer instead.
+
+        The client causes it while it still sends the request body, or reads the response too slowly.
+        """
         body = self._request.content
         if self._paused or (isinstance(body, IncomingBody) and not body.complete):
             self._start_timer()

@@ -119,7 +119,10 @@ class Request(BaseRequest, server.Request):
         return {name.decode("latin-1").lower(): b", ".join(values).decode("latin-1") for name, values in lines}
 
     def assign_connection(self) -> str | None:
-        """Count a proxy's connection as this client's from now on, or return an error if its address has too many."""
+        """Count a trusted proxy's connection under the address of this request's client from now on.
+
+        Return an error message if that address has too many connections, or else None.
+        """
         proxies = self.channel.site.service.proxies
         return None if proxies is None else proxies.attach_client(self.channel.transport, self.forwarded_client)
 

@@ -26,7 +26,10 @@ _BROWSER_PREFIX: Final = "Mozilla/"  # of every browser's User-Agent; other clie
 
 
 def mark_of(request: Any) -> str | None:
-    """Return the request's token for detecting retries: None if a browser has none yet, "" for other clients."""
+    """Return the token by which a browser's retry of this request is recognized.
+
+    Return None for a browser that has no token yet, and "" for a client that is not a browser.
+    """
     if not header_of(request, "user-agent").startswith(_BROWSER_PREFIX):
         return ""
     mark = request.args.get(_PARAMETER, [None])[0] or request.getCookie(_COOKIE)

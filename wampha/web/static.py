@@ -219,7 +219,7 @@ class FileResource(ReadOnlyResource):
             self._disk.run(request, lambda: self._open(request, get_files(), gzip), partial(self._respond, request))
 
     def _find(self, request: Any, files: FileSource) -> Entry | Found:
-        """Return the file to send, or else the final result."""
+        """Return the file's `Entry` to send, or a `Found` for a directory listing, a redirect or a missing file."""
         names = _file_names(request.postpath)
         entry = files.find(names)
         if entry is not None and entry.is_directory:

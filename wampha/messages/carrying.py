@@ -33,10 +33,10 @@ class PayloadTooDeep(InvalidArgument):
 
 
 def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) -> Payload:
-    """Parse the payload in `parts`. With `sealed` (`enc_algo`), one binary value or string may replace Arguments.
+    """Parse the payload in `parts`. With `sealed` (option `enc_algo`), one binary value or string may replace the args.
 
-    Raise InvalidArgument if no receiver could decode it, WrongArgument if it is not Arguments and ArgumentsKw, and
-    MalformedPayload if its bytes are invalid.
+    Raise InvalidArgument if no receiver could decode the payload, and MalformedPayload if its bytes are invalid. Raise
+    WrongArgument if Arguments is not a list or ArgumentsKw is not a map.
     """
     validation.check_count(parts.code, parts.elements or 0)
     try:
@@ -89,7 +89,11 @@ def _is_malformed(family: Family, parts: Parts, error: Exception) -> bool:
 
 
 def _normalized(family: Family, data: bytes, values: list[Any]) -> Payload:
-    """Build a payload without null args or kwargs, with map keys that clients accept. JSON with NaN becomes CBOR."""
+    """Build a payload that all clients can read from the serialized `data` and its decoded `values`.
+
+    Null args become an empty list, and null kwargs are removed. Unusual MessagePack map keys become strings. JSON that
+    contains NaN or infinity is stored as CBOR.
+    """
     absent = [validation.is_absent(values[0]), *map(validation.is_absent_map, values[1:])]
     values = [[] if absent[0] else values[0], *([] if absent[-1] else values[1:])]
     if family is MSGPACK:  # Python's msgpack accepts only string and binary keys

@@ -17,7 +17,10 @@ _LARGEST: Final = 2**64 - 1
 
 
 def argument(data: bytes, at: int, major: int) -> tuple[int, int]:
-    """Return the value or length in the CBOR head at `at`, and the head's end. Raise KeyError unless it is `major`."""
+    """Return the value or length in the CBOR item head at offset `at`, and the offset after that head.
+
+    Raise KeyError if the item's major type is not `major`.
+    """
     first = data[at] - (major << 5)
     if 0 <= first < ONE_BYTE_FOLLOWS:
         return first, at + 1

@@ -174,7 +174,10 @@ class Challenge(Hot, frozen=True):
 
 
 class Uncarried(Hot, frozen=True):
-    """A client's message with a wrong argument or a payload that cannot be forwarded: its header, and the error."""
+    """A client's message that the router will refuse: its header without the payload, and the error to report.
+
+    The cause is an argument of the wrong type, or a payload that cannot be forwarded.
+    """
 
     message: Publish | Call | Yield | Error | Subscribe | Unsubscribe | Register | Unregister | Cancel
     error: WampError

@@ -186,7 +186,10 @@ class OptionsReader:
         return kept or NO_OPTIONS
 
     def _truncate_lists(self, options: dict[str, Any]) -> None:
-        """Cut overlong `exclude` and `eligible` lists to the limit plus one: cheap to check, and still rejected."""
+        """Shorten `exclude` and `eligible` lists that exceed their limit to one entry more than the limit.
+
+        Checking their types is then cheap, and the request is still rejected as too long.
+        """
         for name in RECEIVER_LISTS.intersection(options):
             entries = options[name]
             if type(entries) is list and len(entries) > self._receivers_max:

@@ -58,10 +58,11 @@ class Payload(msgspec.Struct, frozen=True, gc=False):
         return elements
 
     def readable(self, *, takes_binary: bool) -> Payload:
-        """Wrap a binary value or string that replaces args (`enc_algo`) in a list. Return other payloads as they are.
+        """Return the payload in a form that the receiver can parse.
 
-        With `takes_binary`, a binary value stays as it is. A string is always wrapped, because even receivers that
-        accept binary would end their session.
+        With `enc_algo`, args may be one binary value or string instead of a list. This wraps such a value in a list,
+        and leaves other payloads unchanged. A binary value stays unwrapped if the receiver accepts that
+        (`takes_binary`). A string is always wrapped, because even such a receiver would end its session.
         """
         if self.count != 1 or not self.data.startswith(_BINARY_OR_STRING[self.family]):
             return self

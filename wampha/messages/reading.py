@@ -39,7 +39,7 @@ _LIST_BEGINS: Final = ord("[")
 _STRING_BEGINS: Final = ord('"')
 _MAP_BEGINS: Final = ord("{")
 _BACKSLASH: Final = ord("\\")  # searching for one byte is ten times as fast as searching for several
-_SCANNED_BYTES: Final = 256  # scanning more takes longer than `is_flat`
+_SCANNED_BYTES: Final = 256  # above this size, `is_flat` is faster than scanning the bytes for containers
 INVOCATION: Final = 68
 
 Id = Annotated[int, msgspec.Meta(ge=0, le=ID_MAX)]
@@ -168,7 +168,10 @@ class _Yield(_Wire, frozen=True, tag=70):
 
 
 def _options(reader: Reader, message: str, raw: Raw) -> model.Options:
-    """Parse options. The most frequent messages compare them with `reader.empty` first, to save this call."""
+    """Parse the serialized options `raw` of the message type named `message`, such as "PUBLISH".
+
+    For speed, the most frequent message types check for empty options themselves and skip this call.
+    """
     return NO_OPTIONS if raw == reader.empty else reader.options[message].read(bytes(raw))
 
 

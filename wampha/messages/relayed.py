@@ -1,7 +1,7 @@
 """The messages that nodes send each other over data links. Payloads stay serialized as the client sent them.
 
-The link's envelope addresses each frame to one incarnation of a node (protocol rule 29). A call is identified by its
-number at the caller's home node, together with that node's incarnation.
+The link addresses each frame to one incarnation of a node, that is, one period of its cluster membership (protocol rule
+29). A call is identified by the incarnation of the caller's node, and the number that this node gave the call.
 """
 
 from __future__ import annotations
@@ -112,7 +112,11 @@ class QueryReply(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class SessionsReported(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """A marker behind the events published before the sender's session update `number`, whose meta events await it."""
+    """A marker that follows all events that the sending node forwarded before its session update `number`.
+
+    The receiving node delays that update's `on_leave` meta events until the marker arrives. So subscribers get a
+    session's last events before they learn that it has left.
+    """
 
     number: int
 

@@ -54,7 +54,10 @@ class FallbackReader:
         self._opening_bytes_max: Final = opening_bytes_max(limits)
 
     def refuse_elements(self, data: bytes) -> Any:
-        """Handle a message with too many elements: return `Uncarried` if the payload is the cause, else raise."""
+        """Return `Uncarried` (header and error) if the payload has too many elements, so that only the request fails.
+
+        Raise TooManyElements if the header alone has too many, or no payload can be split off.
+        """
         reason = f"the message has more than {self._elements_max} lists, maps, keys and scalars"
         parts = self._split(data)
         if parts is None or validation.exceeds(self._family, parts.header, self._elements_max):
@@ -63,7 +66,10 @@ class FallbackReader:
         return Uncarried(self._header(parts), PayloadSizeExceeded(f"The payload cannot be forwarded: {reason}."))
 
     def refuse_argument(self, data: bytes, wrong: WrongArgument) -> Uncarried:
-        """Handle a message with a wrong argument. Raise ProtocolViolation if its header is also unreadable."""
+        """Return `Uncarried` (header and error) for a message with a wrongly typed argument, to fail only that request.
+
+        Raise ProtocolViolation if the header is unreadable too.
+        """
         if self._family is CBOR:
             data = data.removeprefix(_SELF_DESCRIBED)
         parts = self._split(data)
@@ -134,7 +140,11 @@ class FallbackReader:
         return self._reread(message, error)
 
     def _reread(self, message: list[Any], error: Exception) -> Any:
-        """Encode a decoded message for the fast reader, without rare forms such as CBOR lists of indefinite length."""
+        """Serialize a decoded message again, parse that with the fast reader, and return the result.
+
+        This removes rare encodings, such as CBOR lists of indefinite length. If it still fails, raise ProtocolViolation
+        with the original `error` as the reason.
+        """
         try:
             return self._fast.read(dump(self._family, message))
         except ProtocolViolation:

@@ -126,7 +126,10 @@ SESSION_FORMS: Final[Mapping[int, str]] = {1: "HELLO", 3: "ABORT", 5: "AUTHENTIC
 
 
 def check(message: Any) -> None:
-    """Raise ProtocolViolation for a type or layout that clients may not send. Autobahn checks `SESSION_FORMS` later."""
+    """Raise ProtocolViolation if clients may not send this message type, or if the message has the wrong elements.
+
+    Autobahn checks the elements of HELLO, AUTHENTICATE, ABORT and GOODBYE later.
+    """
     if type(message) is not list or not message or type(message[0]) is not int:
         raise ProtocolViolation("a WAMP message must be a list that begins with an integer, the message type")
     code = message[0]
@@ -144,9 +147,9 @@ def _check_elements(form: Form, message: list[Any]) -> None:
 
 
 def bare_header(message: Any) -> list[Any]:
-    """Reduce a message with a wrong argument to a valid header that is enough to refuse it.
+    """Reduce a message with a wrongly typed argument to a valid header, so that the router can answer with an error.
 
-    Keep only the options that decide how the request ends, and read them as truth values, as client libraries do. Raise
+    Of the options, keep only `acknowledge` and `progress`, read as truth values as client libraries do. Raise
     ProtocolViolation if the message's type, length or ids are wrong too.
     """
     with suppress(WrongArgument):  # the ids come first, so `check` has seen them
@@ -216,7 +219,7 @@ _NOT_BRACKETS: Final = bytes(byte for byte in range(256) if byte not in b"[]{}")
 
 _CHUNK_BYTES: Final = 65_536  # fits the CPU cache, which makes scanning three times as fast
 _NO_ESCAPE_AT: Final = re.compile(rb"[^\\]")
-_SHORT_BYTES: Final = 400
+_SHORT_BYTES: Final = 400  # up to this size, a plain `bytes.count` is fastest
 _LONG_BYTES: Final = 16_384
 _FEW: Final = 16
 
@@ -276,7 +279,7 @@ def msgpack_may_exceed(data: bytes, depth_max: int) -> bool:
 
 
 def is_flat(value: Any) -> bool:
-    """Return True if a decoded value is a scalar, or a list or map of a few scalars. The scalars may be long."""
+    """Return True if a decoded value is a scalar, or a list or map with at most 16 entries that are all scalars."""
     return type(value) not in _CONTAINERS or (len(value) <= _FEW and _CONTAINERS.isdisjoint(map(type, _content(value))))
 
 

@@ -57,7 +57,10 @@ class Cookie:
 
 @attrs.define(eq=False, repr=False)
 class CookieFirst:
-    """Tries the cookie, then the client's next method if the cookie is rejected (not if it cannot be checked now)."""
+    """Tries a login by cookie first, and the client's next method if the cookie is rejected.
+
+    If the cookie cannot be checked right now, the login fails without that fallback, so that the client retries.
+    """
 
     _cookie: Method
     other: Method

@@ -43,7 +43,10 @@ class KeyHolder(Holder, frozen=True):
     shown_salt: ClassVar[str] = ""
 
     def shape(self, form: str) -> KeyHolder:
-        """Return one constant template for decoys, because a cryptosign challenge shows nothing of the principal."""
+        """Return the template for decoys (made-up principals for unknown names).
+
+        It is always the same, because a cryptosign challenge reveals nothing about the principal.
+        """
         return KeyHolder("", ())
 
     def current_digests(self) -> tuple[bytes, ...]:
@@ -76,7 +79,10 @@ class KeyHolders(Principals[KeyHolder]):
         self._owners: Final = {each: authids[0] for each, authids in owners.items() if len(authids) == 1}
 
     def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[KeyHolder]]:
-        """Find the principal by authid or, if HELLO has none, as its key's only owner. Return a decoy if none fits."""
+        """Find the principal by HELLO's authid. Without one, find the only principal that has HELLO's public key.
+
+        If there is none, return a decoy: a made-up principal whose login fails like one with a wrong key.
+        """
         authid = request.authid or self._owners.get(str(request.extra.get("pubkey")).lower())
         named = msgspec.structs.replace(request, authid=authid or "?")
         return (yield from super().find(named, method, **more))

@@ -52,7 +52,7 @@ class Shaped(Protocol):
         """The salt in the principal's challenge; empty if there is none."""
 
     def shape(self, form: str) -> Self:
-        """Return a template for decoys: a copy without secrets and realm, with the salt's format `form` as its salt."""
+        """Return a template for made-up principals: a copy without secrets and realm, with format `form` as salt."""
 
 
 S = TypeVar("S", bound=Shaped)
@@ -62,14 +62,17 @@ class Decoys(Generic[S]):
     """Makes up principals for unknown names, whose challenges look like those of one method's real principals."""
 
     def __init__(self, key: bytes) -> None:
-        """`key` is the secret from which decoys derive. It is read at each use: a node may adopt its cluster's key."""
+        """`key` is the secret from which the made-up principals are derived.
+
+        Its bytes are read at each use, because they change when the node adopts its cluster's key.
+        """
         self._key: Final = key
         self._users: Final[Counter[S]] = Counter()  # how many principals have each shape
         self._ranks: Final[dict[S, tuple[int, int]]] = {}
         self._owners: Final[dict[str, tuple[str, S] | None]] = {}  # salt -> authid and shape; None: it is shared
 
     def add(self, authid: str, principal: S) -> None:
-        """Let decoys imitate this real principal's role, hash parameters and salt format."""
+        """Record a real principal's role, hash parameters and salt format, for made-up principals to imitate."""
         salt = principal.shown_salt
         shape = principal.shape(_form(salt, authid))
         owner = self._owners.get(salt, (authid, shape))
@@ -97,7 +100,10 @@ class Decoys(Generic[S]):
             del self._users[shape], self._ranks[shape]
 
     def like(self, authid: str) -> S | None:
-        """Pick the template that an unknown name imitates, by rendezvous hashing. None if no principal was added."""
+        """Return the template of real principals that the unknown `authid` imitates, or None if none was added.
+
+        Rendezvous hashing picks it, so a name always gets the same one, and a new template changes few names.
+        """
         mixer, ranks = int.from_bytes(self.noise("shape", authid, 8)) | 1, self._ranks
         return min(
             ranks, key=lambda each: (ranks[each][0] * mixer % 2**64, ranks[each][1] * mixer % 2**64), default=None
@@ -126,7 +132,11 @@ class Decoys(Generic[S]):
 
 
 def _form(salt: str, authid: str) -> str:
-    """Return a salt's format: `=TEXT` (copied), `text FORM` (in base64), `uuid`, or an alphabet and a length."""
+    """Describe a salt's format, so that similar salts can be made up for unknown names.
+
+    The result is `uuid`, or an alphabet and a length for a random salt. It is `text FORM` for base64 of a text with the
+    format FORM. Otherwise it is `=TEXT`: copy this text, with a placeholder where the salt has the authid.
+    """
     if _UUID.fullmatch(salt):
         return "uuid"
     for extra in ("+/", "-_"):
@@ -152,7 +162,10 @@ def _decoded(text: str, extra: str) -> bytes:
 
 
 def _looks_random(salt: str, alphabet: str) -> bool:
-    """Return True if the salt looks random. False is the safe answer: decoys then copy it, which reveals no name."""
+    """Return True if the salt looks randomly generated, rather than chosen by a person.
+
+    If in doubt, return False. Challenges for unknown names then copy the salt, which does not reveal who exists.
+    """
     if len(salt) < 16 or not _varies(salt):
         return False
     runs = sum(1 for _ in groupby(salt, lambda each: (each.isdigit(), each.isupper())))

@@ -73,7 +73,10 @@ class Dynamic(Generic[P]):
     _decoys: dict[str, Decoys[P]] = attrs.field(factory=dict, init=False)  # by the authenticator's realm
 
     def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
-        """Call the authenticator, adding `more` to `details`. Return a principal or decoy, or raise SessionRefused."""
+        """Call the authenticator, adding `more` to its `details`, and return the principal that it describes.
+
+        On a rejection, raise SessionRefused, or return a decoy: a made-up principal whose login fails later.
+        """
         if self._key is None or more or not request.authid:  # no challenge follows, or there is no name to hide
             return (yield from self._ask(request, method, more))
         realm = self._realm or request.realm

@@ -53,7 +53,7 @@ class ListenerAuth:
         self.edition = 1  # incremented whenever the methods are replaced
 
     def replace(self, other: ListenerAuth) -> None:
-        """Take over the methods of `other` after a reload. Running logins are rechecked before WELCOME."""
+        """Take over the methods of `other` after a reload. Logins in progress are rechecked before WELCOME."""
         self._methods = other._methods
         self.authenticators, self._redirecting, self._reasons = other.authenticators, other._redirecting, other._reasons
         self.edition += 1
@@ -68,11 +68,17 @@ class ListenerAuth:
         return not self._redirecting or self._credential_method(authmethods) not in self._redirecting
 
     def asks_about(self, authmethods: Sequence[str] | None) -> bool:
-        """Return True if the client's method calls an authenticator. One authid may then mean a user in each realm."""
+        """Return True if the method that a client with these `authmethods` will use calls a dynamic authenticator.
+
+        The same authid may then be a different user in each realm.
+        """
         return self._credential_method(authmethods) in self.authenticators
 
     def _credential_method(self, authmethods: Sequence[str] | None) -> str:
-        """Return the client's first accepted method. Return `cookie` only if no other method is accepted."""
+        """Return the first of the client's `authmethods` that this listener accepts, or "" if there is none.
+
+        Skip `cookie`, unless it is the only accepted one.
+        """
         names = [name for name in authmethods or _DEFAULT_METHODS if name in self._methods]
         return next((name for name in names if name != cookie.METHOD), names[0] if names else "")
 
@@ -81,7 +87,10 @@ class ListenerAuth:
         return refused.reason if isinstance(refused, LoginDenied) else self._reasons.get(refused.reason, refused.reason)
 
     def matching_digest(self, proved: Proved, realm: str, matches: DigestMatcher) -> bytes | None:
-        """Return the principal's current credential hash that `matches` accepts; None if it is gone or has changed."""
+        """Recheck the earlier login `proved`: return its principal's current credential hash that `matches` accepts.
+
+        Return None if the principal or its method was removed, or its role or credentials have changed.
+        """
         method = self._methods.get(proved.method)
         digests = () if method is None else method.current_digests(proved.name, realm)
         return next(filter(matches, digests), None)

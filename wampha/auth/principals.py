@@ -123,7 +123,10 @@ class Principals(Generic[P]):
             self._decoys.add(authid, principal)
 
     def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
-        """Return the principal, or a decoy for an unknown authid. Raise SessionRefused if the request has no authid."""
+        """Return the principal with the request's authid. Raise SessionRefused if the request has no authid.
+
+        For an unknown authid, return a decoy: a made-up principal whose login fails like one with a wrong secret.
+        """
         if not request.authid:
             raise authid_missing()
         known = self._by_authid.get(request.authid)

@@ -64,7 +64,10 @@ class Verifier(Holder, frozen=True):
         return self.salt
 
     def shape(self, form: str) -> Verifier:
-        """Return a template for decoys, with only the hash parameters and salt format: the challenge shows no role."""
+        """Return a template for decoys (made-up principals for unknown names), with the salt format `form`.
+
+        It keeps only the hash parameters. It needs no role, because a SCRAM challenge shows none.
+        """
         return Verifier("", self.kdf, form, self.iterations, b"", b"", memory=self.memory)
 
     @classmethod

@@ -170,7 +170,7 @@ class Grant(msgspec.Struct, frozen=True):
         return self if realm is None else RealmGrant(*msgspec.structs.astuple(self), realm=realm)
 
     def kept(self) -> Grant:
-        """Return the part of the grant that the session stores: all but the realm and the hash for cookie logins."""
+        """Return a copy for the session to store, without the realm and the hash that only cookie logins need."""
         return Grant(self.authid, self.authrole, self.authmethod, self.authprovider, self.authextra, b"", self.proved)
 
 
@@ -191,7 +191,10 @@ class Method(Protocol):
         """Return the steps of one client's login. They start when the generator is first resumed."""
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return the principal's current hashes of role and credentials. A session needs one of them to stay."""
+        """Return the current hashes of the role and credentials of the principal `name`.
+
+        After a reload or resume, a session continues only if the hash from its login is among them.
+        """
 
 
 def login_failed(cause: str = "") -> SessionRefused:

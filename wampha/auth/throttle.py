@@ -22,7 +22,10 @@ _IPV6_PREFIX_GROUPS: Final = 4  # a /64 network counts as one address
 
 
 class SharedCounts(Protocol):
-    """Counts a node's running login attempts across workers. To start one, publish the count, then read the others."""
+    """The numbers of login attempts in progress, per key, shared between the worker processes of a node.
+
+    Before it starts an attempt, a worker must `publish` its own count, and only then read the other workers' counts.
+    """
 
     def publish(self, key: bytes, count: int) -> None:
         """Set this worker's count."""
@@ -51,7 +54,10 @@ class Throttle:
         self._full_at: Final[dict[Hashable, float]] = {}  # when each bucket is full again; oldest failure first
 
     def wait_s(self, key: Hashable, now: float, *, known: bool = False) -> int:
-        """Return whole seconds until an attempt is allowed, or 0. A `known` client (recent login) gets two bursts."""
+        """Return the whole seconds until `key` may try to log in again, or 0 if it may now.
+
+        A `known` client, one that logged in recently, may fail twice as many times as `burst` before it must wait.
+        """
         if not self._burst or key not in self._full_at:
             return 0
         return max(0, math.ceil((1 - self.left(key, now, known=known)) * self._refill_s))

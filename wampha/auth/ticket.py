@@ -39,14 +39,17 @@ class TicketHolder(Holder, frozen=True):
     shown_salt: ClassVar[str] = ""
 
     def shape(self, form: str) -> TicketHolder:
-        """Return a template for decoys, with only the hash's cost, which shows in the time that a rejection takes."""
+        """Return a template for decoys (made-up principals for unknown names) that keeps only the hash's cost settings.
+
+        Rejecting an unknown name then takes as long as rejecting a wrong ticket.
+        """
         if self.hashed is None:
             return TicketHolder("", ticket="")
         return TicketHolder("", hashed=f"{self.hashed.rsplit('$', 2)[0]}${'A' * 22}${'A' * 43}")
 
     @classmethod
     def decoy(cls, authid: str, decoys: Decoys[TicketHolder]) -> TicketHolder:
-        """Return a decoy whose ticket takes as long to check as a real one."""
+        """Make up a principal for an unknown authid, whose ticket takes as long to check as a real one."""
         return decoys.like(authid) or cls("", ticket="")
 
     @classmethod

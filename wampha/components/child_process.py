@@ -44,7 +44,10 @@ Variables = Mapping[str, str | None]
 
 
 def hidden_variables(inherited: Collection[str] | None) -> Variables:
-    """Map the node's environment variables to None (unset), except `inherited`. If that is None, unset nothing."""
+    """Return environment changes that hide the node's variables from a child, except those named in `inherited`.
+
+    Each hidden name maps to None. If `inherited` itself is None, the child inherits everything.
+    """
     return {} if inherited is None else dict.fromkeys(os.environ.keys() - set(inherited))
 
 
@@ -116,7 +119,8 @@ class ProcessRun(ProcessProtocol):
     def begin(self, stdin: str, output: Output, on_exit: Callable[[str], None], *, exclusive: bool) -> None:
         """Write `stdin` to the process and close its input. On exit, call `on_exit` with a description of the exit.
 
-        The guard kills an `exclusive` process if this node does not serve for 2.5 s, before another node starts one.
+        An `exclusive` process may run on only one node. The guard process kills it if this node does not serve for 2.5
+        s, before another node starts its own instance.
         """
         if exclusive:
             self.make_exclusive()
@@ -140,7 +144,8 @@ class ProcessRun(ProcessProtocol):
     def signal(self, number: int) -> None:
         """Send a signal to the process. SIGTERM and SIGKILL go to its whole process group.
 
-        A worker's group includes a component that is just starting, which SIGHUP would kill.
+        Other signals must not: a component that a worker is just starting is still in the worker's group, and the
+        SIGHUP for a reload would kill it.
         """
         if number in (signal.SIGTERM, signal.SIGKILL):
             with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -219,7 +224,10 @@ class Guard(ProcessProtocol):
             self._spawn()
 
     def mark_exclusive(self, group: int) -> None:
-        """Have the guard also kill a process group if this node does not serve for 2.5 s, before another takes over."""
+        """Have the guard process kill a process group as soon as this node has not served for 2.5 s.
+
+        The group is then gone before another node starts the same `run: one` component.
+        """
         self._exclusive.add(group)
         if self._running:
             self._send(f"!{group}")
@@ -241,7 +249,10 @@ class Guard(ProcessProtocol):
             self._send(f"-{group}")
 
     def stop(self) -> defer.Deferred[None]:
-        """Stop the guard, which first kills the remaining groups and deletes the directories. Fires on its exit."""
+        """Stop the guard process, which first kills the remaining process groups and deletes its directories.
+
+        The Deferred fires when the guard has exited.
+        """
         gone: defer.Deferred[None] = defer.Deferred()
         if self._running:
             self._ended = gone

@@ -73,7 +73,10 @@ class Component(ChildOwner):
         self._lose()
 
     def on_fenced(self) -> None:
-        """Stop the component if it has `run: each`, because the node was fenced. `Singletons` stops `run: one`."""
+        """Stop the component if it has `run: each`. Called when the node is fenced: it has lost its cluster membership.
+
+        A `run: one` component is stopped by `Singletons` instead.
+        """
         if self.settings.run != ONE:
             self._lose()
 
@@ -153,7 +156,7 @@ class Component(ChildOwner):
         self._group.counters.add("component_ends")
         if self._wants_name and not self._singletons.serving:
             self._log.warn(
-                "{component} cannot run here while this node serves no clients; another node may run it",
+                "{component} cannot run here while this node is out of service; another node may run it",
                 component=self.settings.name,
             )
         if self._wants_name and self._child.quick_exits >= TRIES and not self._singletons.is_only_node:
@@ -196,7 +199,7 @@ class Component(ChildOwner):
         )
 
     def prepare(self) -> defer.Deferred[None]:
-        """Create the next run's socket, if the component has a role."""
+        """Create the Unix socket for the process's next run in a thread, if the component has a realm and a role."""
         if not (self.settings.realm and self.settings.role):
             return defer.succeed(None)
         return self._group.sockets.bind().addCallback(self._set_next_socket)
@@ -209,13 +212,13 @@ class Component(ChildOwner):
             self._set_next_socket(None)
 
     def environment(self) -> Variables:
-        """Return the next run's environment changes, and open its socket if the component has a role.
+        """Return the environment changes for the process's next run. Start serving the socket that `prepare` created.
 
         Raises StartError for a `run: one` component while this node does not serve.
         """
         settings = self.settings
         if settings.run == ONE and not self._singletons.serving:
-            raise StartError("this node serves no clients now, so another node may run the component")
+            raise StartError("this node is out of service, so another node may run the component")
         given = {NODE: self._group.node, COMPONENT: settings.name}
         if settings.realm and settings.role:
             self._close_socket()
@@ -312,14 +315,20 @@ class Components:
             component.on_serving()
 
     def on_clustered(self) -> None:
-        """Make the `run: one` components exclusive, because this standalone node has become a cluster member."""
+        """From now on, have the `run: one` components killed if this node stops serving, as another may take them over.
+
+        Called when this standalone node becomes a cluster member.
+        """
         self.clustered = True
         for component in self._components.values():
             if component.settings.run == ONE:
                 component.make_exclusive()
 
     def on_fenced(self) -> None:
-        """Stop the components with `run: each` because the node was fenced. `Singletons` stops the others."""
+        """Stop the `run: each` components. Called when the node is fenced: it has lost its cluster membership.
+
+        The `run: one` components are stopped by `Singletons` instead.
+        """
         self._serving = False
         for component in self._components.values():
             component.on_fenced()

@@ -54,7 +54,7 @@ class Guard:
                 self.last_heartbeat = time.clock_gettime(_CLOCK)
 
     def check_heartbeat(self) -> None:
-        """Kill the exclusive groups if the node's heartbeat is overdue."""
+        """Kill the process groups that may run on only one node (exclusive), if the node's heartbeat is overdue."""
         if time.clock_gettime(_CLOCK) - self.last_heartbeat > HEARTBEAT_TIMEOUT_S:
             _kill(self.exclusive)
 

@@ -50,7 +50,10 @@ class ChildOwner:
     """Prepares each run of a child process and reacts to its exit. Override the methods that you need."""
 
     def prepare(self) -> defer.Deferred[None]:
-        """Do the next run's file access in a thread. The Deferred may fail with OSError or StartError."""
+        """Create the files that the next run needs, in a thread. The process starts when the Deferred fires.
+
+        If it fails with OSError or StartError, that counts as a failed start. The default does nothing.
+        """
         return defer.succeed(None)
 
     def environment(self) -> Variables:
@@ -88,7 +91,10 @@ class ChildProcesses:
         self._children.append(child)
 
     def keep_spare(self, command: Sequence[str]) -> None:
-        """Start a spare process of `command` after `SPARE_S`, for `launch` to use. An empty command kills the spare."""
+        """Start `command` in advance after `SPARE_S` seconds, so that a later `launch` can use that spare process.
+
+        With an empty `command`, kill the spare process instead.
+        """
         self._spare_command = tuple(command)
         if not command and self._spare is not None:
             self._spare.signal(signal.SIGKILL)
@@ -112,7 +118,11 @@ class ChildProcesses:
             self._spare_waiters.pop().callback(None)
 
     def launch(self, command: Sequence[str], directory: str, environment: Variables) -> ProcessRun:
-        """Start a process, or use the spare if it has this command and can adopt `environment`. Raises OSError."""
+        """Start a process and return it. Raises OSError.
+
+        Use the spare process, which was started in advance, if it runs the same command. That is impossible if
+        `environment` changes a variable that is read only at process start.
+        """
         spare = self._spare
         if spare is None or command != self._spare_command or any(map(_applies_at_start, environment)):
             return self._launcher.launch(command, directory, environment)
@@ -269,7 +279,10 @@ class ChildProcess:
         self._log.info("{component} was started, pid {pid}", component=self.name, pid=run.pid)
 
     def make_exclusive(self) -> None:
-        """Have the guard kill this and each later run if the node stops serving."""
+        """Have the guard process kill this child if the node stops serving, because another node may then run it.
+
+        This applies to the current run and to all later ones.
+        """
         self._exclusive = True
         if self._run is not None:
             self._run.make_exclusive()

@@ -90,10 +90,10 @@ class ComponentSockets:
     _numbers: Iterator[int] = attrs.field(factory=count, init=False)
     _lock: Lock = attrs.field(factory=Lock, init=False)  # two threads must not both create the directory
     _removed: bool = attrs.field(default=False, init=False)
-    _guarded: str | None = attrs.field(default=None, init=False)  # the last directory that the guard knows
+    _registered_directory: str | None = attrs.field(default=None, init=False)  # the last one passed to `remove_on_exit`
 
     def bind(self) -> defer.Deferred[ComponentSocket]:
-        """Create a socket in a thread. The Deferred fires with it, or fails with OSError or StartError."""
+        """Create a component's Unix socket in a thread. The Deferred gives it, or fails with OSError or StartError."""
         bound: defer.Deferred[Any] = defer.Deferred()
         if not self._workers.run(self._bind, bound.callback):
             bound.errback(StartError("no thread is free to create its socket; check the disk of node.run_dir"))
@@ -112,8 +112,8 @@ class ComponentSockets:
 
     def _on_bound(self, bound: socket.socket) -> ComponentSocket:
         made = ComponentSocket(bound.getsockname(), bound, self._listeners, self._workers)
-        if (directory := os.path.dirname(made.path)) != self._guarded:
-            self._guarded = directory
+        if (directory := os.path.dirname(made.path)) != self._registered_directory:
+            self._registered_directory = directory
             self._children.remove_on_exit(directory)
         return made
 

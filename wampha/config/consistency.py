@@ -137,7 +137,7 @@ def _string(data: Any, *steps: str | int) -> str | None:
 
 
 def _names(data: Any) -> Iterator[Problem]:
-    """Reject duplicate names of realms, templates, roles, components and voters, voter addresses, and protocols."""
+    """Reject duplicates: names of realms, templates, roles, components or voters; voter addresses; protocols."""
     for section in _REALMS:
         yield from _duplicates(_strings(data, section, EACH, "name"))
     yield from _equivalent_patterns(_strings(data, "realm_templates", EACH, "name"))
@@ -180,7 +180,7 @@ def _permissions(data: Any) -> Iterator[Problem]:
 
 
 def _realm_patterns(data: Any) -> Iterator[Problem]:
-    """Reject a pattern where a setting names one realm, unless `realms` lists exactly that name."""
+    """Reject a name with a star in a setting that refers to one realm, unless `realms` has a realm of that name."""
     realms = {name for _, name in _strings(data, "realms", EACH, "name")}
     for path, realm in (
         *_assigned(data, "realm"),
@@ -239,7 +239,11 @@ def _components(data: Any) -> Iterator[Problem]:
 
 
 def _operators(data: Any) -> Iterator[Problem]:
-    """Require that an operator without a ticket has the name of one ticket principal of the listeners."""
+    """Reject a dashboard operator that has no password of its own and cannot borrow one from a listener.
+
+    Such an operator uses the listeners' ticket principal of the same name. That principal must exist, and must be equal
+    on all listeners that have it.
+    """
     for path, operators in select(data, "monitoring", "auth", "operators"):
         for name, operator in operators.items() if isinstance(operators, dict) else ():
             if not isinstance(operator, dict) or any(operator.get(key) for key in ("ticket", "ticket_hash")):
@@ -276,7 +280,10 @@ def _cookies(data: Any) -> Iterator[Problem]:
 
 
 def _assigned(data: Any, key: str) -> Iterator[Found]:
-    """Yield (path, name) for the `key` ("role" or "realm") of each component, operator and static login."""
+    """Yield (path, name) for each role or realm that the file assigns. `key` is "role" or "realm".
+
+    This covers components, dashboard operators, anonymous logins and the principals listed in the file.
+    """
     for path, operators in select(data, "monitoring", "auth", "operators"):
         for operator in operators if isinstance(operators, dict) else ():
             yield from _strings(data, *path, str(operator), key)
@@ -310,7 +317,10 @@ def _grants(document: Document) -> Iterator[Problem]:
 
 
 def _authenticators(document: Document) -> Iterator[Problem]:
-    """Warn if every login needs a dynamic authenticator and the node has no components: no client could register it."""
+    """Warn if no client could log in to register the dynamic authenticator.
+
+    That is the case if every login method needs a dynamic authenticator, and the node has no components.
+    """
     dynamic: list[Found] = []
     for path, auth in _of_auths(document.data):
         for method, section in auth.items() if isinstance(auth, dict) else ():
@@ -350,7 +360,10 @@ def _proxies(document: Document) -> Iterator[Problem]:
 
 
 def _bursts(document: Document) -> Iterator[Problem]:
-    """Warn if a message rate limit inherits a burst so large that the limit seems to have no effect."""
+    """Warn if `session_messages_per_s` is set without its own burst size, and the inherited burst is large.
+
+    A client may then send many seconds' worth of messages at once, so the rate limit seems to have no effect.
+    """
     data, burst = document.data, _limit(document.data, "session_messages_burst")
     for path, limits in (*select(data, "limits"), *_of_realms(data, "roles", EACH, "limits")):
         if not isinstance(limits, dict) or limits.get("session_messages_burst") is not None:
@@ -439,13 +452,16 @@ def _bind_address(endpoint: str) -> BindAddress | None:
 
 
 def _voters(data: Any) -> Iterator[Problem]:
-    """Require node.name in a cluster."""
+    """Require that node.name is set if the file has a `cluster` section."""
     if any(True for _ in select(data, "cluster", "voters")) and _string(data, "node", "name") is None:
         yield ("node", "name"), "is missing; each node in a cluster needs a unique name"
 
 
 def _own_address(data: Any) -> Iterator[Problem]:
-    """Reject a voter whose `advertise` differs from the voter list, and another name with a voter's address."""
+    """Check this node's `cluster.advertise` against the list of voters.
+
+    If this node is a voter, the address must equal its entry in the list. Otherwise it must not be any voter's address.
+    """
     name, advertise = _string(data, "node", "name"), _string(data, "cluster", "advertise")
     voters = {_string(voter, "name"): _string(voter, "address") for _, voter in select(data, "cluster", "voters", EACH)}
     if name is None or advertise is None:
@@ -465,7 +481,10 @@ def _canonical_address(address: str) -> str:
 
 
 def _near_voter(document: Document) -> Iterator[Problem]:
-    """Warn if node.name differs from a voter's name only by letter case or a domain, which makes it an observer."""
+    """Warn if node.name differs from a voter's name only by letter case or a domain suffix.
+
+    The user probably meant that voter, but the node would join as an observer, which does not vote.
+    """
     name = _string(document.data, "node", "name")
     voters = [voter for _, voter in _strings(document.data, "cluster", "voters", EACH, "name")]
     if name is None or name in voters:
@@ -481,7 +500,10 @@ def _near_voter(document: Document) -> Iterator[Problem]:
 
 
 def _secret(data: Any) -> Iterator[Problem]:
-    """Require cluster.secret or cluster.tls if any cluster address is not local. Otherwise anyone could join."""
+    """Require that nodes authenticate each other if any cluster address is not local. Otherwise anyone could join.
+
+    That takes a cluster.secret without a `null` entry, or cluster.tls with the mode `require`.
+    """
     has = {key for key in ("secret", "tls") for _, given in select(data, "cluster", key) if given is not None}
     always_secret = "secret" in has and all(each is not None for _, each in select(data, "cluster", "secret", EACH))
     if always_secret or ("tls" in has and _string(data, "cluster", "tls", "mode") not in ("allow", "prefer")):

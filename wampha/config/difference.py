@@ -67,10 +67,13 @@ def differences(before: Settings, after: Settings) -> list[Difference]:
 
 
 def merged(before: Settings, after: Settings) -> Settings:
-    """Return `after`, but keep the values from `before` for all settings that need a restart."""
+    """Return the settings that a reload applies: `after`, but with `before`'s values wherever a restart is needed.
+
+    Keep the whole `cluster` section of `before` if the result would no longer make other nodes authenticate.
+    """
     result = _merged(before, after, ())
     if before.cluster and result.cluster and before.cluster.authenticates and not result.cluster.authenticates:
-        # For example, `after` replaces the secret with TLS, which needs a restart. Until then anyone could join.
+        # For example, `after` replaces the secret with TLS. TLS needs a restart, and until then anyone could join.
         return result.model_copy(update={"cluster": before.cluster})
     return result
 
@@ -129,7 +132,10 @@ def parts(value: Any) -> dict[str, Any]:
 
 
 def _entries(value: Sequence[BaseModel]) -> dict[str, Any]:
-    """Index list entries by their name, endpoint, path or URI in brackets. Duplicates get a number: `[name #2]`."""
+    """Return a list's entries by a key such as `[realm1]`: the entry's name, endpoint, path or URI, in brackets.
+
+    A repeated key gets a number, as in `[realm1 #2]`.
+    """
     entries: dict[str, Any] = {}
     for each in value:
         step = plain = _name(each)
@@ -266,7 +272,10 @@ class _Key(NamedTuple):
 
 
 def _keys(section: BaseModel, first: bool) -> Iterable[_Key]:
-    """Return the settings that nodes hash to compare configurations; with `first`, those of Wampha's first release."""
+    """Return the settings of `section` that go into the digest with which nodes compare their configurations.
+
+    With `first`, return those that Wampha's first release used, so that a comparison with such a node works.
+    """
     keys = _keys_of(type(section), first)
     if keys.optional:
         return [each for each in keys.all if each.omit_if is _NOTHING or getattr(section, each.name) != each.omit_if]

@@ -34,7 +34,10 @@ def in_file(location: PathInFile) -> PathInFile:
 
 
 def report(document: Document, errors: Iterable[ErrorDetails]) -> None:
-    """Add the validation errors to the document, except follow-up errors. Raise ConfigError at once for YAML typos."""
+    """Add pydantic's errors to the document as messages, except errors that only result from another one.
+
+    If any error comes from a YAML typo such as `key=value`, add only the typos and raise ConfigError at once.
+    """
     found = [(error["type"], tuple(error["loc"]), error) for error in errors]
     typos = [(kind, path, typo) for kind, path, error in found if (typo := _typo(kind, path, error["input"]))]
     for kind, path, message in typos:
@@ -189,7 +192,10 @@ def _describe(value: Any) -> str:
 
 
 def _accepting_sections(path: PathInFile) -> list[str]:
-    """Return the subsections where an unknown key would be valid, as it may lack indentation. [] if more than two."""
+    """Return the nested sections in which the unknown key at `path` would be valid: it may lack indentation.
+
+    Return [] if there are more than two, because the hint would not help.
+    """
     here = _model_at(path[:-1])
     sections = [("", here)] if here else []
     accepting: list[str] = []

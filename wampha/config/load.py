@@ -309,7 +309,11 @@ class ConfigFile:
         self._read: Final = read
 
     def read(self) -> Loaded:
-        """Load the file, or raise ConfigError. Either way, update `files` (to watch) and `private` (never served)."""
+        """Load the configuration, or raise ConfigError.
+
+        In both cases, update `files` (the files to watch for changes) and `private` (the files that the web server must
+        never serve).
+        """
         try:
             loaded = self._read(self._path)
         except ConfigError as error:

@@ -26,9 +26,10 @@ _ENVIRONMENT: Final = "environment"  # its values may contain line breaks and ot
 
 
 def report(document: Document, *, variables: bool = True) -> None:
-    """Warn about each suspicious string. If the document already has errors, add an error, as it may be the cause.
+    """Add a warning to the document for each suspicious string.
 
-    With `variables=False`, skip variable and wildcard syntax, which Crossbar also takes literally.
+    If the document already has errors, add errors instead of warnings, because such a string may be their cause. With
+    `variables=False`, don't report strings that look like variables or wildcards: Crossbar takes them literally too.
     """
     add = document.report if document.problems else document.warn
     for path, text in _strings(document.data, ()):

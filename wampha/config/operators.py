@@ -12,7 +12,7 @@ from wampha.config.section import Authid, RealmName, RoleName, Section
 
 
 class OperatorSettings(Section):
-    """A user of the dashboard. Without a ticket, it is the listeners' ticket principal of the same name."""
+    """A dashboard user. Without a password here, the user logs in as the listeners' ticket principal of that name."""
 
     access: Literal["read", "act"] = Field(
         "read",
@@ -26,7 +26,7 @@ class OperatorSettings(Section):
     role: RoleName | None = Field(
         None,
         description="WAMP role whose permissions apply when the operator watches events, publishes or calls; default: "
-        "the ticket principal's role, or else none of these is allowed",
+        "the ticket principal's role; without a role, the operator can do none of the three",
     )
     realm: RealmName | None = Field(
         None,
@@ -46,7 +46,8 @@ class MonitoringAuth(Section):
 
     operators: dict[Authid, OperatorSettings] = Field(min_length=1, description="the operators by user name")
     public_overview: bool = Field(
-        False, description="show the overview, `/status` and `/history` without a login; they name no client"
+        False,
+        description="show the overview, `/status`, `/history` and `/problems` without a login; they name no client",
     )
     lifetime_s: int = Field(43200, ge=60, le=2_592_000, description="seconds until an operator must log in again")
     trusted_proxies: TrustedProxies | None = Field(

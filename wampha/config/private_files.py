@@ -53,7 +53,10 @@ class PrivateFiles:
 
     @classmethod
     def of(cls, settings: Settings) -> PrivateFiles:
-        """Return the TLS keys, state directories and program files that `settings` name, without the configuration."""
+        """Return the TLS keys, state directories and program files that `settings` name.
+
+        The result does not include the configuration file itself.
+        """
         node, cluster = settings.node, settings.cluster
         files = [os.path.join(node.data_dir, "journal")] if node.data_dir else []
         files += [each.tls.key for each in (*settings.listeners, cluster) if each and each.tls]
@@ -145,9 +148,10 @@ class PrivateFilter:
         return (status.st_dev, status.st_ino) in self._files or self._has_private_name(path)
 
     def _is_state(self, served: list[Path]) -> bool:
-        """Return True if a path is in `data_dir` or `run_dir`. `served` holds it and its parents, up to the root.
+        """Return True if the requested path is inside the node's `data_dir` or `run_dir`.
 
-        If the root itself is that directory, as with `data_dir: .`, only the node's own names count, such as `journal`.
+        `served` lists the requested path and then its parents, up to the served directory. If the served directory is
+        itself `data_dir` or `run_dir`, only the names that the node creates there count, such as `journal`.
         """
         return bool(self._directories & _identities(served if _STATE.fullmatch(served[-2].name) else served[:-1]))
 

@@ -37,7 +37,7 @@ from wampha.transport.http_responses import PATHS
 
 WORKERS_MAX: Final = 32  # each worker has links to all others, and to the cluster's leader
 SECRET_LENGTH_MIN: Final = 16  # characters; a shorter secret can be brute-forced from a recorded handshake
-SECRETS_MAX: Final = 4  # cluster secrets; a handshake proves each of them
+SECRETS_MAX: Final = 4  # in a `cluster.secret` list; a link's handshake carries a proof for each
 
 
 class Drain(Section):
@@ -166,14 +166,14 @@ class ClusterSettings(Section):
 
     @property
     def secrets(self) -> tuple[bytes, ...]:
-        """The accepted secrets, at least one. An empty one stands for no secret."""
+        """The cluster secrets that this node accepts, the preferred one first. Never empty: b"" means "no secret"."""
         return tuple(
             (each or "").encode() for each in (self.secret if isinstance(self.secret, tuple) else [self.secret])
         )
 
     @property
     def authenticates(self) -> bool:
-        """True if every peer must prove a secret or present a certificate."""
+        """True if another node must always prove a secret or present a certificate before it can link to this one."""
         return all(self.secrets) or (self.tls is not None and self.tls.mode == "require")
 
 
@@ -478,7 +478,11 @@ class ListenerSettings(Section):
 
     @property
     def websocket_paths(self) -> tuple[str, ...]:
-        """The paths of type websocket. Without any: the unused ones of / and /ws, if WebSocket and `auth` are on."""
+        """The URL paths at which this listener serves WAMP over WebSocket.
+
+        These are the `paths` of type websocket. If there are none, they are / and /ws, unless another entry uses that
+        path. This default applies only if the listener accepts WebSocket and has its own authentication method.
+        """
         named = tuple(section.path for section in self.paths if section.type == "websocket")
         if named or "websocket" not in self.protocols or not self.has_auth:
             return named

@@ -1,4 +1,4 @@
-"""Check a reload for changes of the settings that all nodes must share, and name the safe way to change them."""
+"""Handle a reload that changes `cluster` settings which all nodes must share, and warn about unsafe changes."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ from wampha.config.schema import ClusterSettings, Settings
 
 _PAGE: Final = "docs/guide/operations.md"
 _GUIDE: Final = f'See {_PAGE}, "Change settings that all nodes share"'
-_TLS_STEPS: Final = (None, "allow", "prefer", "require")  # only neighbours can link in both directions
+_TLS_STEPS: Final = (None, "allow", "prefer", "require")  # links work both ways only up to one step apart
 
 
 def with_linking_secrets(before: Settings, after: Settings) -> Settings:
-    """Return `after`, but keep the current secrets if it has none of them. The node would lose all its links."""
+    """Return `after`, but with `before`'s `cluster.secret` if the two have no secret in common.
+
+    Otherwise the reload would leave this node unable to link to nodes that still have the old secrets.
+    """
     old, new = before.cluster, after.cluster
     if old is None or new is None or not set(old.secrets).isdisjoint(new.secrets):
         return after
@@ -20,9 +23,10 @@ def with_linking_secrets(before: Settings, after: Settings) -> Settings:
 
 
 def with_cluster_change(current: Settings, wanted: Settings) -> Settings:
-    """Return a standalone node's `current` settings with the `cluster` section added or removed as in `wanted`.
+    """Return a standalone node's `current` settings, with the `cluster` section added or removed as in `wanted`.
 
-    The node can found a cluster by a reload, and can give that up while it still waits for the other voters.
+    A reload that adds the section makes the node create a new cluster, but only if the node is one of its voters. A
+    reload that removes the section cancels this while the node still waits for the other voters.
     """
     if wanted.cluster is None or (current.cluster is None and not _founding_obstacle(current, wanted.cluster)):
         return current.model_copy(update={"cluster": wanted.cluster})
@@ -35,12 +39,16 @@ def _founding_obstacle(running: Settings, cluster: ClusterSettings) -> str | Non
         return None
     return (
         f'cluster.voters: warning: this node runs as "{name}", and only a voter can found a cluster without a restart. '
-        f'Keep that node.name, give it to one of the voters, and reload again. See {_PAGE}, "From one node to three"'
+        f"Keep that node.name, use it as the name of one entry in cluster.voters, and reload again. "
+        f'See {_PAGE}, "From one node to three"'
     )
 
 
 def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
-    """Return a warning for each change with which this node cannot link to nodes that still have the old value."""
+    """Return a warning for each change that would keep this node from linking to nodes with the old value.
+
+    Also warn if `after` adds a cluster that this standalone node cannot create, because it is not one of the voters.
+    """
     old, new = before.cluster, after.cluster
     if old is None or new is None:
         obstacle = _founding_obstacle(before, new) if new else None

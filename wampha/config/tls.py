@@ -61,6 +61,6 @@ class ClusterTls(Section):
     )
     mode: Literal["allow", "prefer", "require"] = Field(
         "require",
-        description="steps to turn TLS on or off without downtime. allow: accept links with and without TLS, and open "
-        "them without; prefer: accept both, and open them with TLS; require: use only TLS",
+        description="steps to turn TLS on or off without downtime. allow: accept incoming links with or without TLS, "
+        "but connect to other nodes without it; prefer: accept both, and connect with TLS; require: use only TLS",
     )

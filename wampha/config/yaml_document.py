@@ -76,7 +76,10 @@ class Document:
     unread: set[PathInFile] = field(default_factory=set)  # unreadable values, which `data` omits
 
     def report(self, path: PathInFile, message: str, *, at_key: bool = False) -> None:
-        """Record an error at the value (or key) at `path`, or at its section if it is missing. Keep only the first."""
+        """Record an error at the position of the value at `path`, or with `at_key`, of its key.
+
+        If the value is missing, use the position of its section. Ignore further errors for the same path and position.
+        """
         self.report_at(self._position(path, at_key), path, message)
 
     def warn(self, path: PathInFile, message: str) -> None:
@@ -324,13 +327,19 @@ class _Reader:
         return None
 
     def _variables(self, text: str) -> str:
-        """Expand each `${NAME}` in `text`, or else return the variable named `text`. Raises KeyError if unset."""
+        """Return the value of `{env: text}`. Raises KeyError if an environment variable is unset.
+
+        If `text` contains `${NAME}`, replace each such variable. Otherwise `text` itself is the variable's name.
+        """
         if _VARIABLE.search(text) is None:
             return self._environment[text]
         return _VARIABLE.sub(lambda found: self._environment[found[1]], text)
 
     def _file(self, name: str, path: PathInFile) -> str:
-        """Return a referenced file's text without its final newline. Record the file, and if all users can read it."""
+        """Return the value of `{file: name}`: the file's text without its final newline.
+
+        Add the file to the document's `files`, and also to `world_readable` if all users can read it.
+        """
         self._document.files.add(self._directory / name)
         with (self._directory / name).open("rb") as file:
             content = file.read(REFERENCE_BYTES_MAX + 1)

@@ -106,10 +106,11 @@ class Components:
         return {**result, "extra": extra} if extra else result
 
     def _login(self, transport: Part | None) -> dict[str, Any] | None:
-        """Return the `role` or `router` setting for a container's component, or None if its transport has no endpoint.
+        """Return the `role` or `router` setting for a component of a container worker, or None without an endpoint.
 
-        If it connects to a listener of this node whose only login method is static anonymous, it gets that role.
-        Otherwise `router` makes it connect as an ordinary client, because its class may log in.
+        `transport` is the component's client transport. If it leads to a listener of this node whose only login method
+        is static anonymous, the component gets that method's `role`. Otherwise `router` makes the component connect as
+        an ordinary client, because its class may log in by itself.
         """
         place = transport.part("endpoint") if transport is not None else None
         if transport is None or place is None:

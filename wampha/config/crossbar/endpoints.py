@@ -65,7 +65,10 @@ def _tcp(part: Part, relocation: Relocation) -> dict[str, Any] | None:
 
 
 def _port(part: Part) -> str | None:
-    """Return the port number as text, or None if there is none. A variable that is expanded later gives `${NAME}`."""
+    """Return the endpoint's port number as a string, or None if it is missing or invalid.
+
+    For a port in an environment variable that is not expanded now, return `${NAME}`.
+    """
     if "portrange" in part:
         ports: Sequence[Any] = part.take("portrange", (list, tuple), ())
         first = ports[0] if ports else None

@@ -34,7 +34,7 @@ class Functions:
     """Converts authenticators of type `function` to components. Those with identical settings share one component."""
 
     def __init__(self, names: Names, realms: Collection[str], roles: Collection[str]) -> None:
-        """`realms` and `roles` are names in use, which the authenticators' private realm and role must avoid."""
+        """Choose names for the authenticators' private realm and role that are not among `realms` and `roles`."""
         self._names: Final = names
         self._realm: Final = _unique("authenticators", {*realms, *roles})  # also the name of its only role
         self._components: Final[dict[str, dict[str, Any]]] = {}  # settings as JSON -> component

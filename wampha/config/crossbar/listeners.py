@@ -236,7 +236,11 @@ def _anonymous_access(auth: Mapping[str, Any]) -> AnonymousAccess:
 def _listener(
     result: dict[str, Any], entries: list[ClientEndpoint], sections: list[dict[str, Any]], part: Part
 ) -> dict[str, Any]:
-    """Build a listener. Its `auth`, `limits` and `origins` come from RawSocket, or else the first WebSocket path."""
+    """Build one listener from the WAMP entry points (`entries`) and other web paths (`sections`) of a transport.
+
+    The listener takes its `auth`, `limits` and `origins` from the RawSocket entry, or else from the first WebSocket
+    entry.
+    """
     raw = next((entry for entry in entries if entry.path is None), None)
     sockets = [entry for entry in entries if entry.path is not None]
     first = raw or (sockets[0] if sockets else None)
@@ -266,7 +270,10 @@ def _listener(
 
 
 def _check_serializers(part: Part) -> None:
-    """Add a note if none of the listed serializers is supported. Every listener offers all supported ones."""
+    """Add a note if Wampha supports none of the serializers that the transport lists.
+
+    The list has no other effect: a Wampha listener always offers all supported serializers.
+    """
     stated = [each.partition(".")[0] for each in part.strings("serializers")]
     if stated and not set(stated) & set(_SERIALIZERS):
         part.skip("serializers", "are not supported; clients must use JSON, MessagePack or CBOR", missing=True)

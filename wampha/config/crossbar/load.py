@@ -63,7 +63,10 @@ def _added_limits(settings: Settings) -> Iterator[str]:
         )
     auths = (getattr(each, "auth", None) for listener in settings.listeners for each in (listener, *listener.paths))
     if any(auth and (auth.ticket or auth.wampcra or auth.scram or auth.cryptosign) for auth in auths):
-        yield "unlike Crossbar.io, failed logins are limited per authid and address; a proxy is one address"
+        yield (
+            "unlike Crossbar.io, failed logins are limited per authid and address; all clients behind a proxy count as "
+            "one address"
+        )
 
 
 def _writable_data_dir(node: Mapping[str, Any], directory: Path) -> tuple[Mapping[str, Any], Sequence[str]]:

@@ -206,7 +206,11 @@ def _unusable(notes: Notes, lacking: PathInFile) -> ConfigError:
 
 
 def _guarded(path: PathInFile) -> PathInFile:
-    """Return the path to remove for an invalid value. An invalid access restriction removes all that it protects."""
+    """Return the path of the setting to remove because the value at `path` is invalid. That is usually `path`.
+
+    If the value restricts access (`tls`, `networks`, `github_secret`), return its whole listener or HTTP path instead.
+    Removing only the restriction would leave that unprotected.
+    """
     if path[0] == "listeners":
         for key, length in _GUARDS.items():
             if path[length : length + 1] == (key,):

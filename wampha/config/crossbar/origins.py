@@ -22,7 +22,10 @@ _NONE: Final[Mapping[str, PathInFile]] = {}
 
 
 class Origins:
-    """Records the Crossbar section that each converted section came from. Keyed by identity, since two may be equal."""
+    """Records the section of the Crossbar file that each converted section came from.
+
+    It tells converted sections apart by object identity, because two of them may be equal.
+    """
 
     def __init__(self) -> None:
         # Keep a reference to each section, so that its id cannot be reused.

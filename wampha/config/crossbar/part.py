@@ -33,7 +33,11 @@ class Notes:
         self._found.setdefault(path, message)
 
     def lines(self, *, missing: bool | None = None) -> list[str]:
-        """Format the notes as "path: message", sorted by path. `missing` selects breaking notes (True) or the rest."""
+        """Format the notes as "path: message", sorted by path.
+
+        With `missing=True`, return only the notes about features whose absence breaks applications. With False, return
+        only the other notes, and with None all.
+        """
         ordered = sorted(self._found.items(), key=lambda note: [(isinstance(step, str), step) for step in note[0]])
         return [
             f"{format_path(path)}: {message}" for path, message in ordered if missing in (None, path in self._missing)
@@ -64,7 +68,10 @@ class Part:
         return iter(self._data)
 
     def take(self, key: str, kind: type | tuple[type, ...], default: Any = None) -> Any:
-        """Mark a key as used and return its value. Return `default` if it is absent, or (with a note) mistyped."""
+        """Mark a key as used and return its value, or `default` if the key is absent or null.
+
+        If the value is not of type `kind`, add a note and return `default`.
+        """
         self._taken.add(key)
         value = self._data.get(key, _MISSING)
         if value is _MISSING or value is None:
@@ -80,7 +87,11 @@ class Part:
         return [each for each in self.take(key, (list, tuple), ()) if isinstance(each, str)]
 
     def secret(self, key: str, effect: str = "") -> Any:
-        """Return a key's string, and expand `${NAME}`. If NAME is unset, note that with `effect`, and return None."""
+        """Mark a key as used and return its string. If that is `${NAME}`, return the environment variable's value.
+
+        If the variable is unset, return None and add a note. `effect` is appended to the note, to state the
+        consequence.
+        """
         value = self.take(key, str)
         matched = SECRET.fullmatch(value) if value is not None else None
         if matched is None:
@@ -118,7 +129,10 @@ class Part:
         self._taken.update(keys)
 
     def expect(self, key: str, *values: Any) -> None:
-        """Mark a key as used. Note it as unsupported if it is set to none of `values`, Wampha's fixed behavior."""
+        """Mark a key as used. Add an "is not supported" note if the key is present and its value is not in `values`.
+
+        `values` are those that match what Wampha always does.
+        """
         if key in self._data and self._data[key] not in values:
             self.skip(key, "is not supported")
         self._taken.add(key)

@@ -88,7 +88,11 @@ class _Rules:
                 self.plain[uri] = rule
 
     def literal_permissions(self) -> Iterator[dict[str, Any]]:
-        """Yield exact and prefix permissions. Deny `com.a*` if an exact `com.a` hides a shorter prefix in Crossbar."""
+        """Yield the role's exact and prefix permissions, plus denials that imitate Crossbar's lookup.
+
+        In Crossbar, an exact permission for `com.a` hides a shorter prefix such as `*` from URIs like `com.ab`. If that
+        prefix allows anything, also yield a permission for `com.a*` that allows nothing.
+        """
         for uri, rule in self.plain.items():
             if uri.startswith(".") or (not uri and rule.match != PREFIX):
                 continue  # no URI can match it
@@ -108,7 +112,10 @@ class _Rules:
                 yield {**rule.stated, **({} if uses_stars else {"uri": rule.uri, "match": WILDCARD})}
 
     def _allowed_below(self, text: str) -> Mapping[str, bool]:
-        """Return `allow` of the longest permission that `text` starts with, or {} if that is no prefix permission."""
+        """Find the permission with the longest URI that `text` starts with, and return its `allow`.
+
+        Return {} if there is no such permission, or if it is not a prefix permission.
+        """
         rule = self._longest(text)
         return rule.allow if rule is not None and rule.match == PREFIX else _NOTHING
 
@@ -116,9 +123,10 @@ class _Rules:
         return next((self.plain[uri[:end]] for end in range(len(uri), -1, -1) if uri[:end] in self.plain), None)
 
     def meta_permission(self) -> dict[str, Any] | None:
-        """Return a `wamp.` copy of a shorter prefix permission, such as `*`, if it allows calls. Otherwise return None.
+        """Return an extra permission for the prefix `wamp.` if the role needs one, or else None.
 
-        In Crossbar, such a permission also covers the meta procedures that change state.
+        In Crossbar, a shorter prefix that allows calls, such as `*`, also covers the meta procedures that change state.
+        Wampha requires an explicit permission for those, so this function copies the shorter one.
         """
         rule = self._longest(_META)
         if rule is None or rule.uri == _META or not self._allowed_below(_META).get("call"):
@@ -142,7 +150,10 @@ class _Rules:
 
 
 def _prefix(text: str, like: Mapping[str, Any]) -> dict[str, Any]:
-    """Return `uri: text` with `match: prefix` if the permission `like` has a `match` key, else `uri: text*`."""
+    """Return the keys of a prefix permission for `text`, in the same notation as the permission `like`.
+
+    That is `uri: text` with `match: prefix` if `like` has a `match` key, and otherwise `uri: text*`.
+    """
     return {"uri": text, "match": PREFIX} if "match" in like else {"uri": f"{text}*"}
 
 

@@ -53,7 +53,10 @@ def socket_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --socket, --config, --url and the login. The command receives the socket or URL as `where`, and `login`."""
+    """Add the options that select a node (--socket, --config, --url) and the operator's login options.
+
+    The command receives the admin socket's path or the monitoring URL as `where`, and an OperatorLogin as `login`.
+    """
 
     @functools.wraps(command)
     def with_address(path: Path | None, config: Path | None, url: str | None, **options: Any) -> Any:
@@ -82,7 +85,11 @@ def socket_path(path: Path | None, config: Path | None, alternative: str = "") -
 
 
 def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
-    """Read YAML without validating it. Raises CommandFailed if the file or the setting `needed` is unreadable."""
+    """Read a configuration file into a dict, without validating it.
+
+    Raises CommandFailed if the file is unreadable, or if the value at the path `needed` is, as with an unset `{env:
+    ...}`. Errors in other values are ignored.
+    """
     from wampha.config.yaml_document import read  # noqa: PLC0415 - slow, and --socket does not need it
     from wampha.errors import ConfigError  # noqa: PLC0415
 
@@ -97,7 +104,10 @@ def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
 
 
 def status_address(config: Path) -> str | Path:
-    """Return the node's monitoring URL or socket. Prefer the admin socket if monitoring is off or needs a login."""
+    """Return the monitoring URL or Unix socket of the node that this configuration file describes.
+
+    Return its admin socket instead if monitoring is off, or if monitoring needs a login and `node.run_dir` is set.
+    """
     settings = _read_config(config, ("monitoring", "endpoint"))
     monitoring, node = settings.get("monitoring", {}), settings.get("node")
     has_login = isinstance(monitoring, dict) and monitoring.get("auth")
@@ -119,11 +129,11 @@ def status_address(config: Path) -> str | Path:
 
 @click.command()
 @socket_options
-@click.option("--keep-running", is_flag=True, help="only drain the clients, until `wampha take-back`")
-@click.option("--node", help="with --keep-running: drain this node of the cluster instead of the one that is asked")
+@click.option("--keep-running", is_flag=True, help="keep the node running without clients, until `wampha take-back`")
+@click.option("--node", help="with --keep-running: name of the node to drain; default: the node contacted")
 @_URL_OPTION
 @login_options
-@click.option("--wait", is_flag=True, help="wait until the node has stopped, or with --keep-running has no clients")
+@click.option("--wait", is_flag=True, help="wait until the node has stopped (--keep-running: has no clients left)")
 @click.option("--timeout", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="seconds for --wait")
 def drain(path: Path | None, config: Path | None, wait: bool, timeout: float, **options: Any) -> None:
     """Stop a node gracefully, as SIGTERM does, or only drain its clients.
@@ -164,7 +174,10 @@ def _set_drained(where: str | Path, route: str, node: str | None, login: Operato
 
 
 def _drain_clients(where: str | Path, node: str | None, login: OperatorLogin, timeout_s: float | None) -> None:
-    """Drain a node's clients. With `timeout_s`, wait until they are gone, or raise CommandFailed."""
+    """Make a node disconnect its clients but keep running. `node` defaults to the node at `where`.
+
+    With `timeout_s`, wait until the clients are gone, and raise CommandFailed if that takes longer.
+    """
     node = _set_drained(where, "/drain-clients", node, login).node
     print_note(f"Node {node} is draining its clients. To end that, run: wampha take-back --node {node}")
     if timeout_s is not None:
@@ -176,7 +189,7 @@ def _drain_clients(where: str | Path, node: str | None, login: OperatorLogin, ti
 
 
 @click.command("take-back")
-@click.option("--node", help="take back this node of the cluster instead of the one that is asked")
+@click.option("--node", help="name of the drained node; default: the node contacted")
 @node_options
 def take_back(node: str | None, where: str | Path, login: OperatorLogin) -> None:
     """Let a drained node accept clients again, after `wampha drain --keep-running` or the dashboard's Drain button.

@@ -75,13 +75,16 @@ def _parse_url(url: str) -> tuple[str, str, int]:
 
 
 def _log_in(url: str, login: OperatorLogin) -> None:
-    """Store a new token in `login`, and log out when the command ends. Raises CommandFailed."""
+    """Log in at the monitoring URL, and store the token in `login`. Arrange a logout for the end of the command.
+
+    Raises CommandFailed if the login fails, or if the password would go to another machine over plain HTTP.
+    """
     from wampha.config.endpoints import is_loopback  # noqa: PLC0415 - slow
 
     scheme, host, _ = _parse_url(url)
     if scheme == "http" and not is_loopback(host):
         advice = "use https://, an SSH tunnel to 127.0.0.1, or the node's admin socket with -c FILE"
-        raise CommandFailed(Exit.REFUSED, f"{shown_url(url)} needs a login, but would expose the password; {advice}")
+        raise CommandFailed(Exit.REFUSED, f"{shown_url(url)} needs a login, but HTTP exposes the password; {advice}")
     body = msgspec.json.encode(login.credentials())
     try:
         token = msgspec.json.decode(_text(_send_directly(url, "POST", "/login", login, body)), type=_LoggedIn).token
@@ -102,7 +105,10 @@ class _LoggedIn(msgspec.Struct):
 
 
 def _send_directly(url: str, method: str, request: str, login: OperatorLogin, body: bytes | None = None) -> _Response:
-    """Send a request without a forward proxy, which could read a password or token."""
+    """Send a request to a monitoring URL, with the token of `login` if it has one.
+
+    Never use the HTTP proxy from the environment, because that proxy could read the password or token.
+    """
     scheme, host, port = _parse_url(url)
     if scheme == "http":
         connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
@@ -172,7 +178,10 @@ def fetch_list(where: str | Path, request: str, login: OperatorLogin | None = No
     result = _send(where, "GET", request, login)
     name = where if isinstance(where, Path) else shown_url(where)
     if result.status == http.client.NOT_FOUND and isinstance(where, str):
-        advice = "use the node's monitoring port and set `monitoring.show_clients: true` or a login, or use -c FILE"
+        advice = (
+            "use the node's monitoring port and set `monitoring.show_clients: true` or `monitoring.auth`, "
+            "or use -c FILE"
+        )
         raise CommandFailed(Exit.FAILED, f"{name} does not serve this list; {advice}")
     try:
         found: Any = msgspec.json.decode(_text(result))

@@ -55,7 +55,10 @@ class Benchmark:
         self._ended = perf_counter()
 
     def arrived(self, number: int) -> None:
-        """Record that one receiver got this message. After the last one, record the latency and send the next."""
+        """Record that one receiver got message `number`.
+
+        Once all receivers have it, record its latency and send the next message.
+        """
         if number not in self._missing:
             return
         self._missing[number] -= 1

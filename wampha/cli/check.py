@@ -57,20 +57,26 @@ def check(path: Path | None, cbdir: str | None) -> None:
 
 
 def _growth_advice(settings: Settings) -> list[str]:
-    """Return the next steps if the file turns a standalone node, which runs or has left data, into a voter."""
+    """Return a note on what to do next if `settings` would turn this machine's standalone node into a cluster member.
+
+    Return [] unless `settings` has a cluster, and a standalone node runs in `run_dir` or has left data in `data_dir`.
+    """
     node, cluster = settings.node, settings.cluster
     if cluster is None:
         return []
     voters = [voter.name for voter in cluster.voters]
     running = _standalone_name(Path(node.run_dir)) if node.run_dir else None
     if running is not None and (running != node.name or running not in voters):
-        advice = f'a standalone node runs here as "{running}". To keep its clients, keep that name as a voter'
+        advice = (
+            f'a standalone node runs here as "{running}". To keep its clients connected, use that name as node.name '
+            "and in cluster.voters"
+        )
     elif running is not None:
         advice = "a standalone node runs here. Run `wampha reload` first, and then start the other voters"
     elif node.data_dir and _has_standalone_journal(Path(node.data_dir)):
         advice = (
             "node.data_dir has the data of a standalone node. Reload or start this node first, and then start the "
-            "other voters; otherwise they found a cluster without this data"
+            "other voters; otherwise they create a cluster without this data"
         )
     else:
         return []
@@ -78,7 +84,7 @@ def _growth_advice(settings: Settings) -> list[str]:
 
 
 def _standalone_name(run_dir: Path) -> str | None:
-    """Return the name of the standalone node that runs with this directory, if there is one."""
+    """Ask the admin socket in `run_dir` for its node's name. Return None unless a standalone node answers."""
     try:
         status = fetch_status(run_dir / SOCKET_NAME)
     except CommandFailed:

@@ -96,7 +96,7 @@ def procedures(search: str, **options: Any) -> None:
 def stored(search: str, **options: Any) -> None:
     """List the topics that have a retained event, and the event histories, with their sizes.
 
-    SEARCH selects those whose URI contains it. To see a retained event itself, use `wampha sub --retained`.
+    SEARCH selects topics whose URI contains it. To see a retained event's payload, use `wampha sub --retained`.
 
     \b
         wampha stored --sort size -c config.yaml
@@ -153,7 +153,10 @@ def _detail_lines(session: Json) -> list[str]:
 
 
 def _fetch(where: str | Path, request: str, login: OperatorLogin, *, measure: bool) -> dict[str, Any]:
-    """Fetch a list. With `measure`, the first request only makes the nodes start to measure rates."""
+    """Fetch a list from a node. With `measure`, wait about two seconds and fetch it again, to get message rates.
+
+    Nodes measure rates only after a request for them, so the first response has none.
+    """
     if measure:
         fetch_list(where, request, login)
         time.sleep(_MEASURE_S)

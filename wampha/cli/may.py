@@ -148,7 +148,10 @@ def _find_realm(settings: Settings, name: str) -> PathInFile:
 
 
 def _reserved(settings: Settings, entry: _RoleEntry, realm: str | None, match: str, pattern: str) -> str | None:
-    """Return an authenticator's or authorizer's URI that the pattern matches and only other roles may register."""
+    """Return the URI of an authenticator or authorizer that the pattern matches and this role may not register.
+
+    Return None if there is no such procedure.
+    """
     realms, templates = rules_of(settings, settings.components)
     index = int(entry.path[1])
     rules = realms[index] if entry.path[0] == "realms" else templates[index].rules

@@ -41,7 +41,7 @@ def login_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(command)
     def with_login(authid: str | None, ca: Path | None, **options: Any) -> Any:
         secrets = {name: options.pop(name) for name in ("ticket", "ticket_file")}
-        # Read no file without a user: the environment may name one for the client commands only.
+        # Without an authid, read no ticket file: WAMPHA_TICKET_FILE may be meant for commands such as `wampha pub`.
         ticket = secret_value(secrets, "ticket", "--ticket") if authid else None
         return command(login=OperatorLogin(authid, ticket, ca), **options)
 

@@ -22,9 +22,10 @@ class RunningNode(NamedTuple):
 
 
 def claim(directory: Path, reactor: Any) -> Callable[[], None]:
-    """Lock and write `node.pid`, retrying in the background while it is locked. Return a function that removes it.
+    """Lock `node.pid` and write this process's id into it. Return a function that unlocks and deletes the file.
 
-    A file left by a killed process is overwritten. Write errors are ignored, so a read-only directory works too.
+    While another process holds the lock, retry in the background. A file left by a killed process is overwritten. Write
+    errors are ignored, so a read-only directory works too.
     """
     return _Claim(directory / _NAME, reactor).release
 

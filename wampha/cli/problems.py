@@ -33,9 +33,10 @@ from wampha.cli.values import Printer, print_note, to_json
 @click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
 @login_options
 def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin) -> None:
-    """List the problems that `wampha status` had in the last 24 hours, newest first, and the nodes that died.
+    """List the cluster's problems of the last 24 hours, newest first, and the nodes that died.
 
-    Times are local. A node checks for problems every ten seconds, and a second after a node joins, leaves or dies.
+    These are the problems that `wampha status` would have shown. Times are local. A node checks for problems every ten
+    seconds (every minute in a large cluster), and one second after any node joins, leaves or dies.
 
     \b
         wampha problems

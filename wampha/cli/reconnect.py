@@ -50,7 +50,8 @@ class ReconnectingSession:
     async def run(self) -> None:
         """Stay connected until `end` is called or this task is cancelled.
 
-        Raises CommandFailed if the first connection fails, a later one is refused, or one ends without `reconnect`.
+        Raises CommandFailed if the first connection fails, or if the router denies login or permission on a reconnect.
+        If the `reconnect` option is off, any lost connection raises it too.
         """
         await self._connect()
         while True:

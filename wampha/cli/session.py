@@ -117,7 +117,10 @@ class Session:
         transport.send(wamp.Hello(self._target.realm, _roles(), **self._login.offer()))
 
     def onMessage(self, message: Any) -> None:  # noqa: N802 - Autobahn's name
-        """Dispatch a message. If its handler raises CommandFailed, fail pending requests and `until_ended`; leave."""
+        """Pass a message from the router to its handler.
+
+        If the handler raises CommandFailed, fail all pending requests and `until_ended` with it, and leave the session.
+        """
         handler = self._handlers.get(type(message))
         if handler is not None:
             try:

@@ -75,7 +75,10 @@ def _row(node: Status, before: Status | None, leader: str | None) -> list[str]:
 
 
 def _rate(node: Status, before: Status | None, count: Any) -> str:
-    """Format the growth per second of `count(node)` since the status `before`; "" without one, or after a restart."""
+    """Format how much the counter `count(node)` grew per second since the node's earlier status, `before`.
+
+    Return "" if `before` is None, or if the node has restarted since then.
+    """
     if before is None or before.get("started_s") != node.get("started_s"):
         return ""
     seconds = node["uptime_s"] - before["uptime_s"]
@@ -128,7 +131,10 @@ def _components(nodes: Iterable[Status]) -> list[str]:
 
 
 def problems(status: Status) -> list[str]:
-    """Return one line for each problem. A node of an older release lists none, so derive them from its status."""
+    """Return one line for each current problem in the cluster status.
+
+    The status from a node of an older release has no `problems` list. In that case, derive it from the other fields.
+    """
     found = status["problems"] if "problems" in status else cluster_problems(status)
     return [escaped(f"{each['node']}: {each['message']}" if each["node"] else each["message"]) for each in found]
 
@@ -178,7 +184,7 @@ def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: 
         wampha status --json --url http://127.0.0.1:9180
     """
     login = options.pop("login")
-    if any(given is not None for given in options.values()):  # those for Crossbar.io
+    if any(given is not None for given in options.values()):  # --cbdir or --assert, as in `crossbar status`
         _crossbar_status(**options)
         return
     printer = Printer()

@@ -67,7 +67,10 @@ class AccessPoint:
         self._key: Final = key
 
     def prepare(self, access: AccessSettings, limits: Limits) -> Callable[[], None]:
-        """Return a function that applies new authentication, origins and limits. `access` may override `limits`."""
+        """Return a function that applies the authentication, origins and limits in `access` to this access point.
+
+        `limits` are the node-wide limits. Those that `access` sets override them.
+        """
         # Keep unchanged authentication as it is, so that its sessions need no recheck.
         other = listener_auth(access.auth, self._key) if access.auth != self.auth else None
 
@@ -88,7 +91,10 @@ class AccessPoints:
     _log = Logger(namespace="wampha.node")
 
     def __init__(self, key: bytes) -> None:
-        """`key` derives the fake challenges for unknown authids. Never copy it: `DecoyKey` changes it in place."""
+        """`key` is the secret from which logins derive fake challenges for unknown authids.
+
+        Keep a reference to it, never a copy, because `DecoyKey` changes its bytes in place.
+        """
         self._key: Final = key
         self.listener_auths: Final[list[ListenerAuth]] = []  # in the order of the listeners
         # One item per listener in each of these:

@@ -50,7 +50,7 @@ _ID_OFFSET_MIN: Final = 1 << 31
 _ID_OFFSETS: Final = 1 << 30
 _AWAKE_AFTER_LEDGER_TICKS: Final = 100  # an idle ledger ticks every 0.1 s
 _AWAKE_AFTER_INPUT_TICKS: Final = 10
-_IDLE_STEP_TICKS: Final = 8  # the router takes a gap of more than a second for a pause of the process
+_IDLE_STEP_TICKS: Final = 8  # under a second: the router treats a longer gap as a pause of the process
 
 
 class LedgerListener(Protocol):
@@ -66,7 +66,7 @@ class LedgerListener(Protocol):
         """Handle that this node has started or stopped serving, as when it gains or loses its lease."""
 
     def fenced(self, reason: str) -> None:
-        """Handle the fencing of this node, which ends its incarnation."""
+        """Handle that this node was fenced: its incarnation (identity as a member) may never serve again."""
 
 
 class NodeParts(Protocol):
@@ -95,7 +95,7 @@ class LedgerEventDispatcher(LedgerEvents):
     _name: str  # of this node
     _parts: NodeParts
     _links: Links | None
-    _awake_ticks: int = attrs.field(default=_AWAKE_AFTER_LEDGER_TICKS, init=False)  # left; negative while idle
+    _awake_ticks: int = attrs.field(default=_AWAKE_AFTER_LEDGER_TICKS, init=False)  # until idle; then negative
 
     def applied(self, changes: Sequence[Change]) -> None:
         self._awake_ticks = _AWAKE_AFTER_LEDGER_TICKS
@@ -130,7 +130,10 @@ class LedgerEventDispatcher(LedgerEvents):
         return [owner for owner in self._parts.ledger.tables.up if owner.name != self._name]
 
     def _update_address(self, name: str) -> None:
-        """Give the links the address of node `name`'s newest incarnation, or None if that node is not a member."""
+        """Tell the links at which address to reach node `name`, or None if that node is not a member.
+
+        If the cluster lists several incarnations (runs) of that node, use the address of the newest.
+        """
         tables = self._parts.ledger.tables
         if self._links and name != self._name:
             incarnations = [owner for owner in tables.up if owner.name == name]
@@ -150,10 +153,11 @@ class LedgerEventDispatcher(LedgerEvents):
         self._parts.lifecycle.fenced(reason)
 
     def ticked(self) -> None:
-        """Run the periodic work of the router and the links. An idle cluster member skips most of the router's.
+        """Run the periodic work of the router and the links. Called on each tick of the ledger's timer.
 
-        A second after the last input, and ten after the last log entry or change of the lease, the router has only slow
-        timeouts left. Leases and heartbeats keep their timing.
+        An idle cluster member runs the router's work only on every eighth tick, because only slow timeouts are left. It
+        is idle once it has had no input for a second, and no log entry or change of its lease for ten seconds. The
+        links run on every tick, so leases and heartbeats keep their timing.
         """
         if self._links is None:
             self._parts.router.ticked()
@@ -216,7 +220,10 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.delivery.flush()
 
     def on_gap(self, gap: Gap) -> None:
-        """Publish `wampha.link.on_gap` for lost messages: cluster-wide if this node sent them, else only locally."""
+        """Publish `wampha.link.on_gap`, because messages between this node and another one were lost.
+
+        If this node was their sender, the event goes to subscribers on all nodes. Otherwise it goes only to local ones.
+        """
         self._parts.router.announce(
             "wampha.link.on_gap",
             [node_of(gap.source), node_of(gap.target)],
@@ -232,7 +239,7 @@ class LinkMessageDispatcher(LinkOwner):
 
 
 class ClusterFiles(NamedTuple):
-    """The files that a cluster member has opened or read, if its settings name them."""
+    """A cluster member's lock file in `node.run_dir`, and its TLS setup for links. Each is None if not configured."""
 
     incarnation_lock: IncarnationLock | None = None
     encryption: Encryption | None = None
@@ -269,7 +276,10 @@ class ClusterLayer:
             self.ledger = self._local()
 
     def open_files(self, settings: Settings) -> ClusterFiles:
-        """Lock the file of incarnations and read the certificates. This blocks, and changes nothing in the node."""
+        """Take the node's lock file in `node.run_dir`, and read the certificates for links between nodes.
+
+        This blocks on the disk, but changes no object of the node, so a reload can call it in a thread.
+        """
         node, tls = settings.node, settings.cluster.tls if settings.cluster else None
         return ClusterFiles(
             IncarnationLock(Path(node.run_dir), node.name) if node.run_dir else None,
@@ -279,7 +289,11 @@ class ClusterLayer:
     def add_cluster(
         self, cluster: ClusterSettings, files: ClusterFiles, growth: Growth | None = None
     ) -> tuple[Links, RaftLedger]:
-        """Create the links and the Raft ledger, but start neither. A running standalone node passes `growth`."""
+        """Create the links to other nodes and the Raft ledger, but start neither.
+
+        `growth` is given if a running standalone node is creating the cluster, which then starts with that node's
+        state.
+        """
         self.files = files
         self.links = self._make_links(cluster)
         self.raft = self._raft(cluster, self.links, growth)
@@ -295,7 +309,11 @@ class ClusterLayer:
         self.files, self.links, self.raft = ClusterFiles(), None, None
 
     def prepare_links(self, settings: Settings) -> Callable[[], None]:
-        """Read the certificates again. Return a function that applies them, the voters' addresses and the secrets."""
+        """Read the certificates for links again, as part of a reload.
+
+        Return a function that makes the links use those certificates, and the voter addresses and cluster secrets in
+        `settings`.
+        """
         cluster, links, encryption = settings.cluster, self.links, self.files.encryption
         assert cluster is not None and links is not None
         use_certificates = encryption.prepare(cluster.tls, Admission.of(settings)) if encryption else None
@@ -311,7 +329,7 @@ class ClusterLayer:
 
     @property
     def flush(self) -> Callable[[], None]:
-        """Return the function that flushes the links and a standalone ledger. Call it after each chunk of input."""
+        """The function to call after each chunk of input. It flushes the links, and a standalone node's ledger."""
         ledger, links = self.ledger, self.links
         if links is None:
             return ledger.flush
@@ -387,7 +405,10 @@ class ClusterLayer:
         )
 
     def _make_machine(self, cluster: int | None) -> Machine:
-        """Create the state machine. With `fresh_ids`, `cluster` picks the first subscription or registration id."""
+        """Create the state machine that holds the replicated tables. `cluster` is the cluster's random id, if known.
+
+        With `fresh_ids`, derive the first subscription or registration id from it, so that ids differ between clusters.
+        """
         machine = self._machine(self._counters)
         if self._fresh_ids and cluster is not None:
             machine.set_id_offset(_ID_OFFSET_MIN + cluster % _ID_OFFSETS)

@@ -28,7 +28,10 @@ _CALLS_SHARE: Final = 0.7  # the longest wait for the components' calls before t
 
 
 def _import_if_needed(settings: Settings) -> None:
-    """Import the `components` package at startup or in a reload's thread. An import would block the event loop."""
+    """Import the `components` package now if `settings` has components.
+
+    Called at startup and in a reload's thread, because a later import on first use would block the event loop.
+    """
     if settings.components:
         importlib.import_module("wampha.components.components")
 
@@ -51,7 +54,10 @@ class ComponentHost:
         _import_if_needed(self._settings)
 
     def on_serving(self) -> None:
-        """Start the components, or request the lock of each `run: one`. Called each time the client ports open."""
+        """Start the components. One with `run: one` first requests its cluster-wide lock, and starts once it has that.
+
+        Called whenever the node starts to serve. Repeated calls do nothing until `on_fenced`.
+        """
         if self._stopped or self._serving:
             return
         self._serving = True
@@ -60,12 +66,16 @@ class ComponentHost:
             self._components.on_serving()
 
     def on_clustered(self) -> None:
-        """Guard the `run: one` components that started while the node was standalone. Called with each new lease."""
+        """Apply the cluster's rules to the `run: one` components that started while this node was standalone.
+
+        From now on they are killed if this node stops serving, before another node starts them. Called each time a
+        cluster member starts to serve; only the first call has an effect.
+        """
         if self._components is not None and not self._components.clustered:
             self._components.on_clustered()
 
     def on_fenced(self) -> None:
-        """Stop the `run: each` components, because the node's incarnation has ended."""
+        """Stop the components with `run: each`. Called when this node has lost its membership and must rejoin."""
         self._serving = False
         if self._components is not None:
             self._components.on_fenced()
@@ -94,7 +104,11 @@ class ComponentHost:
 
     @defer.inlineCallbacks
     def _other_invocations(self) -> Any:
-        """If a component logs in like any client, wait up to `answer_s` for the calls that all clients work on now."""
+        """Wait up to `answer_s` until all sessions on this node have finished their current invocations.
+
+        Wait only if some component has no `role`. It logs in like any client, so its session cannot be told from the
+        others.
+        """
         if all(component.role for component in self._settings.components):
             return
         until = self._reactor.seconds() + self._settings.node.drain.answer_s

@@ -44,13 +44,16 @@ class DecoyKey:
     _log = Logger(namespace="wampha.node")
 
     def __init__(self, initial: bytes, clock: Clock, workers: Workers) -> None:
-        """`initial` (32 random bytes) is the key until `prepare` finds another. A new key file also stores it."""
+        """Use `initial`, 32 random bytes, as the key until `prepare` finds another.
+
+        If `prepare` has to create the key file, it writes `initial` there.
+        """
         self.value: Final = bytearray(initial)  # changes in place, so that all listeners follow
         self._clock: Final = clock
         self._initial: Final = initial
         self._workers: Final = workers
         self._secret = b""  # the cluster secret behind `value`, if any
-        self._dated: bytes | None = None  # the key for a cluster without a secret, once it is needed
+        self._dated: bytes | None = None  # creation time and key; used if there is no cluster secret
         self._path: Path | None = None
         self._exchange: DecoyExchange | None = None
 
@@ -68,7 +71,10 @@ class DecoyKey:
         return partial(self._use_stored, self._dated or self._read(settings, auths), exchange)
 
     def _read(self, settings: Settings, auths: list[Auth]) -> bytes:
-        """Return the creation time and the key from the key file. Without a usable file, derive it from `auths`."""
+        """Return the key file's content: 8 bytes of creation time, then the key. Create the file if it is missing.
+
+        If that fails, return the current time and a key derived from the secrets in `auths`, or else the initial key.
+        """
         date = self._clock.wall_ms().to_bytes(_DATE_BYTES)
         try:
             self._path = _directory(settings) / FILE
@@ -103,7 +109,10 @@ class DecoyKey:
         self._workers.run(self._store, lambda _: None)
 
     def _store(self) -> None:
-        """Write the adopted key to the key file. Runs in a thread. After a failure, the next start adopts it again."""
+        """Write the key that this node adopted from another node to the key file. Runs in a thread.
+
+        Ignore write errors: after a restart, the node adopts that key from the cluster again.
+        """
         if self._path is not None and self._dated is not None:
             with contextlib.suppress(OSError):
                 _write(self._path, self._dated, os.replace)

@@ -1,6 +1,7 @@
-"""Apply a reload to a node's links, and let a standalone node found a cluster when a reload adds `cluster`.
+"""Turn a running standalone node into the first member of a new cluster when a reload adds `cluster`.
 
-See docs/guide/operations.md, "From one node to three", and `ledger/growth.py` for the hand-over itself.
+The node serves alone until all other voters run. Then it hands its state over to the cluster (`ledger/growth.py`). This
+module also applies reloads to existing links. See docs/guide/operations.md, "From one node to three".
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from wampha.problems import Problem
 from wampha.transport.listeners import now
 
 _WAITING: Final = (
-    "serves alone, and founds the cluster as soon as all voters run; start {names} with an empty node.data_dir, "
+    "serves alone, and will create the cluster as soon as all voters run; start {names} with an empty node.data_dir, "
     "or check their logs"
 )
 _CONFLICT: Final = (
@@ -34,21 +35,27 @@ class GrowingParts(Protocol):
     """The parts of a node that change when it becomes a cluster member (`node.Node`)."""
 
     def on_links_changed(self) -> None:
-        """Use the cluster layer's current links, or none."""
+        """Switch all parts to `ClusterLayer.links`, which a reload has just created, or has reset to None."""
 
     def on_handed_over(self, cluster: ClusterSettings) -> None:
-        """Pause the clients until the new cluster grants a lease, and act as a cluster member from now on."""
+        """Act as a cluster member from now on, and pause the clients until the new cluster lets this node serve.
+
+        Called when the standalone node has passed its state to the new cluster's ledger.
+        """
 
 
 class ClusterGrowth:
-    """Adds a cluster's links and ledger to a standalone node, or removes them again before it has handed over."""
+    """Turns a running standalone node into a cluster member, by adding links and a Raft ledger.
+
+    It can remove both again until the node has passed its state to the new cluster.
+    """
 
     _log = Logger(namespace="wampha.node")
 
     def __init__(self, layer: ClusterLayer, parts: GrowingParts, counters: Counters) -> None:
         self._layer: Final = layer
         self._parts: Final = parts
-        self._cluster: ClusterSettings | None = None  # the cluster that the node founds
+        self._cluster: ClusterSettings | None = None  # the cluster that the node creates
         self._others: list[str] = []  # its other voters
         self._stopped = False
         counters.problems.watch(self._problems)
@@ -59,7 +66,11 @@ class ClusterGrowth:
         return isinstance(self._layer.ledger, LocalLedger)
 
     def prepare(self, settings: Settings) -> Callable[[], None]:
-        """Read the files that `settings.cluster` needs. The returned function applies it, and can raise StartError."""
+        """Read the files that `settings.cluster` needs, and return a function that applies this section.
+
+        That function starts to create a cluster, cancels this if the section is gone, or updates the existing links. It
+        can raise StartError.
+        """
         if settings.cluster is None:
             return self._cancel
         if self._layer.links is None:
@@ -67,7 +78,7 @@ class ClusterGrowth:
         return self._layer.prepare_links(settings)
 
     def stop(self) -> None:
-        """Found no cluster any more, because the node is stopping."""
+        """Cancel any pending creation of a cluster, and refuse later ones. Called when the node is asked to stop."""
         self._stopped = True
         if self.standalone:
             self._cancel()
@@ -76,7 +87,7 @@ class ClusterGrowth:
         layer, cluster, name = self._layer, settings.cluster, settings.node.name
         assert cluster is not None and isinstance(layer.ledger, LocalLedger)
         if self._stopped:
-            raise StartError("cluster: the node is stopping, so it founds no cluster")
+            raise StartError("cluster: the node is stopping, so it does not create the cluster")
         growth = Growth(layer.ledger, VoterRecord(cluster.name, name), cluster.advertise, self)
         links, raft = layer.add_cluster(cluster, files, growth)
         try:
@@ -93,7 +104,7 @@ class ClusterGrowth:
 
     def _cancel(self) -> None:
         if not self.standalone:
-            raise StartError("cluster: this node has just founded its cluster, so a reload cannot remove the section")
+            raise StartError("cluster: this node has just created its cluster, so a reload cannot remove the section")
         if self._layer.links is not None:
             self._layer.remove_cluster()
             self._parts.on_links_changed()

@@ -49,7 +49,7 @@ class Lifecycle(LedgerListener):
     _clock: Clock
     _warning_timer: Cancellable | None = attrs.field(default=None, init=False)
     _refusal_timer: StallTolerantTimer | None = attrs.field(default=None, init=False)
-    _ports_closed: defer.Deferred[Any] | None = attrs.field(default=None, init=False)  # by the last drain
+    _ports_closed: defer.Deferred[Any] | None = attrs.field(default=None, init=False)  # fires after a drain
     stage: Stage = attrs.field(default=Stage.JOINING, init=False)
     drained: bool = attrs.field(default=False, init=False)  # an operator keeps clients away; independent of the stage
 
@@ -58,7 +58,10 @@ class Lifecycle(LedgerListener):
 
     @property
     def ready(self) -> bool:
-        """Return True if the node admits clients and is not waiting to regain its vote, so another node may restart."""
+        """Return True if the node admits clients, and is not a restarted voter that still waits to regain its vote.
+
+        In a rolling restart, the next node may be stopped once this is True.
+        """
         return self.stage is Stage.SERVING and self._listeners.open_to_clients and not self._ledger.recovering
 
     def condition(self) -> str:
@@ -72,7 +75,10 @@ class Lifecycle(LedgerListener):
         self._warning_timer = self._clock.call_later(WARNING_INTERVAL_S, self._warn_if_waiting)
 
     def on_handed_over(self, links: Links, voters: Sequence[str]) -> None:
-        """Act as a cluster member from now on. Called when a standalone node has stopped serving alone."""
+        """Act as a cluster member from now on, and pause the clients until the new cluster lets this node serve.
+
+        Called when this standalone node has passed its state to the cluster that it has created.
+        """
         self._links, self._voters = links, voters
         self.start()
         self.serving_changed(False)
@@ -101,7 +107,7 @@ class Lifecycle(LedgerListener):
             self._admit()
 
     def take_back(self) -> None:
-        """End a drain, and open the client ports again."""
+        """Undo `drain_clients`: stop disconnecting clients, and open the client ports again."""
         if self.drained and self._ports_closed is not None:
             self.drained = False
             self._log.info("{name} was taken back, and accepts clients again", name=self._name)
@@ -110,14 +116,20 @@ class Lifecycle(LedgerListener):
             self._ports_closed.addCallback(lambda _: self._admit())
 
     def _admit(self) -> None:
-        """Open the ports if the node serves, which also starts its components. A drained node starts only those."""
+        """If the node serves, open the client ports, which also starts the components.
+
+        While an operator has drained the node, keep the ports closed and start only the components.
+        """
         if self.stage is Stage.SERVING and self.drained:
             self._components.on_serving()
         elif self.stage is Stage.SERVING:
             self._listeners.open()
 
     def waits_for(self) -> str | None:
-        """Return the likely reason why this node does not serve, or None if standalone. Ask only while it does not."""
+        """Return the likely reason why this node does not serve, or None for a standalone node.
+
+        Call this only while the node does not serve. Otherwise it still returns a reason, which is wrong.
+        """
         if self._links is None:
             return None
         if founding := self._ledger.status().get("founding"):
@@ -141,7 +153,11 @@ class Lifecycle(LedgerListener):
     # ---- events from the ledger
 
     def serving_changed(self, serving: bool) -> None:
-        """Admit clients if the node now serves. Else pause their input (protocol rule 2), and soon refuse new ones."""
+        """Admit or pause clients. Called when this node gains or loses its lease, which is its permission to serve.
+
+        Without the lease, pause the input of connected clients (protocol rule 2), and refuse new clients after a short
+        wait.
+        """
         self._move(Event.LEASED if serving else Event.LAPSED)
         if self.stage is not Stage.LEAVING:
             self._log.info("{name} {verb}", name=self._name, verb="serves" if serving else "is suspended")
@@ -166,7 +182,11 @@ class Lifecycle(LedgerListener):
             self._refusal_timer.cancel()
 
     def fenced(self, reason: str) -> None:
-        """Stop listening, and stop the `run: each` components, until this node serves again (protocol rule 4)."""
+        """Close the client ports and stop the `run: each` components, until this node serves again.
+
+        Called when the node is fenced: it has lost its membership for good, and rejoins as a new member (protocol rule
+        4).
+        """
         self._cancel_refusal()
         self._move(Event.FENCED)
         self._recent_events.add("fenced", reason=reason)

@@ -108,7 +108,11 @@ class ClientListeners:
         )
 
     def private(self, endpoint: str, listener_auth: ListenerAuth) -> Listener:
-        """Create a listener for a component. It counts its connections separately, so clients cannot crowd it out."""
+        """Create a listener for a component's own connection to this node.
+
+        It has its own count of connections, so the component can connect even when clients have reached the node's
+        limit.
+        """
         limits, counters = self._limits, self._counters
         return Listener(
             endpoint_string=endpoint,

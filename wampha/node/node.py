@@ -222,7 +222,7 @@ class Node:
         return stopped
 
     def set_drained(self, drained: bool) -> None:
-        """Drain the clients without stopping, or accept clients again."""
+        """With True, disconnect the clients and refuse new ones, but keep running. With False, accept clients again."""
         if drained:
             self.lifecycle.drain_clients(self.settings.node.drain)
         else:
@@ -254,18 +254,24 @@ class Node:
         return self._decoy_key.prepare(self._compared(settings), exchange)  # a worker's settings have another secret
 
     def _publish_fingerprints(self, settings: Settings, fingerprints: tuple[Mapping[str, str], ...]) -> None:
-        """Set the digests that other nodes compare their configuration with, unless a reload replaced `settings`."""
+        """Store the digests of `settings`, which nodes exchange to detect different configurations.
+
+        Do nothing if another reload has replaced `settings` while the digests were computed.
+        """
         if settings is self.settings:
             self.router.configuration_check.set_fingerprint(*fingerprints)
 
     def on_links_changed(self) -> None:
-        """Use the links that a reload has added to this standalone node, or has removed again."""
+        """Switch all parts to the current links. Called when a reload adds or removes a standalone node's `cluster`."""
         self.links, self._certificates.encryption = self.cluster.links, self.cluster.files.encryption
         self.delivery.use_links(self.links)
         self.delivery.write_batcher.flush_links = self.cluster.flush
 
     def on_handed_over(self, cluster: ClusterSettings) -> None:
-        """Make all parts act as a cluster member. The clients wait until the new cluster grants this node a lease."""
+        """Make all parts act as a cluster member. The clients wait until the new cluster lets this node serve.
+
+        Called when this standalone node has passed its state to the cluster that it has created.
+        """
         assert self.links is not None
         self.ledger = self.cluster.ledger
         self.lease_gate.open = self.ledger.serving

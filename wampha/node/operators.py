@@ -44,13 +44,17 @@ def trusted_proxies(
     auth = settings.monitoring.auth if settings.monitoring else None
     if auth is None or auth.trusted_proxies is None:
         return None
-    from wampha.transport.trusted_proxies import TrustedProxies  # noqa: PLC0415 - few nodes have some
+    from wampha.transport.trusted_proxies import TrustedProxies  # noqa: PLC0415 - few nodes need it
 
     return TrustedProxies(auth.trusted_proxies, connection_limit=connection_limit, counters=counters, clock=clock)
 
 
 def _account(name: str, given: OperatorSettings, settings: Settings) -> Account | None:
-    """Return an operator's account, or None if its ticket principal is on a listener that awaits a restart."""
+    """Return an operator's account. Without a password of its own, it uses the ticket principal of the same name.
+
+    Return None if `settings` lacks that principal. This happens if its listener is new and takes effect only after a
+    restart.
+    """
     source = given if given.ticket or given.ticket_hash else _principal(name, settings)
     if source is None:
         return None

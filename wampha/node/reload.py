@@ -154,7 +154,11 @@ class Reloader:
             waiter.callback(result)
 
     def _reject(self, problems: Sequence[str], *, own: bool = False) -> ReloadResult:
-        """Log a failed reload. Only the first worker logs `problems`, unless `own` marks them as local to this one."""
+        """Log that a reload has failed, and return its result.
+
+        Of a node's workers, only the first logs the `problems`, since all find the same. Set `own` for problems that
+        only this process has, to log them in any worker.
+        """
         if self._reports or own:
             self._counters.add("config_reload_failures")
             self._audit.record("configuration_refused", {"problems": len(problems)})
@@ -225,6 +229,9 @@ class LogLevelPart:
 
 
 def prepare_realms(router: Router, settings: Settings, node: Settings) -> Callable[[], None]:
-    """Return a function that applies the realms and roles in `settings`. In a worker, `node` is the node's settings."""
+    """Return a function that applies the realms and roles in `settings` to the router.
+
+    `node` is the same as `settings`, except in a worker: there it is the whole node's settings, with its components.
+    """
     rules, templates = rules_of(settings, node.components)
     return lambda: router.reconfigure(rules, templates)

@@ -63,7 +63,11 @@ class WorkerCommands:
         self._cluster_queries.ask(LogLevelOfWorker(level), lambda _: None, nodes=other_workers(self._ledger))
 
     def reload(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload all workers. The Deferred fires with this worker's result, which fails if any worker had a problem."""
+        """Reload the configuration in all workers.
+
+        The Deferred fires with this worker's result, plus the other workers' problems. `done` is false if there are
+        any.
+        """
         others: defer.Deferred[list[dict[str, Any]]] = defer.Deferred()
 
         def on_answers(result: QueryResult) -> None:

@@ -56,7 +56,10 @@ class NodeMetrics:
         cluster_queries.answer_later(MetricsRequest, answer, answers=WorkerMetrics)
 
     def watch(self) -> None:
-        """Poll for new workers. If one started long before this process, leave its counts so far out of the sum."""
+        """Check periodically for workers that this process has not seen yet, and record their counters.
+
+        If such a worker started long before this process, the node's sum leaves out what it has counted until now.
+        """
         self._clock.call_later(_POLL_S, self.watch)
         if new := [owner for owner in other_workers(self._ledger) if owner not in self._last]:
             self._ask(new, self._record)

@@ -44,7 +44,10 @@ class SharedLogs(Logs):
                 self._reported_losses = self.lost
 
     def share_losses(self) -> int:
-        """Return the descriptor of a file in memory, whose size is the number of lines lost since the last write."""
+        """Create a file in memory that shows the workers how many log lines the parent lost. Return its descriptor.
+
+        The file's size in bytes is the number of lines lost since the parent's last successful write.
+        """
         self._loss_file = memory_file("wampha-lost")
         return self._loss_file
 
@@ -58,7 +61,10 @@ class WorkerOutput:
         self.last: Final[deque[str]] = deque(maxlen=LAST_LINES)
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
-        """Log the complete lines of a worker's output. Never call `pause` to stop reading: the worker would block."""
+        """Log the complete lines in a chunk of a worker's output, and keep an unfinished line for the next call.
+
+        `pause` would stop reading from the worker. It is unused, because the worker would then block on its output.
+        """
         whole, end, rest = (self._unfinished.pop(descriptor, b"") + data).rpartition(b"\n")
         if len(rest) > LINE_BYTES_MAX:
             whole, end, rest = whole + end + rest, b"\n", b""

@@ -40,7 +40,7 @@ class Worker:
     paths: Mapping[str, int] = field(default_factory=dict)  # Unix listener's path -> descriptor of its socket
     fresh_ids: bool = False  # see `Node`; a parent of an earlier release omits it, and its workers must agree
     counts: int | None = None  # the descriptor of the shared counts; a parent of an earlier release has none
-    losses: int | None = None  # the descriptor from `SharedLogs.share_losses`; such a parent has none either
+    losses: int | None = None  # from `SharedLogs.share_losses`; a parent of an earlier release has none
 
     @classmethod
     def of(cls, environment: MutableMapping[str, str]) -> Worker | None:
@@ -92,7 +92,11 @@ def settings_of(worker: Worker, node: Settings) -> Settings:
 
 
 def _private_listener(worker: Worker, index: int, listener: ListenerSettings) -> ListenerSettings:
-    """Move a vote-only worker's listener to a private socket. Keep `auth`, so its configuration matches the others'."""
+    """Return the listener's settings for a worker that only votes: a private Unix socket replaces the endpoint.
+
+    Clients then cannot reach that worker. It keeps the `auth` settings, so that its configuration compares equal to
+    that of the other workers.
+    """
     endpoint = f"unix:{escaped(worker.socket(worker.number))}-{index}:mode=600:lockfile=0"
     paths = tuple(path for path in listener.paths if isinstance(path, WebSocketPath | LongPollPath))
     return listener.model_copy(update={"endpoint": endpoint, "paths": paths, "trusted_proxies": None})
@@ -114,7 +118,10 @@ def _in_cluster(worker: Worker, node: Settings, cluster: ClusterSettings) -> Clu
 
 
 def _offset(node: Settings, number: int) -> int:
-    """Return how far worker `number`'s cluster port lies above the node's. Client and monitoring ports are skipped."""
+    """Return the difference between worker `number`'s port for links and the port in `cluster.listen`.
+
+    Workers take consecutive ports, but skip those of the node's listeners and monitoring.
+    """
     endpoints = [listener.endpoint for listener in node.listeners]
     if node.monitoring is not None:
         endpoints.append(node.monitoring.endpoint)

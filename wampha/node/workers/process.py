@@ -72,7 +72,10 @@ class WorkerProcess:
         return loaded._replace(settings=own, warnings=loaded.warnings if self.is_first else (), remarks=())
 
     def as_node(self, own: Settings) -> Settings:
-        """Return the node's settings, to compare with other nodes, or this worker's `own` before the first load."""
+        """Return the whole node's settings, which are compared with those of other nodes.
+
+        Until the configuration has been loaded, return `own`, this worker's settings.
+        """
         return self._node or own
 
     def file(self, file: ConfigFile) -> ConfigFile:

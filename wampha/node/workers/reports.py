@@ -78,7 +78,10 @@ class WorkerReports:
         return made
 
     def _bind_if_deleted(self) -> socket.socket | None:
-        """Recreate the socket after a /tmp cleanup. Otherwise the worker seems blocked. Runs in a thread."""
+        """Bind and return a new socket if its file was deleted, as by a /tmp cleanup. Otherwise return None.
+
+        Without the file, the worker cannot report, and the parent would consider it blocked. Runs in a thread.
+        """
         if os.path.exists(self._path):
             return None
         self._ticks = 0

@@ -110,7 +110,10 @@ class _SupervisedWorker(ChildOwner):
         return {"PYTHONUNBUFFERED": "1", **worker.as_environment(), **self.reports.variables()}
 
     def stdin(self, environment: Variables) -> str:
-        """Return the worker's stdin: its environment, which a spare process lacks, then the node's initial settings."""
+        """Return the text for the worker's stdin: a JSON line of environment variables, then the node's settings.
+
+        The variables go through stdin because the process may have been started in advance, without them.
+        """
         return f"{json.dumps(dict(environment))}\n{self._service.pickled_settings}"
 
     def on_end(self) -> None:
@@ -128,7 +131,11 @@ class _SupervisedWorker(ChildOwner):
         self.child.signal(signal.SIGKILL)
 
     def on_stopping(self, within_s: float) -> None:
-        """Move the worker's SIGKILL to `within_s` from now, and notify systemd. Only workers reload `node.drain`."""
+        """Reschedule the worker's SIGKILL to `within_s` from now, and pass that time on to systemd.
+
+        Called when the worker reports that it is stopping. Its figure counts, because a reload of `node.drain` reaches
+        only the workers, not the parent.
+        """
         self.child.set_stop_deadline(within_s)
         self._service.report_stopping(within_s)
 
@@ -294,13 +301,16 @@ class WorkersService(Service):
         return serving.addCallback(lambda _: self._kill_voter()).addBoth(self._stopped)
 
     def _unlink_paths(self) -> None:
-        """Delete the files of the Unix listeners, which refuses new clients."""
+        """Delete the socket files of the Unix listeners, so that no new client can connect."""
         for path in self._paths:
             with contextlib.suppress(OSError):  # already deleted, or no longer writable
                 os.unlink(path)
 
     def _kill_voter(self) -> defer.Deferred[None]:
-        """Kill any vote-only worker once the others have exited. It has no clients, and no quorum to leave properly."""
+        """Kill the extra worker that only votes, if there is one. Called when all other workers have exited.
+
+        It has no clients to drain, and it cannot leave its cluster in order, because it has no quorum any more.
+        """
         assert self._children is not None, "the service was started"
         for process in self._processes:
             process.child.kill()

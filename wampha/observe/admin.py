@@ -4,7 +4,7 @@ POST /drain                      like SIGTERM: responds at once, then drains the
 POST /reload                     like SIGHUP; returns JSON with the changes, those that need a restart, and any errors
 POST /log-level?level=debug      sets the log level until the process exits
 
-The socket also serves the routes of the monitoring port, `lists.py` and `kills.py`.
+The socket also serves the routes of the monitoring port, without a login, except those of `live.py` and `operators.py`.
 """
 
 from __future__ import annotations
@@ -94,7 +94,10 @@ class Admin:
             self._check_later()
 
     def _bind_if_deleted(self) -> socket.socket | None:
-        """Recreate the socket if a cleanup job or another service has deleted it. Runs in a thread."""
+        """Bind and return a new admin socket if its file was deleted, as by a cleanup job. Runs in a thread.
+
+        Return None if the file exists, or cannot be created.
+        """
         if os.path.lexists(self.path):
             return None
         try:

@@ -1,10 +1,11 @@
-"""Drains any node of the cluster without stopping it, and takes it back.
+"""Lets an operator drain the clients from any node without stopping it, and later let it accept clients again.
 
 GET  /node?node=NAME              returns {"node": ..., "drained": ..., "clients": ...}
 POST /drain-clients?node=NAME     closes the node's client ports, and disconnects its clients gradually
-POST /take-back?node=NAME
+POST /take-back?node=NAME         opens the node's client ports again
 
-The default node is the one that answers. A drained node still votes and runs its components. A restart ends the drain.
+NAME defaults to the node that gets the request. A drained node still votes and runs its components. After a restart, it
+accepts clients again.
 """
 
 from __future__ import annotations
@@ -48,7 +49,11 @@ class DrainableNode(Protocol):
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class Drains:
-    """Sends an operator's request to all workers of a node, and answers such requests."""
+    """Serves the routes that drain a node or let it accept clients again.
+
+    It sends each request to all worker processes of the named node, and carries out the requests that reach this
+    process.
+    """
 
     _node: DrainableNode
     _ledger: Ledger
@@ -67,7 +72,7 @@ class Drains:
         }
 
     def follow_other_workers(self) -> None:
-        """Drain this new worker if the other workers of its node are drained, as soon as it can ask them."""
+        """Drain this newly started worker too if another worker of its node is drained. Retry until one answers."""
 
         def on_result(result: QueryResult | None) -> None:
             if self._was_set:
@@ -90,7 +95,10 @@ class Drains:
         return self._node.drain_state()
 
     def _members(self, node: str) -> list[Owner]:
-        """Return a node's workers. This process counts even while the cluster does not list it."""
+        """Return the cluster members that are processes of `node`: its workers, or its only process.
+
+        If this process belongs to `node`, include it even while it is not a member.
+        """
         own = self._ledger.owner
         members = [own, *(owner for owner in self._ledger.tables.up if owner.name != own.name)]
         return [owner for owner in members if node_of(owner.name) == node]

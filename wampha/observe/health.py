@@ -21,7 +21,7 @@ _FULL: Final = {  # by the exhausted resource
     "files": "rejecting new clients: too many open files; raise the limit (ulimit -n, LimitNOFILE)",
     "connections": "rejecting new clients: limits.connections_max is reached; raise it or add nodes",
 }
-_DRAINED: Final = "drained by an operator; take it back to accept clients again"
+_DRAINED: Final = "drained by an operator; to accept clients again, use `wampha take-back` or the dashboard"
 _DISK_NOTES: Final = {  # by the kind of problem
     "journal_unwritable": "the disk of node.data_dir is full, slow or failing; see `wampha status`",
     "journal_damaged": "the journal in node.data_dir was damaged; see `wampha status`",
@@ -56,7 +56,10 @@ def checks(status: Status) -> list[Check]:
 
 
 def storage_notes(status: Status) -> list[str]:
-    """Say whose stored data founded the cluster, and if the disk fails. The texts name no path, so they are public."""
+    """Return notes on a failing disk or damaged journal, and on the node whose stored data the cluster began with.
+
+    The notes contain no file paths, so health checks may show them without a login.
+    """
     notes = [_DISK_NOTES[each["kind"]] for each in status.get("problems", ()) if each["kind"] in _DISK_NOTES]
     if founder := status.get("data_from"):
         notes.append(f"the cluster was founded with the stored data of {founder}")
@@ -67,7 +70,11 @@ def storage_notes(status: Status) -> list[str]:
 
 
 def with_problems(status: Status) -> dict[str, Any]:
-    """Return a process's status with the problems that it states itself: as `problems`, and as text in `reasons`."""
+    """Return a copy of one process's status, with all problems that this process reports about itself.
+
+    These include failed readiness checks, a rejected reload, reached limits and expiring certificates. The key
+    `problems` lists them as objects, and `reasons` lists only their messages.
+    """
     problems = [Problem("not_ready", check.reason, check.name) for check in checks(status) if check.reason]
     if status.get("config_refused"):
         problems.append(Problem("config_refused", _CONFIG_REFUSED))
@@ -122,7 +129,10 @@ def _link_problems(node: Status) -> Iterator[Problem]:
 
 
 def cluster_problems(status: Status) -> list[dict[str, Any]]:
-    """List all problems in the cluster status. `node` is None for a problem of the cluster as a whole."""
+    """List all problems in the cluster status, each as a dict with `node`, `kind`, `message` and `subject`.
+
+    `node` names the affected node, or is None for a problem of the cluster as a whole.
+    """
     nodes = status["nodes"]
     found: list[tuple[str | None, Problem]] = [
         (name, Problem("node_absent", _absence(name, status))) for name in absent_nodes(status)

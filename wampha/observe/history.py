@@ -35,11 +35,14 @@ _MINUTE_MS: Final = 60_000
 
 
 class HistoryOf(Question, frozen=True, tag="HistoryOf"):
-    """Asks a node for its own samples of the last ten minutes. Only older releases ask this."""
+    """Asks a node for the chart values that it recorded about itself in the last ten minutes.
+
+    Only nodes of older releases send this question.
+    """
 
 
 class TimelineOf(Question, frozen=True, tag="TimelineOf"):
-    """Asks a node for all of its history."""
+    """Asks a node for its whole record of the cluster's last 24 hours: chart values, dead nodes and problems."""
 
 
 class ForgetNode(Question, frozen=True, tag="ForgetNode"):
@@ -100,7 +103,11 @@ class History:
         self._cluster_status.ask(partial(self._record, at_ms))
 
     def _on_event(self, event: Mapping[str, Any]) -> None:
-        """Note a death, and record the problems soon after any event. Some problems end before the next sample."""
+        """Schedule an extra check for problems, one second from now. If the event is a node's death, record that too.
+
+        Called for each event such as an election. Without the extra check, short problems would be missed between
+        samples.
+        """
         if event["kind"] == "gone" and event["reason"] == "down":
             self._timeline.node(node_of(event["name"])).died_ms = event["at_ms"]
         if self._timer is not None and self._event_timer is None:
@@ -111,7 +118,10 @@ class History:
         self._cluster_status.ask(partial(self._record, None))
 
     def _record(self, sample_ms: int | None, status: Status) -> None:
-        """Add the status to the history: always its problems, and its figures if `sample_ms` gives their time."""
+        """Add the problems in the cluster `status` to the history, and save the history if that is due.
+
+        Unless `sample_ms` is None, also add each node's chart values, as a sample for that Unix time.
+        """
         timeline, now_ms = self._timeline, self._clock.wall_ms()
         for node in status["nodes"]:
             record = timeline.node(node["name"])
@@ -127,7 +137,7 @@ class History:
             self._file.write(timeline)
 
     def _copy_from_oldest(self, status: Status) -> None:
-        """Ask the other node with the longest uptime for its history, if there is one."""
+        """Request the history of the other node that has run longest, if any, to merge it into this node's."""
         uptimes = {node["name"]: node["uptime_s"] for node in status["nodes"] if node["name"] != status["node"]}
         if others := [owner for owner in self._ledger.tables.up if owner.name in uptimes]:
             oldest = max(others, key=lambda owner: uptimes[owner.name])

@@ -38,7 +38,10 @@ class HistoryFile:
         return Timeline()
 
     def write(self, timeline: Timeline) -> None:
-        """Start to replace the file. Do nothing if the previous write still runs, as on a disk that hangs."""
+        """Replace the file's content with `timeline`, in a new thread.
+
+        Do nothing if the previous write is still running, as on a disk that hangs.
+        """
         if self._writer is None or not self._writer.is_alive():
             writer = Thread(target=self._replace, args=(_HEADER + msgspec.msgpack.encode(timeline),), daemon=True)
             with suppress(RuntimeError):  # the process may not start another thread
@@ -46,7 +49,7 @@ class HistoryFile:
                 self._writer = writer
 
     def wait(self) -> None:
-        """Block for a moment until the current write ends. Call this only when the node stops."""
+        """Block until the current write ends, but at most for a quarter of `END_S`. Call this only at shutdown."""
         if self._writer is not None:
             self._writer.join(END_S / 4)
 

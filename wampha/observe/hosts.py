@@ -18,7 +18,11 @@ _PORT: Final = re.compile(r":\d*\Z")
 
 
 def is_allowed(host: str, patterns: Iterable[str]) -> bool:
-    """Return True for a `Host` that is an IP address, has no dot, is in a private domain, or matches a pattern."""
+    """Return True if a request's `Host` header is safe from DNS rebinding.
+
+    It is safe if it is an IP address, has no dot, is in a domain outside public DNS such as `.local`, or matches one of
+    `patterns`.
+    """
     name = _PORT.sub("", host).lower()
     if "." not in name:  # Compose, or a search domain
         return True

@@ -48,7 +48,7 @@ _HEADERS: Final = {
     "Server": "wampha",
     "X-Content-Type-Options": "nosniff",
 }
-_FOREIGN: Final = "This node accepts no request that a page of another site has sent."
+_FOREIGN: Final = "This node refuses POST requests that come from a web page of another site."
 
 
 class Operator(NamedTuple):
@@ -113,7 +113,7 @@ class _Request(BaseRequest):
         self._check_size(length or 0)
 
     def handleContentChunk(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Keep a part of the body. Refuse the request with 413 above `BODY_BYTES_MAX`."""
+        """Append a chunk to the request body. Refuse the request with 413 once the body exceeds `BODY_BYTES_MAX`."""
         self._body_bytes += len(data)
         self._check_size(self._body_bytes)
         if not self.refused:
@@ -126,7 +126,11 @@ class _Request(BaseRequest):
             )
 
     def process(self) -> None:
-        """Pass a complete request to its handler, or refuse a foreign page (403), a path (404) or a method (405)."""
+        """Pass a complete request to its handler, or refuse it.
+
+        An unknown host name, or a POST from another site's web page, gets 403. An unknown path gets 404, and a wrong
+        method 405.
+        """
         server: Server = self.channel.factory
         server.counters.add("monitoring_requests")
         methods = server.routes.get(self.path.decode("latin-1"), {})
@@ -173,7 +177,10 @@ class _Request(BaseRequest):
         return b", ".join(self.requestHeaders.getRawHeaders(name.encode(), [])).decode("latin-1")
 
     def _sender(self) -> tuple[str, bool]:
-        """Return the sender's address, and True if the request came over HTTPS or from this machine."""
+        """Return the client's address, and True if the request came over HTTPS or from this machine.
+
+        Behind a trusted proxy, use the address and protocol that the proxy reports for its client.
+        """
         transport, proxies = self.channel.transport, self.channel.factory.proxies
         if proxies is not None:
             names = (name.decode("latin-1").lower() for name, _ in self.requestHeaders.getAllRawHeaders())

@@ -1,4 +1,7 @@
-"""Ends a session on any node: `POST /kill?session=ID[&message=TEXT]`. Only the admin socket serves this route."""
+"""Ends a session on any node: `POST /kill?session=ID[&message=TEXT]`.
+
+The admin socket serves this route. The monitoring port serves it only to operators with `access: act`.
+"""
 
 from __future__ import annotations
 

@@ -94,7 +94,10 @@ class Lists:
 
 
 def _mark_outdated(callback: Callable[[dict[str, Any]], None], result: dict[str, Any]) -> None:
-    """Pass on a list with the flag `apart`: this node has no lease, so its tables may be outdated."""
+    """Call `callback` with the list `result` and the extra key `apart`, which warns that it may be outdated.
+
+    Used while this node has no lease, because it may then have missed changes in the cluster.
+    """
     callback({**result, "apart": True})
 
 

@@ -41,7 +41,10 @@ _NO_WATCH: Final = text("This watch has ended, because the page was inactive. St
 
 
 class Watch(OperatorSession):
-    """A subscriber that keeps the first events since the last `take`, and counts the others."""
+    """An operator's subscription for the dashboard's live view of a topic.
+
+    Between two calls of `take`, it keeps only the first events, up to a limit, and counts the rest as skipped.
+    """
 
     def __init__(self, host: SessionHost, request: HttpRequest) -> None:
         super().__init__(host, request)
@@ -87,7 +90,10 @@ class Watch(OperatorSession):
         }
 
     def recall(self, unwanted: Unwanted) -> int:
-        """Drop all kept events, because the role has lost a permission."""
+        """Drop all events that the dashboard has not fetched yet, and return their number.
+
+        The router calls this when the operator's role has lost a permission. The filter `unwanted` is ignored.
+        """
         self.flush()
         count, self._sample = len(self._sample), []
         self._skipped += count
@@ -102,7 +108,10 @@ class Watch(OperatorSession):
 
 @attrs.define(eq=False, repr=False)
 class Live:
-    """The routes for live events, test events and calls. Each request or watch has its own WAMP session."""
+    """The HTTP routes with which operators watch events, publish and call.
+
+    Each watched topic, publication and call gets its own WAMP session.
+    """
 
     _host: SessionHost
     _serializer: Serializer  # for JSON
@@ -139,7 +148,11 @@ class Live:
         session.ask(message, on_reply)
 
     def _message(self, request: HttpRequest, head: list[Any]) -> Any:
-        """Return the WAMP message that starts with `head` and has the body as its payload, or an HTTP refusal."""
+        """Build a WAMP message from `head`, its leading elements, and the arguments in the HTTP request's body.
+
+        Return an HttpResponse with an error instead if the request is invalid, or the operator has no role in the
+        realm.
+        """
         operator, realm = request.operator, request.query.get("realm", "")
         if operator is None or operator.role is None:
             return text("This needs a WAMP role. Give the operator a `role` in monitoring.auth.", HTTPStatus.FORBIDDEN)
@@ -209,7 +222,10 @@ class Live:
 
 
 def _response(reply: Reply, *, is_call: bool = False) -> HttpResponse:
-    """Convert the router's reply. The ERROR for a call is a normal answer, as it may come from the callee."""
+    """Convert the router's reply to an HTTP response.
+
+    A WAMP ERROR gets an HTTP error status. With `is_call` it gets status 200 instead, as it may be the callee's answer.
+    """
     if isinstance(reply, Published):
         return json({"publication": reply.publication})
     if isinstance(reply, Result):
@@ -242,7 +258,10 @@ def _payload_json(payload: Payload) -> dict[str, Any]:
 
 
 def _history_json(reply: Reply) -> dict[str, Any]:
-    """Convert the answer of `wamp.subscription.get_events`: the events oldest first, or a `note` without them."""
+    """Convert the reply to `wamp.subscription.get_events` to `{"history": [...]}`, with the oldest event first.
+
+    If the call failed, return `{"note": ...}` with the reason.
+    """
     if not isinstance(reply, Result):
         return {"note": _error_text(reply) if isinstance(reply, Error) else "The event history did not arrive."}
     events = reply.payload.args()

@@ -96,7 +96,7 @@ class QueuedLogFile(LogPipe):
         return cls(LogFile.fromFullPath(path))  # type: ignore[no-untyped-call]  # untyped in Twisted
 
     def rotate(self) -> None:
-        """Have the thread start a new file. It does so even while writes fail, since that may be the remedy."""
+        """Ask the writer thread to start a new log file. It does so even while writes fail, since that may fix them."""
         self._must_rotate = True
         with suppress(OSError):  # the thread is busy, and rotates before its next attempt
             self.write(b"")

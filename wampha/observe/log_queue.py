@@ -57,9 +57,10 @@ class LogQueue(Generic[_Item]):
         raise NotImplementedError
 
     def _put(self, item: _Item, size: int) -> None:
-        """Queue an item. Raises OSError if the queue is full, or while writes fail.
+        """Queue an item of `size` bytes for the thread. Raises OSError if the queue is full, or while writes fail.
 
-        While the reactor is not running, wait up to a second for the write.
+        While the reactor is not running, wait up to a second until the item is written. For a regular file, also wait
+        briefly at other times (`_FILE_WAIT_S`), so that a crash loses no line.
         """
         if self._pid != os.getpid():
             self._start_thread()

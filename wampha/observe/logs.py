@@ -213,7 +213,10 @@ class Logs:
         return bool(event.get("log_level", LogLevel.info) >= self._effective)
 
     def render(self, event: LogEvent) -> str:
-        """Return the event's log line, after any counts of suppressed lines. Level or rate limit may drop the event."""
+        """Return the text to write for an event, which is empty if the log level or the rate limit drops it.
+
+        The text may start with lines that report how many earlier lines the rate limit suppressed.
+        """
         if not self._is_enabled(event):
             return ""
         is_exempt = event.get("log_namespace") == AUDIT or event.get(_ASKED)

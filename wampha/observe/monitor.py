@@ -102,7 +102,7 @@ class RoundTrips(Protocol):
 
 
 class Controls(NamedTuple):
-    """The parts that let operators log in and act."""
+    """The objects behind the dashboard's login and its actions, such as draining a node or publishing an event."""
 
     operators: Operators
     drains: Drains
@@ -171,7 +171,10 @@ class Monitor:
         """Turns this process's reading into the whole node's. A node with several workers replaces this function."""
 
     def on_handed_over(self, links: RoundTrips, static_fields: Mapping[str, Any]) -> None:
-        """Report as a cluster member from now on. Called when a standalone node has founded a cluster."""
+        """Include the cluster's name, voters and links in the status and metrics from now on.
+
+        Called when this standalone node has become the first member of a new cluster.
+        """
         self._links = links
         self._static.update(static_fields)
 

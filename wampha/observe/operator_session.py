@@ -31,7 +31,7 @@ _ROLES: Final = {
     "publisher": _ROLE_CLASSES["publisher"](),
     "subscriber": _ROLE_CLASSES["subscriber"](pattern_based_subscription=True, subscription_revocation=True),
 }
-_UNAVAILABLE: Final = text("This node does not serve at the moment. Use another node's dashboard.", 503)
+_UNAVAILABLE: Final = text("This node cannot serve clients at the moment. Use another node's dashboard.", 503)
 _TIMED_OUT: Final = text(f"No reply within {TIMEOUT_S:g} s. The request may still have taken effect.", 504)
 _CLOSED: Final = text("The session has ended.", HTTPStatus.GONE)
 
@@ -55,10 +55,13 @@ class _LoggedIn(Anonymous):
 
 
 class OperatorSession(Unconnected):
-    """A `routing.ports.Client` that sends one request at a time."""
+    """An operator's WAMP client inside the node, without a connection. It has at most one pending request."""
 
     def __init__(self, host: SessionHost, request: HttpRequest) -> None:
-        """`request` comes from an operator with a role, and has the parameter `realm`. `ask` opens the session."""
+        """Prepare a session for the operator who sent `request`. It joins the realm on the first call of `ask`.
+
+        The operator must have a role, and `request` must have the query parameter `realm`.
+        """
         assert request.operator is not None and request.operator.role is not None, "the route has checked this"
         self.operator: Final = request.operator
         self.ended: HttpResponse | None = None  # why the session has ended
@@ -100,7 +103,7 @@ class OperatorSession(Unconnected):
         """End the session. A pending request gets `reason` as its reply."""
         if self.ended is None:
             self.ended = reason
-            self._host.clock.call_later(0, self._handler.lost, Ending(EndReason.LEFT))  # the router may be calling
+            self._host.clock.call_later(0, self._handler.lost, Ending(EndReason.LEFT))  # not inside a router call
             self._reply(reason)
 
     def _reply(self, reply: Reply) -> None:

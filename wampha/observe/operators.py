@@ -1,11 +1,11 @@
 """The login to the monitoring port, and the permission check and audit record of every request.
 
-GET  /login    describes the login, and the operator if the request has a token
+GET  /login    says if a login is configured and possible, and names the operator if the request has a valid token
 POST /login    takes {"authid": ..., "ticket": ...} and returns a token for `Authorization: Bearer TOKEN`
 POST /logout
 
-A browser never adds the token to a request by itself, as it would add a cookie. So a foreign page cannot act.
-Every route that is not a GET is an *action*: it needs `access: act`, and goes to the audit log.
+Unlike a cookie, the token is never sent by a browser automatically. So a page of another site cannot use it.
+Every other POST is an *action* and goes to the audit log. It needs `access: act`, except for /watch and /unwatch.
 """
 
 from __future__ import annotations
@@ -79,9 +79,10 @@ class Operators:
         self._logins = {key: login for key, login in self._logins.items() if self._is_valid(login)}
 
     def port_routes(self, *, public: Routes, overview: Routes, private: Routes) -> Routes:
-        """Return the routes of the monitoring port. With a login, only `public` is open to everyone.
+        """Return the routes of the monitoring port, wrapped in the checks that `monitoring.auth` requires.
 
-        Without a login, the port serves the GET routes of `public` and `overview`.
+        With `monitoring.auth`, the `overview` and `private` routes need a login; `public_overview` opens the former to
+        everyone. Without it, the port serves only the GET routes of `public` and `overview`.
         """
         if self._rules is None:
             found = {path: {"GET": each["GET"]} for path, each in {**public, **overview}.items() if "GET" in each}
@@ -94,7 +95,10 @@ class Operators:
         }
 
     def socket_routes(self, routes: Routes) -> Routes:
-        """Return `routes` for the admin socket. Its file permissions control access, so actions are only audited."""
+        """Wrap `routes` for the admin socket, so that each POST is written to the audit log.
+
+        No login is needed there, because the socket's file permissions control access.
+        """
         return _wrapped(routes, self._audited, "GET")
 
     @property
@@ -113,7 +117,11 @@ class Operators:
             handler(request._replace(operator=operator), respond)
 
     def _admit_action(self, path: str, operator: Operator, request: HttpRequest) -> HttpResponse | None:
-        """Write the audit record of an action. Return a refusal if the action must not run."""
+        """Check an operator's POST request. Return an error response if it must not run, or else None.
+
+        The operator may lack `access: act`, or the node may have reached its limit of actions per second. Write allowed
+        and denied actions to the audit log, but not those beyond that limit.
+        """
         fields = {"operator": operator.name, "peer": request.peer, **_action_fields(path, request)}
         if not operator.may_act and path not in _FOR_READERS:
             self._audit.record("operator_denied", fields)
@@ -162,7 +170,7 @@ class Operators:
             respond(text(_NOT_SECURE, HTTPStatus.FORBIDDEN))
             return
         try:
-            # A foreign page cannot send this content type, so it cannot guess passwords or use up the rate limit.
+            # Another site's page cannot send this content type, so it cannot guess passwords or use up the rate limit.
             given = msgspec.json.decode(request.body if request.kind == JSON else b"", type=_Credentials)
         except ValueError:
             respond(text(f'Send {{"authid": ..., "ticket": ...}} as {JSON}.', HTTPStatus.BAD_REQUEST))

@@ -308,9 +308,10 @@ class Exposition:
 
 
 def _preferred(accept: str) -> str:
-    """Sort an Accept header by weight, and drop the entries that weigh 0 or less than plain text.
+    """Return an Accept header sorted by weight (`q`), highest first, without entries that lose against plain text.
 
-    prometheus-client ignores weights (RFC 9110, section 12.4.2), and uses plain text only if no entry suits it.
+    Entries with weight 0 are dropped too. prometheus-client ignores weights (RFC 9110, section 12.4.2), and uses plain
+    text only if no other entry suits it.
     """
     weights = {entry: float(found[1]) if (found := _WEIGHT.search(entry)) else 1.0 for entry in accept.split(",")}
     plain = max((weight for entry, weight in weights.items() if entry.strip().startswith("text/")), default=0.0)

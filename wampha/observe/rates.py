@@ -18,7 +18,10 @@ _ByKind = dict[str, dict[int, float]]  # kind -> subscription or registration id
 
 
 class RatesOf(Question, frozen=True, tag="RatesOf"):
-    """Asks a node for its rates. It answers None if it has only just started to measure."""
+    """Asks a node for the messages per second of its busiest topics and procedures.
+
+    Nodes measure only on request, so the answer is None until the node has measured for a second.
+    """
 
 
 class Rates(NamedTuple):
@@ -29,13 +32,16 @@ class Rates(NamedTuple):
     missing: tuple[str, ...] = ()  # nodes whose clients are not counted
 
     def of(self, kind: str, row_id: int) -> float | None:
-        """Return a row's rate, or None if it is unknown."""
+        """Return the messages per second of a subscription or registration id, or None if unknown.
+
+        `kind` is TOPICS or PROCEDURES.
+        """
         if self.by_kind is None or not (self.complete or row_id in self.by_kind[kind]):
             return None
         return round(self.by_kind[kind][row_id], 2)
 
     def added_to(self, kind: str, found: dict[str, Any]) -> dict[str, Any]:
-        """Return a list of topics or procedures with `per_s` in each row."""
+        """Return a copy of the topic or procedure list `found`, with each row's messages per second as `per_s`."""
         rows = [{**row, "per_s": self.of(kind, row["id"])} for row in found[kind]]
         return {**found, kind: rows, "missing": list(dict.fromkeys((*found["missing"], *self.missing)))}
 
@@ -45,7 +51,7 @@ NO_RATES: Final = Rates(None)
 
 @attrs.define(eq=False, repr=False)
 class ClusterRates:
-    """Asks all nodes for their rates, and answers such questions."""
+    """Collects the message rates of topics and procedures from all nodes, and reports this node's rates to them."""
 
     _router: Router
 

@@ -85,7 +85,10 @@ class ReactorLag:
             self._record(took)
 
     def start_iteration(self) -> None:
-        """Record the start of an iteration when a poll returns. Count `standstills` if it is over 100 ms late."""
+        """Record that an event-loop iteration starts. Called when the reactor's poll returns.
+
+        If the poll returned over 100 ms after its timeout, log a warning and increment the counter `standstills`.
+        """
         self._began = self._counters.turn_began = now = self._now()
         if now - self._due > LONG_S:
             self._counters.add("standstills")

@@ -1,4 +1,7 @@
-"""Describes one session of the cluster. Only its home node knows its subscriptions, queue and pending calls."""
+"""Describes one session of the cluster, by asking the node that its client is connected to.
+
+Only that node knows the session's subscriptions, queue and pending calls.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +55,10 @@ class SessionDetails:
         self._router.cluster_queries.answer(DetailsOf, self._answer, answers=Details | None)
 
     def ask(self, session: int, callback: Callable[[dict[str, Any]], None]) -> None:
-        """Call `callback` with a list that has the session, or is empty. Raises Unavailable if the node is busy."""
+        """Call `callback` with a dict whose list `sessions` holds this session's details, or is empty if not found.
+
+        This also makes all nodes measure message rates for a while. Raises Unavailable if too many queries are pending.
+        """
 
         def on_result(result: QueryResult) -> None:
             found = [(owner.name, details) for owner, details in result.answers.items() if details is not None]

@@ -1,4 +1,4 @@
-"""Lists the cluster's sessions. It queries each home node, because only that knows a session's age and queue size."""
+"""Lists the cluster's sessions. It queries every node, because only a session's own node knows its age and queue."""
 
 from __future__ import annotations
 
@@ -32,13 +32,19 @@ class SessionsOf(Question, frozen=True, tag="SessionsOf"):
 
 
 class SessionsHolding(SessionsOf, frozen=True, tag="SessionsHolding"):
-    """Asks only for the sessions that have a subscription or registration. An older node would ignore a mere field."""
+    """A `SessionsOf` question for only those sessions that have the subscription or registration with id `holding`.
+
+    It is a separate type because a node of an older release would ignore an added field, and return all its sessions.
+    """
 
     holding: int = 0  # its id
 
 
 class Listed(msgspec.Struct, frozen=True, array_like=True):
-    """A row of the session list. The optional fields are None if the row comes from the replicated table."""
+    """A row of the session list.
+
+    If the session's node did not answer, the row comes from the replicated table, and its optional fields are None.
+    """
 
     id: int
     realm: str
@@ -54,7 +60,7 @@ class Listed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Traits(msgspec.Struct, frozen=True, array_like=True):
-    """The further fields of a row, which older releases lack."""
+    """A session's client library and message rates, for the session list. Nodes of older releases don't send them."""
 
     library: str | None = None  # empty if the client does not reveal it
     publications_per_s: float | None = None  # both rates are None unless requested and measured
@@ -144,7 +150,10 @@ class SessionList:
         self._router.cluster_queries.ask(question, on_result, nodes=self._home_nodes(query.node))
 
     def _home_nodes(self, node: str | None) -> list[Owner]:
-        """Return the members to query. Skip this node's old incarnation, which the tables may list after fencing."""
+        """Return the cluster members to ask for their sessions: all of them, or only the processes of `node`.
+
+        After this node has rejoined the cluster, the tables may still list its earlier membership too. Skip that one.
+        """
         own = self._ledger.owner
         members = [own, *(owner for owner in self._ledger.tables.up if owner.name != own.name)]
         return [owner for owner in members if node in (None, node_of(owner.name))]

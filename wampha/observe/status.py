@@ -57,7 +57,10 @@ class StatusReport:
     _callbacks: deque[Callable[[dict[str, Any]], None]] = attrs.field(factory=deque, init=False)
 
     def ask(self, callback: Callable[[dict[str, Any]], None]) -> None:
-        """Call `callback` with the status and digest, at once or later. Queued requests each get a new digest."""
+        """Call `callback` with the node's status and the digest of its tables, at once or later.
+
+        Concurrent requests are served one after another, and each gets a newly computed digest.
+        """
         self._callbacks.append(callback)
         if len(self._callbacks) == 1:
             self._start()

@@ -49,7 +49,7 @@ class NodeRecord(msgspec.Struct):
 
 
 class PastProblem(msgspec.Struct):
-    """A problem of `wampha status`, with the times at which it was first and last seen."""
+    """A current or ended problem of the cluster, as `wampha status` shows it, with its start and end time."""
 
     key: str  # stays the same while the figures in the text change
     text: str
@@ -69,7 +69,10 @@ class Timeline(msgspec.Struct):
         return self.nodes.setdefault(name, NodeRecord())
 
     def set_problems(self, current: Iterable[tuple[str, str]], now_ms: int) -> bool:
-        """Record the `current` problems as (key, text), and end all others. Return True if one started or ended."""
+        """Record the problems that exist now, given as (key, text), and mark all other recorded problems as ended.
+
+        Return True if any problem has started or ended since the last call.
+        """
         texts = dict(current)
         ended = False
         for problem in self.problems:
@@ -113,7 +116,10 @@ class Timeline(msgspec.Struct):
 
 
 def _is_kept(at_ms: int, now_ms: int) -> bool:
-    """Return True if a sample fits the resolution for its age. A sample from the future had a wrong clock."""
+    """Return True if the sample taken at `at_ms` survives thinning: the older the samples, the fewer are kept.
+
+    Also drop samples that are older than a day, or lie in the future because a clock was wrong.
+    """
     age_ms = now_ms - at_ms
     for age_max_ms, step_ms in _RESOLUTIONS_MS:
         if age_ms <= age_max_ms:

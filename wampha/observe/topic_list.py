@@ -1,4 +1,4 @@
-"""Lists the cluster's topics and procedures from the replicated tables. Subscribers come from their home nodes."""
+"""Lists the cluster's topics and procedures from the replicated tables, and asks the nodes for the subscribers."""
 
 from __future__ import annotations
 
@@ -112,7 +112,10 @@ class TopicList:
     def _add_subscribers(
         self, found: SearchResult[_RealmRow], callback: Callable[[dict[str, Any]], None], missing: tuple[str, ...] = ()
     ) -> None:
-        """Ask the nodes for the topics' subscribers, then call back. Also list the nodes in `missing` as missing."""
+        """Ask the nodes for the subscribers of the topics in `found`, then call `callback` with the finished list.
+
+        `missing` names nodes that did not answer an earlier query. The list reports them with those that miss this one.
+        """
         nodes = dict.fromkeys(owner for entry in found.rows for owner in entry.row.owners)
         question = SubscribersOf([(entry.realm, entry.row.id) for entry in found.rows])
         queries = self._router.cluster_queries

@@ -84,7 +84,10 @@ def _sum_by_key(parts: Iterable[Mapping[str, int]]) -> dict[str, int]:
 
 
 def _links(name: str, statuses: Sequence[Status]) -> dict[str, Any]:
-    """Merge the workers' links into one per other node. It is up only if all are, and behind if any is."""
+    """Merge the link statuses of node `name`'s workers into one entry for each other node.
+
+    An entry is `up` only if all those links are up. It is `behind` (its send queue is long) if any of them is.
+    """
     found: dict[str, dict[str, Any]] = {}
     for status in statuses:
         for peer, link in status["links"].items():

@@ -88,7 +88,7 @@ const LISTS = {
   },
 };
 
-const realms = new Set(); // all that the lists have shown
+const realms = new Set(); // the realms seen in any list so far; they fill the realm filter
 let nodeNames = [];
 let stop = () => {};
 let typing = null;
@@ -144,7 +144,7 @@ async function refresh(list, filters, isStopped) {
   }
 }
 
-// Show the list for a view, and keep it current. With another view, or if the node hides the lists, stop that.
+// Show the view's list and refresh it periodically. Stop refreshing if the view is no list, or if `allowed` is false.
 export function showList({ name, parameters }, allowed) {
   stop();
   const list = LISTS[name];

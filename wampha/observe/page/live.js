@@ -9,7 +9,7 @@ const EVENTS_SHOWN = 200;
 const SAMPLED_MS = 5000; // the note about sampling stays this long after an event was skipped
 
 let watch = null; // the running watch: { id, stop, shown, skipped, skippedAt }
-let starts = 0; // identifies the latest start, so that an earlier one is dropped
+let starts = 0; // incremented on each start and stop, so that a late answer to an earlier start is ignored
 
 function eventItem(event) {
   const at = new Date(event.at ?? event.at_ms);
@@ -85,7 +85,7 @@ function jsonField(id, empty, expected) {
   return text;
 }
 
-// Make the form `name` send its arguments to the route of that name, and show what `describe` makes of the answer.
+// On submit, POST the arguments in the form `name` to the route of that name. Show the elements from `describe(answer, ms)`.
 function sendOnSubmit(name, parameters, describe) {
   $(`${name}-form`).addEventListener("submit", async (event) => {
     event.preventDefault();
@@ -104,7 +104,7 @@ function sendOnSubmit(name, parameters, describe) {
   });
 }
 
-// Show the view, and fill its forms from a link. Leaving the view stops the watch.
+// Show the live view, and fill its forms from the URL's parameters. For any other view, stop watching the topic.
 export function showLive({ name, parameters }) {
   if (name !== "live") return stopWatching();
   const { role, realms = [] } = login.operator ?? {};

@@ -1,4 +1,4 @@
-// The login form, and the operator's name and rights. The page only hides what is forbidden: the node checks it.
+// The login form, and the operator's name and rights. The page only hides forbidden actions; the node enforces the rights.
 import { get, post, setToken } from "./api.js";
 import { $ } from "./format.js";
 
@@ -39,7 +39,7 @@ $("login-form").addEventListener("submit", async (event) => {
   $("login-password").value = "";
 });
 
-// Reloading removes everything that the operator has seen from the page.
+// Drop the token and reload the page, which clears all data that the operator has seen.
 function forget() {
   setToken(null);
   location.reload();

@@ -1,4 +1,4 @@
-// The buttons on a node's card: drain the node, take it back, or remove it if it is dead.
+// The buttons on a node's card: drain its clients, let it accept clients again, or remove it if it is dead.
 import { get, post } from "./api.js";
 import { removeFromCharts } from "./charts.js";
 import { confirmAction, notify } from "./dialogs.js";

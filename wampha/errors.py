@@ -105,7 +105,10 @@ class ConcurrencyReached(WampError):
 
 
 class Canceled(WampError):
-    """The call was canceled, or its callee or that node is gone. kwargs `outcome` says if the callee may have run."""
+    """The call was canceled, or the callee or its node is gone.
+
+    The ERROR's keyword argument `outcome` says if the procedure may have run.
+    """
 
     uri = "wamp.error.canceled"
 
@@ -180,9 +183,9 @@ class RetryLater(WamphaError):
 
 
 class NodeBehind(RetryLater):
-    """A queue that the message needs is full: one to another node, or a local one for events to store.
+    """The message must wait, because a queue is full: that to another node, or this node's queue of events to store.
 
-    `awaited` identifies that node (`state.commands.Owner`).
+    `awaited` identifies the node that must catch up (`state.commands.Owner`).
     """
 
 

@@ -37,7 +37,10 @@ class FileWatch:
     _stopped: bool = False
 
     def start(self) -> None:
-        """Start polling. A file that is missing from `known` counts as unchanged in the first poll."""
+        """Start polling. The first poll compares each file with its fingerprint in the constructor's `known`.
+
+        A file that has no entry there counts as unchanged.
+        """
         self._poll()
 
     def stop(self) -> None:

@@ -45,7 +45,10 @@ class Problems:
         self._reported.get(kind, {}).pop(subject, None)
 
     def watch(self, source: Callable[[], Iterable[Problem]]) -> None:
-        """Call `source` for each status, and show the problems that it returns. It must be quick and never block."""
+        """Register a function that returns current problems. It is called each time the node builds its status.
+
+        `source` must be quick and never block.
+        """
         self._sources.append(source)
 
     def current(self) -> list[Problem]:

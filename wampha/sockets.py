@@ -29,7 +29,7 @@ def unacknowledged(connection: socket) -> int:
 
 
 def over_tls(transport: Any) -> bool:
-    """Return True if the transport is Twisted's TLS wrapper. It has `wrappedProtocol`, and no half-close."""
+    """Return True if the transport is Twisted's TLS wrapper, which has `wrappedProtocol` and cannot half-close."""
     return isinstance(transport, TLSMemoryBIOProtocol)
 
 
@@ -69,7 +69,10 @@ def _has_event(transport: Any, event: int) -> bool:
 
 
 def close_system_socket(transport: Any) -> None:
-    """Close the TCP connection without a TLS shutdown. Use a FIN, not a reset: Linux resends it for two minutes."""
+    """Close the TCP connection without a TLS shutdown.
+
+    Close with a FIN instead of a reset, because Linux retransmits a lost FIN for two minutes.
+    """
     while over_tls(transport):
         transport = transport.transport
     transport.loseConnection()

@@ -114,7 +114,10 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
 
 
 def _check_writable(twistd: Mapping[str, Any]) -> None:
-    """Exit with 1 if `twistd` cannot write its PID file or a daemon's log file, by default in the working directory."""
+    """Exit with 1 if `twistd` cannot write its PID file or, when it runs as a daemon, its log file.
+
+    Both files are in the working directory by default.
+    """
     files = {"pidfile": twistd.get("pidfile")}
     if not (twistd.get("nodaemon", True) or twistd.get("syslog")):
         files["logfile"] = twistd.get("logfile") or "twistd.log"

@@ -153,7 +153,10 @@ class _Pollers:
         established.register(*self._new_ready)
 
     def register(self, descriptor: int, events: int) -> None:
-        """Register a descriptor: as new while a port is accepting, otherwise as established, as after a pause."""
+        """Add a descriptor to the poller for new connections if a port is just accepting it.
+
+        Otherwise add it to the poller for established ones, for example when a paused connection resumes reading.
+        """
         if self.accepting:
             self._new.register(descriptor, events)
             self._reads_left[descriptor] = _READS

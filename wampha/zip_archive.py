@@ -158,7 +158,10 @@ class ZipArchive:
 
     @property
     def unreadable(self) -> str:
-        """The end of a warning, "has files that...", about encrypted or unsupported files. There must be one."""
+        """A warning about the archive's encrypted or unsupported files, worded to follow the archive's name.
+
+        Use it only if `left_out` lists at least one such file.
+        """
         more = f" and {len(self.left_out) - 1} more" if len(self.left_out) > 1 else ""
         return (
             "has files that are encrypted or compressed with a method other than Deflate, "

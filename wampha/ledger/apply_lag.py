@@ -8,7 +8,10 @@ from wampha.metrics import Counters
 
 
 class ApplyLag:
-    """Measures this delay for one log entry at a time, and skips the others. Create a new one for each cluster."""
+    """Measures how long after this node all other serving nodes have applied a log entry.
+
+    It samples one entry at a time, and skips the entries in between. Create a new instance for each cluster.
+    """
 
     def __init__(self, counters: Counters) -> None:
         self._seconds: Final = counters.seconds
@@ -17,7 +20,10 @@ class ApplyLag:
         self._since = 0.0
 
     def update(self, applied: int, safe: int) -> None:
-        """Finish or start a sample. `applied` is this node's log index; all nodes with a lease have applied `safe`."""
+        """Record the delay of the sampled log entry once `safe` has reached it, or start to sample the next entry.
+
+        `applied` is this node's applied log index. `safe` is the index that all nodes with a lease have applied.
+        """
         if self._index and safe >= self._index:
             self._distribution.add(self._seconds() - self._since)
             self._index = 0

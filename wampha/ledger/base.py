@@ -1,4 +1,7 @@
-"""The interface through which a node starts and stops its ledger. `local.py` and `raft.py` implement it."""
+"""The interface through which a node starts and stops its ledger, the log of commands that change the shared tables.
+
+`local.py` implements it for a standalone node, and `raft.py` for a cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-56, 63-67).
 
-A voter is *recovering* while it has no Raft state. Recovering voters found a cluster by pledging themselves to it, and
-each may pledge once per Raft state. If all voters are recovering, as at the first start, they found it immediately.
+A voter is *recovering* while it has no Raft state. Recovering voters create (*found*) a cluster: one of them, the
+*founder*, proposes it, and the others promise (*pledge*) to join it. Each may pledge once per Raft state. If all voters
+are recovering, as at the first start, they found the cluster immediately.
 
 If a majority has lost its state, the old cluster can never commit again. That majority founds a new cluster after a
 grace period. The voters that remember the old cluster detect this too, and discard their state as if they had crashed.
@@ -30,14 +31,20 @@ class BootstrapHost(Protocol):
     def send(self, peer: str, frame: AnyFrame) -> bool: ...
 
     def on_founded(self, cluster: int, held_until: float, data: StoredData | None) -> None:
-        """Enter the new cluster, which starts with `data`. Called once, when this voter becomes a founding member."""
+        """Enter the new cluster that this voter has helped to create. Called once.
+
+        The cluster starts with the stored `data`, if any. Its leader must grant no lease before the time `held_until`.
+        """
 
     def drop_life(self) -> None:
         """Discard all Raft state, as a crash would."""
 
 
 class Bootstrap:
-    """A voter's part in founding a cluster. The voter creates a new one whenever it discards its Raft state."""
+    """Agrees with the other voters on creating (founding) a cluster, and decides when to abandon a failed one.
+
+    Each voter has one instance, and replaces it whenever it discards its Raft state.
+    """
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -77,9 +84,10 @@ class Bootstrap:
         self.settled = False  # all voters are in one cluster and have reported that to each other
 
     def tick(self, cluster: int | None, leaderless_s: float, now: float) -> None:
-        """Send this voter's `State` to voters that need it, then found or abandon a cluster if due (protocol rule 50).
+        """Send this voter's `State` to the voters that need it, then create or abandon a cluster if that is due.
 
-        Call this once per ping period. `leaderless_s` is the time since this voter last heard from a leader.
+        Call this once per ping period (protocol rule 50). `leaderless_s` is the time since this voter last heard from a
+        leader.
         """
         self._cluster, self.leader_at = cluster, max(self.leader_at, now - leaderless_s)
         if self.pledge is not None and self._storage.progress != self._disk_progress:
@@ -110,7 +118,11 @@ class Bootstrap:
             self._host.drop_life()  # rule 52: this is equivalent to a crash, which is always safe
 
     def on_state(self, voter: str, state: State, now: float) -> None:
-        """Record another voter's `State`. As a cluster's founder, tell a late co-founder to join (protocol rule 53)."""
+        """Record another voter's `State`.
+
+        If this voter has started a new cluster, and the sender promised to join it but is still waiting, send it `Go`
+        (protocol rule 53).
+        """
         previous, _ = self._received_states.get(voter, (state, now))
         self._received_states[voter] = (state, now)
         if self.origin is None and state.origin and not state.recovering and state.cluster == self._cluster:
@@ -137,9 +149,10 @@ class Bootstrap:
         self.settled = False  # both sides send their state again on the next link
 
     def on_found(self, voter: str, found: Found, cluster: int | None, now: float) -> None:
-        """Promise to join the first new cluster that is proposed, and no other with this Raft state (protocol rule 52).
+        """Answer a proposal for a new cluster: promise to join it, unless this voter has promised already (rule 52).
 
-        Ignore a request that was meant for this voter's earlier Raft state, or that proposes its current `cluster`.
+        Only a voter without Raft state promises. Ignore a proposal that was meant for this voter's earlier Raft state,
+        that names its current `cluster`, or that `Storage.accepts` rejects, for example because its data is older.
         """
         if not (self.recovering and self.pledge is None and found.life == self._life and found.cluster != cluster):
             return
@@ -150,7 +163,10 @@ class Bootstrap:
             self._host.send(voter, self._state(cluster, now))
 
     def on_initial_data(self, voter: str, message: Piece | Taken, now: float) -> None:
-        """Handle a piece of the pledged cluster's initial data, or as its founder an acknowledgement (rule 65)."""
+        """Handle a message of the transfer that copies stored data to a new cluster's voters (protocol rule 65).
+
+        A receiving voter adds the `Piece` and acknowledges it. The sending voter continues after a `Taken`.
+        """
         if isinstance(message, Taken):
             if self._sender:
                 self._sender.on_taken(voter, message, now)
@@ -162,18 +178,19 @@ class Bootstrap:
             self.send_raft(voter, self._receiver.acknowledgement(message))
 
     def send_raft(self, peer: str, body: RaftBody) -> bool:
-        """Send a message about the initial data of the pledged cluster."""
+        """Send a piece of a new cluster's initial data, or its acknowledgement. Return False if `peer` has no link."""
         return self._host.send(peer, Raft(self.pledge or 0, self._life, True, body))
 
     def on_go(self, go: Go, now: float) -> None:
-        """Join the new cluster that this voter promised to found, now that a majority agrees (protocol rule 53)."""
+        """Join the new cluster that this voter promised to join, now that a majority agrees (protocol rule 53)."""
         if self.recovering and self.pledge == go.cluster and go.life == self._life:
             self._join(now + min(max(0.0, go.hold), self._timing.stretched_lease_s))
 
     def wants_open(self, now: float) -> bool:
-        """Return True if this recovering voter should ask the leader to restore its vote (protocol rule 42).
+        """Return True if this voter, which has lost its Raft state, should ask the leader for its right to vote.
 
-        It must not have promised to found a cluster, and any vote from before it lost its state must have expired.
+        It must not have promised to join a new cluster, and any vote from before the loss must have expired (protocol
+        rule 42).
         """
         return self.recovering and self.pledge is None and now - self._started_at > self._timing.embargo_s
 
@@ -186,7 +203,10 @@ class Bootstrap:
         return {**self._fresh_states(now), self._name: self._state(self._cluster, now)}
 
     def waiting_reason(self, now: float) -> str | None:
-        """Explain to the operator why stored data delays the founding of a cluster, or return None if it does not."""
+        """Return a message for the operator if the new cluster cannot start yet because of stored data, or else None.
+
+        Either the data is still being copied, or the voters wait for a missing voter that may have newer data.
+        """
         if self.recovering and self.pledge is not None and self._needs_data and self.origin:
             return f"the voters are founding a cluster with the stored data of {self.origin[0]}"
         free = self._free_voters(now)
@@ -203,8 +223,9 @@ class Bootstrap:
     def _may_propose(self, leaderless_s: float, now: float) -> bool:
         """Return True if this voter should propose a new cluster (protocol rules 51, 63).
 
-        It must have the newest data among the recovering, unpledged voters. These must be either all voters, or a
-        majority that has waited the whole grace period for a leader and for the other voters.
+        It must have the newest stored data among the voters that have no Raft state and have not promised to join a
+        cluster. Those must be either all voters, or a majority that has waited the whole grace period for a leader and
+        for the other voters.
         """
         free = self._free_voters(now)
         if len(free) == len(self._voters):
@@ -222,10 +243,10 @@ class Bootstrap:
         )
 
     def _may_decide(self, states: Collection[State]) -> bool:
-        """Return True if these voters may found a cluster without the others (protocol rule 63).
+        """Return True if the voters with these states may create a cluster without the missing voters (rule 63).
 
-        They must be a majority. A replaced or damaged disk may have held the only other copy of a missing voter's data,
-        so it counts only after a long wait.
+        They must be a majority. A voter with an empty or damaged disk counts only after `LONG_WAIT_S`, because a
+        missing voter may now have the only copy of the newest data. If none of them has any data, they need not wait.
         """
         return self._is_majority(len(states)) and (
             len(states) == len(self._voters)
@@ -235,7 +256,10 @@ class Bootstrap:
         )
 
     def _may_have_newer_data(self, state: State) -> bool:
-        """Return True for a voter that has just started with newer data, or that will offer its cluster's tables."""
+        """Return True if the voter that sent `state` may have newer stored data than this voter.
+
+        It either reports newer data, or it stores data and is still in a cluster, so that its report is outdated.
+        """
         return state.position is not None and (not state.recovering or _position(state) > self._storage.offer.position)
 
     def _has_waited(self, now: float) -> bool:
@@ -247,7 +271,7 @@ class Bootstrap:
         return not self._is_majority(len(self._voters) - gone)
 
     def _is_stuck(self, leaderless_s: float, now: float) -> bool:
-        """Return True if no leader was elected during a long time in which a majority was connected (rule 67).
+        """Return True if there was no leader for `LONG_WAIT_S`, although a majority was connected (protocol rule 67).
 
         Time in a partition does not count, because the voters need a moment to elect a leader after it.
         """
@@ -263,7 +287,10 @@ class Bootstrap:
         self._storage.pledge(generation_of(cluster))
 
     def _propose(self, now: float) -> None:
-        """Take the founder's next step: collect pledges, send the initial data, or start the cluster (rules 53, 65)."""
+        """Take the next step toward the cluster that this voter has proposed (protocol rules 53, 65).
+
+        The steps are: collect the other voters' promises to join, send them the initial data, and start the cluster.
+        """
         assert self.pledge is not None
         states = self.voter_states(now)
         pledged = {voter: state for voter, state in states.items() if self._shares_pledge(state)}
@@ -323,13 +350,16 @@ class Bootstrap:
         self._host.on_founded(self.pledge, held_until, data)
 
     def _learn_origin(self, origin: tuple[str, int, int]) -> None:
-        """Note whose data founded the cluster that this voter has joined later, and warn if its own data was newer."""
+        """Record which voter's stored data the cluster started with. Called if this voter has joined only later.
+
+        Log a warning if this voter's own stored data was newer than that data.
+        """
         self.origin, own, journal = origin, self._storage.offer.position, self._storage.journal
         if journal and own > origin[1:] and own.generation != generation_of(self._cluster or 0):
             self._log.warn(
                 "the cluster was founded with the stored data of {founder} while this node was away; this node's data "
                 "may be newer, and is kept as {path}.former; to use it, stop all voters, rename it to {path}, move "
-                "the other voters' journals away, and start all",
+                "the other voters' journals away, and start all voters",
                 founder=origin[0],
                 path=journal.path,
             )
@@ -338,7 +368,7 @@ class Bootstrap:
 
     @property
     def _needs_data(self) -> bool:
-        """True if the pledged cluster starts with stored data."""
+        """True if the new cluster that this voter promised to join starts with stored data, and not empty."""
         return self.origin is not None and self.origin[1:] > NO_DATA
 
     def _is_ready(self, state: State) -> bool:
@@ -359,7 +389,10 @@ class Bootstrap:
         return {voter: state for voter, (state, at) in self._received_states.items() if at >= oldest}
 
     def _state(self, cluster: int | None, now: float) -> State:
-        """Build this voter's report. It shows a pledge, and the initial data, only once they are on disk (rule 64)."""
+        """Build the `State` frame that this voter sends to the other voters.
+
+        It reports a promise to join a cluster, and that cluster's initial data, only once they are on disk (rule 64).
+        """
         storage = self._storage
         return State(
             life=self._life,
@@ -386,5 +419,8 @@ def _position(state: State) -> Position:
 
 
 def _newest(states: dict[str, State]) -> str:
-    """Return the voter with the greatest position. Among equals, prefer undamaged data and then the smallest name."""
+    """Return the name of the voter with the newest stored data.
+
+    In a tie, prefer undamaged data, and then the name that sorts first.
+    """
     return max(sorted(states), key=lambda voter: (_position(states[voter]), states[voter].intact))

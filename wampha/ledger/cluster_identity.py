@@ -41,16 +41,19 @@ class IdentityEvents(Protocol):
     """Notifications for the ledger. Each is called synchronously, while the change is still in progress."""
 
     def entered(self) -> None:
-        """Handle this node's entry into a cluster."""
+        """Reset the ledger's per-cluster state, and announce the new tables. Called when this node enters a cluster."""
 
     def exited(self) -> None:
-        """Handle this node's exit from its cluster. `fenced` is called next."""
+        """Abandon pending proposals and leadership transfers. Called when this node leaves, before `fenced`."""
 
     def fenced(self, reason: str) -> None:
-        """Handle the end of this node's incarnation. `ClusterIdentity.owner` is already the new incarnation."""
+        """Stop serving, and notify the node that its incarnation (its identity as a cluster member) has ended.
+
+        `ClusterIdentity.owner` is already the new incarnation, under which the node joins again.
+        """
 
     def on_safe_advanced(self) -> None:
-        """Handle a rise of `safe`, the log index that all nodes with a lease have applied."""
+        """Notify the node that `safe` has risen. That is the log index which all nodes with a lease have applied."""
 
 
 class ClusterIdentity:
@@ -92,7 +95,10 @@ class ClusterIdentity:
 
     @property
     def machine(self) -> Machine:
-        """The state machine of the current cluster, that of a former standalone node, or else an empty one."""
+        """The state machine of the current cluster. Outside a cluster, it is an empty one.
+
+        A standalone node that is turning into a cluster keeps its own state machine until the cluster starts.
+        """
         if self.member:
             return self.member.machine
         return self.storage.growth.machine if self.storage.growth else self._empty_machine
@@ -105,14 +111,20 @@ class ClusterIdentity:
     # ---- changes
 
     def restore_vote(self, leader: str, reply: Reply, member: RaftMember) -> None:
-        """Regain the right to vote if the leader's reply grants it, unless founding a cluster (protocol rule 44)."""
+        """Regain the right to vote if the leader's reply grants it (protocol rule 44).
+
+        Do nothing if this voter has promised to join a new cluster.
+        """
         bootstrap = self.bootstrap
         if bootstrap and bootstrap.pledge is None and member.restore_vote(leader, reply, self.life):
             bootstrap.on_vote_restored()
             self._log.info("{name} votes again", name=self._name)
 
     def on_other_cluster(self, reply: Reply) -> None:
-        """Switch to the cluster of `reply` if it has a quorum and this node hears no leader (protocol rule 55)."""
+        """Switch to the cluster whose leader sent `reply`, if that cluster has a quorum (protocol rule 55).
+
+        Do nothing while this node still hears a leader of its own cluster.
+        """
         member, bootstrap, timing = self.member, self.bootstrap, self._context.timing
         if self.leaving or not reply.quorate or (member and member.engine.heard_leader(timing.election_max_s)):
             return
@@ -138,7 +150,10 @@ class ClusterIdentity:
         self.drop_life(reason)
 
     def fence(self, reason: str) -> None:
-        """End this node's incarnation and start a new one, which must join the cluster again (protocol rule 4)."""
+        """End this node's incarnation (its identity as a cluster member), and create a new one (protocol rule 4).
+
+        The process keeps running. It loses its lease, reconnects its links, and must join the cluster again.
+        """
         self.predecessors = [*self.predecessors, self.owner.incarnation][-PREDECESSORS_MAX:]
         self.owner = self._new_owner()
         if self.member:
@@ -147,7 +162,10 @@ class ClusterIdentity:
         self._links.identity_changed()
 
     def tick_journal(self) -> None:
-        """Do the journal's periodic work. Only a voter that has its vote writes its tables (protocol rule 62)."""
+        """Do the periodic work of the journal on disk, if this node has one.
+
+        The journal records the cluster's tables only while this voter has the right to vote (protocol rule 62).
+        """
         journal, member = self.storage.journal, self.member
         if journal:
             if member and not self.recovering:
@@ -161,7 +179,10 @@ class ClusterIdentity:
         self._enter(cluster, recovering=False, held_until=held_until, data=data)
 
     def drop_life(self, reason: str = SUPERSEDED) -> None:
-        """Discard all Raft state and draw a new id for it. This is as safe as a crash (protocol rule 56)."""
+        """Discard all Raft state, leave the cluster, and choose a new random id (`life`) for the empty state.
+
+        To the other nodes this looks like a crash and a restart, so it is equally safe (protocol rule 56).
+        """
         self._log.warn("{name} discards its cluster state and rejoins", name=self._name)
         self.life = self._context.rng.getrandbits(63)
         if self.bootstrap:
@@ -169,7 +190,7 @@ class ClusterIdentity:
         self._exit(reason)
         if self.storage.growth and not self.storage.standalone:  # rule 72
             self.storage.growth = None
-            self.fence("the other voters failed while this node founded a cluster with them")
+            self.fence("this standalone node could not form a cluster, because the other voters failed meanwhile")
         self._links.identity_changed()
 
     def _enter(self, cluster: int, *, recovering: bool, held_until: float, data: StoredData | None = None) -> None:

@@ -22,7 +22,7 @@ class Writer(Protocol):
 
 
 class DataDirectory:
-    """A node's directory, and the thread that writes to it. The file operations block, and raise OSError."""
+    """The directory `node.data_dir`, and the thread that writes to it. The file operations block, and raise OSError."""
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -36,7 +36,8 @@ class DataDirectory:
     def lock(self) -> None:
         """Create the directory if necessary, and lock it until `unlock` or the end of the process.
 
-        Log a warning if `start` does not follow soon. Raises RuntimeError if no thread is available for that.
+        Also start a timer that logs a warning unless `start` is called within 15 s, because the disk may hang. Raises
+        RuntimeError if the timer's thread cannot start.
         """
         self._slow_start.start()
         self.path.mkdir(mode=0o700, exist_ok=True)
@@ -85,7 +86,10 @@ class DataDirectory:
         (self.path / name).unlink(missing_ok=True)
 
     def keep(self, name: str, second_name: str) -> None:
-        """Give a file a second name, so that it remains when it is replaced. A hard link works even on a full disk."""
+        """Preserve the file `name` as `second_name`, so that its content survives when `name` is replaced.
+
+        This makes a hard link, which works even on a full disk. If that fails, it makes a copy.
+        """
         self.remove(second_name)
         try:
             os.link(self.path / name, self.path / second_name)

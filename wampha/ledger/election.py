@@ -43,7 +43,10 @@ class Election:
         self._campaign_if_majority()
 
     def on_pre_vote(self, peer: str, request: PreVote) -> None:
-        """Grant a pre-vote only if this voter has no live leader and no newer log. A refusal gets no reply."""
+        """Tell `peer` that this voter would vote for it, if this voter has no live leader and no newer log than `peer`.
+
+        Otherwise send no reply.
+        """
         engine = self._engine
         if peer not in self._voters or not engine.may_vote or engine.has_live_leader(self._timing.election_min_s):
             return
@@ -62,7 +65,7 @@ class Election:
             self._campaign_if_majority()
 
     def on_timeout_now(self, peer: str, request: TimeoutNow) -> None:
-        """Start an election without a pre-vote, because the leader of the current term is transferring leadership."""
+        """Start an election at once, without a pre-vote, because the leader asks this voter to take over."""
         engine = self._engine
         if request.term == engine.term and engine.leader == peer:
             self._round_started_at = None

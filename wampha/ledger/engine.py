@@ -142,12 +142,15 @@ class Engine:
 
     @property
     def last_heartbeat(self) -> Append | None:
-        """The last message from the leader that matched this node's term and log, and so changed nothing."""
+        """The leader's last heartbeat that agreed with this node's term and log, and so changed nothing, or None."""
         return self._follower.last_heartbeat
 
     @property
     def contradiction(self) -> str | None:
-        """A description of the last leader message that contradicted this node's committed log or term, or None."""
+        """A description of the last leader message that contradicted this node's committed log or term, or None.
+
+        Such a message violates Raft's guarantees, so it indicates a bug.
+        """
         return self._follower.contradiction
 
     def heard_leader(self, within_s: float) -> bool:
@@ -180,7 +183,10 @@ class Engine:
     # ---- input
 
     def start_after(self, index: int) -> None:
-        """Make a new engine's log continue after `index`, the end of the cluster's initial data (protocol rule 68)."""
+        """Make a new engine's empty log start after `index`, as if all entries up to `index` were applied.
+
+        A cluster that starts with stored data continues that data's log indexes (protocol rule 68).
+        """
         self._replica.replace(((NO_OP, index - 1, 0), (NO_OP, index, 0)), index)
 
     def tick(self) -> None:
@@ -203,7 +209,10 @@ class Engine:
         return (self.applied < self.committed and self.may_apply()) or self._leader.has_unsent
 
     def uncommitted(self) -> set[ResultCallback]:
-        """Return the callbacks of this node's proposals that a live leader has put into its log in this term."""
+        """Return the result callbacks of this node's proposals that are in the leader's log, but not applied yet.
+
+        Only entries of the current term count. Without a live leader, the set is empty.
+        """
         return self._replica.uncommitted() if self.has_live_leader(self._timing.election_max_s) else set()
 
     def propose(self, command: bytes, on_result: ResultCallback) -> None:
@@ -233,7 +242,10 @@ class Engine:
         self._leader.reset_match_index(self._peer(name))
 
     def restore_vote(self, leader: str) -> None:
-        """Let this voter vote again, except in this term: that vote is recorded for `leader` (protocol rule 44)."""
+        """Let this voter vote again after it has lost its Raft state (protocol rule 44).
+
+        Its vote in the current term is recorded as cast for `leader`, so it cannot vote twice in that term.
+        """
         self._replica.enter_term(self.term, self._peer(leader).id)
         self.recovering = False
 
@@ -278,7 +290,10 @@ class Engine:
         self._leader.flush()
 
     def hold_commands(self, holding: bool) -> None:
-        """Pause or resume appending and forwarding of proposed commands. They stay queued during a pause."""
+        """Pause (`holding` is True) or resume the processing of proposed commands.
+
+        During a pause they stay queued: a leader does not append them, and a follower does not forward them.
+        """
         self.holding = holding
 
     def caught_up_voters(self) -> list[str]:

@@ -127,7 +127,10 @@ class Raft(Frame, frozen=True, tag=1):
 
 
 class Ping(Frame, frozen=True, tag=2):
-    """A node's lease request, with its applied log index (protocol rule 10). Without `cluster`, it seeks any leader."""
+    """A node's request to the leader for a lease (the right to serve clients), with its applied log index (rule 10).
+
+    A node that knows no leader sends it to all voters with `cluster` set to None. Any leader then replies.
+    """
 
     cluster: Count | None
     term: Count
@@ -142,7 +145,10 @@ class Ping(Frame, frozen=True, tag=2):
 
 
 class Reply(Frame, frozen=True, tag=3):
-    """The leader's response to a `Ping`: a lease of `left` seconds from its send time, or none (protocol rule 13)."""
+    """The leader's response to a `Ping`. It grants a lease that ends `left` seconds after the ping was sent.
+
+    If `left` is 0, it grants no lease (protocol rule 13).
+    """
 
     cluster: Count
     term: Count
@@ -160,14 +166,18 @@ class Reply(Frame, frozen=True, tag=3):
 
 
 class Claim(Frame, frozen=True, tag=4):
-    """The leader's announcement that all possible lease holders have applied the log to `index` (protocol rule 21)."""
+    """The leader's announcement that every node that may hold a lease has applied the log up to `index` (rule 21)."""
 
     cluster: Count
     index: Count
 
 
 class State(Frame, frozen=True, tag=5):
-    """Tells other voters whether the sender has Raft state, and which cluster it is in or founds (protocol rule 50)."""
+    """A voter's report to the other voters, from which they decide whether to create a new cluster (protocol rule 50).
+
+    It says whether the sender has Raft state, which cluster it is in or has promised to join, and how new its stored
+    data is.
+    """
 
     life: Count
     recovering: bool
@@ -184,7 +194,10 @@ class State(Frame, frozen=True, tag=5):
 
 
 class Found(Frame, frozen=True, tag=6):
-    """Asks a voter to promise to found `cluster`. `life` is the id of that voter's Raft state (protocol rule 51)."""
+    """Proposes the new cluster `cluster` to a voter, and asks it to promise to join (protocol rule 51).
+
+    `life` is the id of the receiver's Raft state. The receiver ignores the frame if that id has changed.
+    """
 
     cluster: Count
     life: Count
@@ -192,7 +205,10 @@ class Found(Frame, frozen=True, tag=6):
 
 
 class Go(Frame, frozen=True, tag=7):
-    """Tells a pledged voter to join the cluster. No leader grants a lease for `hold` seconds (rules 53, 54)."""
+    """Tells a voter to join the new cluster now, as it has promised (protocol rules 53, 54).
+
+    For `hold` seconds, the new cluster grants no lease, so that the previous cluster's leases expire first.
+    """
 
     cluster: Count
     life: Count

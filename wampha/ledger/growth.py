@@ -1,7 +1,8 @@
-"""Turn a running standalone node into the founder of a cluster, without losing its clients (protocol rules 70-72).
+"""Turn a running standalone node into the first member of a new cluster, without losing its clients (rules 70-72).
 
-The node keeps serving from its `LocalLedger` while a `RaftLedger` waits for the other voters. When they have pledged,
-the node pauses its clients and hands over. Its tables, with all sessions and routes, become the cluster's initial data.
+The node keeps serving from its `LocalLedger` while a `RaftLedger` waits for the other voters. When they have promised
+to join, the node pauses its clients and switches to the `RaftLedger`. Its tables, with all sessions and routes, become
+the cluster's initial data.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ class GrowingNode(Protocol):
 
 
 class Growth:
-    """A standalone node's part in founding a cluster."""
+    """Supplies a running standalone node's tables and journal to the new cluster that the node turns into."""
 
     def __init__(self, local: LocalLedger, voter: VoterRecord, address: str, node: GrowingNode) -> None:
         """`address` is where the other nodes reach this one."""
@@ -35,13 +36,16 @@ class Growth:
         self._node: Final = node
 
     def offer(self) -> StoredData:
-        """Return the node's current tables and their position. A node that was never a voter has generation 0."""
+        """Return the node's current tables as the data for a new cluster, with the position that says how new they are.
+
+        The position's generation is 0 if the node was never a voter in a cluster.
+        """
         journal, index = self._local.journal, self._local.applied
         generation = journal.generation if journal else None
         return StoredData(tables=self.machine.tables, position=Position(generation or 0, index), last_index=index)
 
     def hand_over(self, now_ms: int) -> tuple[StoredData, Journal | None]:
-        """Stop serving alone. Return the final tables, and the journal, which belongs to a voter from now on."""
+        """Stop serving as a standalone node. Return its final tables and its journal, for the cluster's ledger."""
         self._local.flush()  # this can change the tables once more
         data, journal = attrs.evolve(self.offer(), time_ms=now_ms), self._local.journal
         if journal:

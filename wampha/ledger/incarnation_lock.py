@@ -27,14 +27,20 @@ LINE_BYTES: Final = 17  # 16 hexadecimal digits and a newline
 class IncarnationLog(Protocol):
     @property
     def predecessors(self) -> Sequence[int]:
-        """Earlier incarnations of this node that are known to be dead, oldest first."""
+        """The ids under which earlier, dead processes of this node were cluster members, oldest first."""
 
     def add(self, incarnation: int) -> None:
-        """Record an incarnation of this process. If the record is lost, the cluster only waits for its lease."""
+        """Record an id under which this process is a cluster member, so that the next process can declare it dead.
+
+        Losing the record is harmless: the cluster then waits until this process's lease has expired.
+        """
 
 
 class IncarnationLock:
-    """The locked file of a node's incarnations. The lock is held until `close`, or until the process ends."""
+    """A locked file with the ids (incarnations) under which a node's processes have been cluster members.
+
+    The lock is held until `close`, or until the process ends. So a process that gets it knows that those ids are dead.
+    """
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -56,7 +62,10 @@ class IncarnationLock:
         self.predecessors: Final = self._read() if self._held else ()
 
     def add(self, incarnation: int) -> None:
-        """Record an incarnation of this process for the node's next process. A thread writes it, and logs errors."""
+        """Append this process's member id to the file, so that the node's next process can declare it dead.
+
+        A background thread writes it, and logs errors.
+        """
         self._writers = [writer for writer in self._writers if writer.is_alive()]
         if not self._held or self._file.closed or len(self._writers) >= INCARNATIONS_KEPT:
             return
@@ -71,7 +80,11 @@ class IncarnationLock:
         try:
             self._file.write(f"{incarnation:016x}\n".encode())
         except (OSError, ValueError) as error:  # ValueError: the file is closed
-            self._log.warn("cannot record this node's incarnation in node.run_dir: {reason}", reason=error)
+            self._log.warn(
+                "cannot record this node's incarnation in node.run_dir: {reason}; after a crash and restart, the "
+                "cluster must wait for this process to time out",
+                reason=error,
+            )
 
     def close(self) -> None:
         if self._writers:

@@ -1,6 +1,7 @@
-"""Send the founder's stored data to the voters that have pledged to its cluster (protocol rule 65).
+"""Copy the stored data that a new cluster starts with to the voters that promised to join (protocol rule 65).
 
-The data travels like a leader's snapshot, but in term 0, which no leader has.
+The sender is the *founder*, the voter that proposed the cluster. The data travels like a leader's snapshot, but in term
+0, which no leader has.
 """
 
 from __future__ import annotations
@@ -20,14 +21,17 @@ _SKIPPED_ENTRIES: Final = 3  # a new log starts after these, so that a node with
 
 
 def initial_data(offer: StoredData, generation: int, now_ms: int) -> StoredData:
-    """Turn the founder's offer into the first state of the cluster of `generation` (protocol rule 68)."""
+    """Build the data that a new cluster starts with from `offer`, the proposing voter's stored data (rule 68).
+
+    This drops expired cookies from `offer`. The result has the new cluster's `generation` and a higher log index.
+    """
     offer.expire_cookies(now_ms)
     index = offer.last_index + _SKIPPED_ENTRIES
     return StoredData(tables=offer.tables, position=Position(generation, index), last_index=index, time_ms=now_ms)
 
 
 class InitialDataSender:
-    """Sends the initial data as it was at the start, even after the founder's cluster has changed the tables."""
+    """Sends a new cluster's initial data to other voters, as a snapshot that later changes do not affect."""
 
     def __init__(self, sender: RaftSender, data: StoredData) -> None:
         self._index: Final = data.last_index
@@ -38,7 +42,7 @@ class InitialDataSender:
         self._receivers: list[str] = []
 
     def stop(self) -> None:
-        """Keep the encoder when the last receiver is done, because another voter may pledge later."""
+        """Do nothing when the last transfer ends, so that the snapshot remains for a voter that joins later."""
 
     def send(self, receivers: Iterable[str], now: float) -> None:
         """Start or continue the transfers to `receivers`, and cancel all others."""
@@ -52,7 +56,7 @@ class InitialDataSender:
 
 
 class InitialDataReceiver:
-    """Builds the initial data from the founder's pieces."""
+    """Rebuilds the stored data that a new cluster starts with from the snapshot pieces that another voter sends."""
 
     def __init__(self, generation: int) -> None:
         self._generation: Final = generation
@@ -72,5 +76,8 @@ class InitialDataReceiver:
         return StoredData(tables=tables, position=position, last_index=piece.snapshot, time_ms=now_ms)
 
     def acknowledgement(self, piece: Piece) -> Taken:
-        """Build the answer to a piece. After a lost link, the founder starts over and accepts no higher count."""
+        """Build the acknowledgement of `piece`. It never counts pieces beyond this one, even if they have arrived.
+
+        After a lost link, the sender starts over, and would not accept a count above what it has sent since.
+        """
         return Taken(FOUNDING_TERM, piece.snapshot, min(self.pieces, piece.number + 1))

@@ -25,5 +25,8 @@ class Invariants:
         if engine.contradiction:
             return f"{engine.contradiction} (invariant 1)"
         if serving and applied < member.safe:
-            return f"this node serves at log index {applied}, but the leader assumed index {member.safe} (invariant 2)"
+            return (
+                f"this node serves clients with the log applied only up to index {applied}, but the leader announced "
+                f"that all serving nodes have applied index {member.safe} (invariant 2)"
+            )
         return None

@@ -53,7 +53,11 @@ _ADVICE: Final = "start the release that wrote it, or move the file away to star
 
 
 class VoterRecord(msgspec.Struct, frozen=True):
-    """The content of `voter.json`: the directory's owner, and the highest generation that it has stored or pledged."""
+    """The content of `voter.json`, which says which node of which cluster the data directory belongs to.
+
+    `generation` is the highest cluster number that this voter has stored data for or promised to join. The number rises
+    each time the voters create a new cluster.
+    """
 
     cluster: str
     node: str
@@ -61,7 +65,10 @@ class VoterRecord(msgspec.Struct, frozen=True):
 
 
 class Journal:
-    """A node's journal. It locks its directory until `close`, or until the process ends."""
+    """The file that persists a node's retained events, event histories and login cookies.
+
+    It locks its directory until `close`, or until the process ends.
+    """
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -70,7 +77,8 @@ class Journal:
     ) -> None:
         """Create the directory if necessary, and load the journal into the empty `machine`. Raises StartError.
 
-        A standalone node continues the file. A `voter` leaves it unchanged until `restart`.
+        A standalone node passes no `voter`, and appends to the existing file. With `voter`, the file stays unchanged
+        until `restart` is called.
         """
         self.path: Final = directory.path / FILE
         self.voter = voter
@@ -103,7 +111,7 @@ class Journal:
     # ---- loading
 
     def take_loaded(self) -> StoredData:
-        """Return the data that was loaded at startup, and release it. A voter calls this once."""
+        """Return the data that was read from disk at startup, and drop the reference to it. Call this only once."""
         loaded, self._loaded = self._loaded, None
         assert loaded is not None
         return loaded
@@ -133,7 +141,10 @@ class Journal:
         return data
 
     def _read_voter(self, own: VoterRecord) -> VoterRecord:
-        """Return the directory's record, or `own` if it has none. Raise StartError if it belongs to another voter."""
+        """Read `voter.json`, which names the directory's node. Return `own` if the file is missing or damaged.
+
+        Raise StartError if it names another node or cluster than `own` does.
+        """
         if not self._directory.exists(VOTER_FILE):
             return own
         path = self._directory.path / VOTER_FILE
@@ -184,7 +195,11 @@ class Journal:
         return data
 
     def _resume(self, data: StoredData) -> None:
-        """Continue a standalone node's file. A former voter starts a new generation, because its history diverges."""
+        """Prepare a standalone node's loaded file for appending: expire cookies, and rewrite the file if it is damaged.
+
+        If a cluster's voter wrote the file, raise its generation number, because the data now diverges from the
+        cluster's.
+        """
         expired = data.expire_cookies(self._wall_ms())
         if self.generation is not None:
             self.generation = next_generation(self.generation, self._wall_ms())
@@ -202,7 +217,10 @@ class Journal:
             self.add_encoded(index, encode(command))
 
     def add_encoded(self, index: int, command: bytes) -> None:
-        """Queue an applied log entry if it changes persistent tables. If the queue is full, a rewrite saves it."""
+        """Queue an applied, encoded command for writing if it changes persistent tables.
+
+        If the queue is full, skip the command. A later rewrite of the whole file then saves its effect.
+        """
         if command[_TAG_OFFSET] not in _PERSISTED_TAGS:
             return
         self.index = index
@@ -216,12 +234,18 @@ class Journal:
             self._writer.append(frame)
 
     def restart(self, tables: Tables, generation: int | None, index: int) -> None:
-        """Write a new file from `tables`, which are at log index `index`. The old file counts until then (rule 62)."""
+        """Begin to replace the journal with a snapshot of `tables`, which are at the log index `index`.
+
+        `ticked` continues the work. The old file stays valid until the new one is complete (protocol rule 62).
+        """
         self.tables, self.generation, self.index, self._gap = tables, generation, index, True
         self._begin_rewrite()
 
     def pledge(self, generation: int) -> None:
-        """Store that this voter founds no cluster of this or a lower generation again (protocol rule 64)."""
+        """Queue a write to `voter.json` that records this voter's promise to join the new cluster number `generation`.
+
+        Even after a restart, the voter then helps to create only clusters with a higher number (protocol rule 64).
+        """
         assert self.voter is not None
         self.voter = msgspec.structs.replace(self.voter, generation=max(generation, self.voter.generation))
         self._writer.store(VOTER_FILE, msgspec.json.encode(self.voter) + b"\n")
@@ -229,7 +253,7 @@ class Journal:
 
     @property
     def busy(self) -> bool:
-        """True until the last rewrite and the last pledge have reached the disk or have failed."""
+        """True while a rewrite of the journal or a write of `voter.json` has neither reached the disk nor failed."""
         return self._encoder is not None or self._writer.finished < self._awaited
 
     @property
@@ -238,7 +262,10 @@ class Journal:
         return self._writer.finished + self._writer.syncs
 
     def ticked(self, now: float) -> None:
-        """Notice disk faults, and start or continue to rewrite an overlong or failed journal from a snapshot."""
+        """Report disk faults, and start or continue to rewrite the journal if it is too long or a write has failed.
+
+        Call this on every tick of the ledger.
+        """
         writer = self._writer
         if self._encoder:
             self._continue_rewrite(self._encoder)

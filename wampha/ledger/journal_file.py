@@ -53,7 +53,10 @@ def pack(frame: Frame) -> bytes:
 
 
 class FrameReader:
-    """Reads all frames with a correct checksum, and tells damage from a last write that a power failure has torn."""
+    """Iterates over the journal records (frames) that have a correct checksum, and skips the others.
+
+    An incomplete last write, as a power failure leaves it, sets `torn_bytes`. Other unreadable bytes set `damaged`.
+    """
 
     def __init__(self, file: IO[bytes]) -> None:
         """Start at the file's current offset."""
@@ -109,7 +112,10 @@ def _next_frame(data: bytes, bad: int) -> int | None:
 
 
 def _end_by_checksum(data: bytes, start: int) -> int | None:
-    """Return the end of the frame at `start` if only its length field is wrong."""
+    """Find the end offset of the frame at `start` by its checksum, in case its length field is corrupt.
+
+    Return None if the checksum fits no possible end.
+    """
     offset, checksum = start + _LENGTH_AND_CRC.size, 0
     for match in _HEADER.finditer(data, start + _HEADER_BYTES, start + _FRAME_MAX):
         offset, checksum = match.start(), zlib.crc32(data[offset : match.start()], checksum)
@@ -126,6 +132,9 @@ def _end_by_length(data: bytes, start: int) -> int | None:
 
 
 def _is_torn(rest: bytes) -> bool:
-    """Return True if a power failure explains these last bytes: one bad frame and zeros, or a little garbage."""
+    """Return True if the file's unreadable last bytes look like a write that a power failure has interrupted.
+
+    That is one bad frame followed only by zeros, or at most `_TORN_BYTES` without a frame header.
+    """
     end = _end_by_length(rest, 0)
     return len(rest) <= _TORN_BYTES if end is None else not rest[end:].strip(b"\x00")

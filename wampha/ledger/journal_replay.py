@@ -33,9 +33,9 @@ class Replay:
         self.snapshot_ends = 0  # file offset of the end of the snapshot
 
     def load(self, frames: FrameReader) -> StoredData:
-        """Apply all readable frames. Raises UnreadableError for unknown content in an undamaged file.
+        """Apply all readable frames, and return the data. Raises UnreadableError for unknown content before any damage.
 
-        After damage, no login cookie is kept, because a lost record may be a logout.
+        If the file is damaged, all login cookies are dropped, because a lost record may be a logout.
         """
         position, time_ms = Position(0, 0), 0
         for frame in frames:
@@ -77,7 +77,10 @@ class Replay:
             raise UnreadableError(f"It has a frame of the unknown kind {frame.kind}.")
 
     def _salvage(self, frame: Frame) -> None:
-        """Apply a frame that follows damage. Any earlier frame may be missing, including the snapshot's header."""
+        """Apply an intact frame that follows a damaged part of the file.
+
+        Any earlier frame may be missing, including the snapshot's header.
+        """
         if frame.kind == PIECE and not self._index:
             if self._decoder is None:
                 self._decoder = Decoder(self._machine.reads)
@@ -89,7 +92,10 @@ class Replay:
             self._replay(self._command(frame))
 
     def _install_partial_snapshot(self) -> None:
-        """Install the rows of a damaged snapshot, if one is being read, and continue after its newest event."""
+        """Load the rows read so far from an incomplete snapshot into the tables. Do nothing if there is none.
+
+        Also raise the log index to that of the snapshot's newest event, so that later events sort after it.
+        """
         if self._decoder is None:
             return
         tables, self._decoder = self._decoder.partial_tables(), None

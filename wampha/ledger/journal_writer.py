@@ -30,10 +30,10 @@ class JournalWriter:
     def __init__(
         self, directory: DataDirectory, file: IO[bytes] | None, snapshot_bytes: int, generation: int | None
     ) -> None:
-        """Start the thread, or raise RuntimeError.
+        """Start the writer thread, or raise RuntimeError.
 
-        `file` is the open journal, positioned at its end, or None if the first write is a rewrite. `generation` is that
-        of the existing file, or None in format 1.
+        `file` is the open journal, positioned at its end, or None if the first write is a rewrite. `generation` is the
+        number of the cluster whose data the existing file holds, or None for a standalone node's file (format 1).
         """
         self.length = file.tell() if file else 0  # in bytes
         self.snapshot_bytes = snapshot_bytes  # size of the file up to the end of its snapshot
@@ -72,12 +72,12 @@ class JournalWriter:
     def replace(self, generation: int | None) -> None:
         """Queue the last step of a rewrite: sync the new file, and atomically rename it over the journal.
 
-        If the old file is of another generation, it remains as `journal.former` (protocol rule 62).
+        If the old file holds data of another cluster `generation`, keep it as `journal.former` (protocol rule 62).
         """
         self._queue(partial(self._replace, generation), b"")
 
     def store(self, name: str, data: bytes) -> None:
-        """Queue the atomic replacement of another small file in the directory."""
+        """Queue an atomic write of `data` to the small file `name` next to the journal, replacing its content."""
         self._queue(partial(self._store, name), data)
 
     def close(self, within_s: float) -> bool:

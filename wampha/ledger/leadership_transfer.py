@@ -36,9 +36,10 @@ class LeadershipTransfer:
         engine.hold_commands(True)
 
     def advance(self, book: LeaseBook | None, now: float) -> bool:
-        """Ask a voter with the whole log to start an election, once per `hand_over_step_s`. Return False at the end.
+        """Ask a voter with the whole log to start an election. Return False once the transfer is done or timed out.
 
-        Voters are asked in rotation, starting with the one that the leader has heard from most recently.
+        At most one request goes out per `hand_over_step_s`. Voters are asked in rotation, starting with the one that
+        the leader has heard from most recently.
         """
         engine = self._engine
         if book is None or not engine.is_leader or engine.term != self._term or now >= self._deadline:
@@ -61,9 +62,10 @@ class LeadershipTransfers:
         self._waiting: list[Callable[[], None]] = []
 
     def request(self, done: Callable[[], None], begin: Callable[[], LeadershipTransfer] | None) -> None:
-        """Start a transfer with `begin` unless one is running, and queue `done` for `advance` to return at its end.
+        """Start a leadership transfer by calling `begin`, unless one is running.
 
-        Pass None as `begin` if this node is not the leader.
+        When the transfer has ended, `advance` returns `done` for its caller to call. Pass None as `begin` if this node
+        is not the leader.
         """
         self._waiting.append(done)
         if self._attempt is None and begin is not None:

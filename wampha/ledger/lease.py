@@ -1,6 +1,7 @@
 """The leader's bookkeeping: which nodes hold a lease, and which log index they all applied (protocol rules 11-21).
 
-This module reads no clock. The caller passes in all times, measured on the leader's clock.
+A lease is a node's time-limited right to serve clients. This module reads no clock. The caller passes in all times,
+measured on the leader's clock.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from wampha.state.tables import Tables
 
 @dataclass
 class LeaseRecord:
-    """The leader's record of an incarnation's lease end, applied log index and last ping (protocol rule 14)."""
+    """The leader's record of one node: when its lease ends, its applied log index, and its last ping (rule 14)."""
 
     end: float  # end of the lease, with a margin (factor K) so that it has expired on every clock
     applied: int
@@ -41,9 +42,11 @@ class LeaseBook:
         held_until: float,
         short_leases: bool = False,
     ) -> None:
-        """Before the time `held_until`, grant no lease and don't announce what all nodes applied (protocol rule 54).
+        """Start a term with no leases granted.
 
-        `short_leases` is True if the leader of the preceding term reported `has_short_leases` to this node.
+        Before the time `held_until`, the leader grants no lease and does not announce which log index all nodes have
+        applied (protocol rule 54). `short_leases` is True if the previous term's leader reported `has_short_leases`.
+        This leader then waits less long for inherited leases to expire.
         """
         self._timing: Final = timing
         self._held_until: Final = held_until
@@ -66,7 +69,10 @@ class LeaseBook:
     # ---- quorum
 
     def record_echo(self, voter: str, stamp: float, now: float) -> None:
-        """Record that a voter got this leader's timestamp (protocol rule 11). Never pass one that may not vote yet."""
+        """Record that `voter` sent back this leader's timestamp `stamp`, and so still followed it at that time.
+
+        Never call this for a voter that has lost its Raft state and may not vote yet (protocol rule 11).
+        """
         if voter in self._echoes and stamp <= now:
             self._echoes[voter] = max(stamp, self._echoes[voter])
             self._echoed_by_majority = self._majority_of_echoes()
@@ -80,7 +86,10 @@ class LeaseBook:
         return min(now, self._echoed_by_majority)
 
     def _majority_of_echoes(self) -> float:
-        """Return the latest timestamp that a majority, counting the leader, confirmed; infinity for a single voter."""
+        """Return the latest of this leader's timestamps that a majority of the voters has confirmed.
+
+        The leader counts toward the majority. If it is the only voter, the result is infinity.
+        """
         return sorted([math.inf, *self._echoes.values()], reverse=True)[(len(self._echoes) + 1) // 2]
 
     def quorate(self, now: float) -> bool:
@@ -101,7 +110,10 @@ class LeaseBook:
         return self.quorum_time(now) + self._timing.leader_lease_s if self.may_grant(now) else -math.inf
 
     def record_ping(self, owner: Owner, applied: int, now: float, heard: float = math.inf) -> None:
-        """Record a node's ping (protocol rule 14). `heard` is the last leader timestamp that it got in this term."""
+        """Record that the node `owner` has pinged this leader and has applied the log up to `applied` (rule 14).
+
+        `heard` is the latest of this leader's timestamps that the node had received in this term.
+        """
         record = self.records.setdefault(owner, LeaseRecord(-math.inf, 0, now))
         record.applied = max(record.applied, applied)
         record.seen = now
@@ -135,7 +147,10 @@ class LeaseBook:
         return min((end for end in ends if end > now), default=math.inf)
 
     def has_short_leases(self, now: float) -> bool:
-        """Return True if no lease remains that a leader of an earlier release may have granted (protocol rule 18)."""
+        """Return True if all leases that may still be valid are short ones, limited by `Timing.horizon_s` (rule 18).
+
+        A leader that runs an earlier Wampha release may have granted longer ones.
+        """
         return self._inherits_short_leases or now >= self._inherited_end
 
     # ---- barrier
@@ -162,9 +177,10 @@ class LeaseBook:
             history.popleft()
 
     def _required_index(self, now: float) -> int:
-        """Return the index that the leader had applied one lease time ago. A lease requires it (protocol rule 24).
+        """Return the log index that a node must have applied to get a lease (protocol rule 24).
 
-        `claim`, the index that all lease holders applied, is not enough: a stuck node holds it back and so meets it.
+        It is the index that the leader had applied one lease time ago. Requiring only `claim`, the index that all lease
+        holders have applied, would not exclude a stuck node: that node keeps `claim` from rising.
         """
         at, applied = self._applied_history[0] if self._applied_history else (now, 0)
         return applied if at <= now - self._timing.lease_s else 0
@@ -191,9 +207,10 @@ class LeaseBook:
     # ---- death
 
     def discount_pause(self, seconds: float, now: float) -> None:
-        """Don't count this process's pause toward the silence after which a node is declared dead (protocol rule 26).
+        """Postpone declaring silent nodes dead by `seconds`, for which the leader's own process was paused (rule 26).
 
-        No time moves beyond `now`, because a ping may already have been read since the pause ended.
+        This moves the times of their last pings forward, but never beyond `now`: a ping may already have been read
+        since the pause ended.
         """
         if seconds > 0:
             self._silent_since = min(now, self._silent_since + seconds)
@@ -235,5 +252,5 @@ class LeaseBook:
 
 
 def _newest(up: Mapping[Owner, int]) -> dict[str, Owner]:
-    """Map each node name to its most recent incarnation."""
+    """Map each node name to the incarnation (one run of that node) that joined the cluster last."""
     return {owner.name: owner for owner, _ in sorted(up.items(), key=lambda item: item[1])}

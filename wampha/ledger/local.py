@@ -88,7 +88,10 @@ class LocalLedger:
         outcome(result)
 
     def add_route(self, add: AddRoute) -> int:
-        """Apply the command without checking its number. Return the subscription id, or 0 after `leave`."""
+        """Record that this node has a subscriber for a topic. Return the subscription id, or 0 if it no longer serves.
+
+        This is a faster form of `propose` that skips the check of the command's sequence number.
+        """
         if not self._serving:
             return 0
         self.applied = self.safe = index = self.applied + 1
@@ -97,7 +100,10 @@ class LocalLedger:
         return self.machine.routes.add(index, add, watched)
 
     def remove_route(self, remove: RemoveRoute) -> None:
-        """Apply the command without checking its number."""
+        """Record that this node has lost its last subscriber for a topic.
+
+        This is a faster form of `propose` that skips the check of the command's sequence number.
+        """
         self.applied = self.safe = self.applied + 1
         if watched := remove.realm in self.tables.watched:
             self._report_later()
@@ -152,9 +158,10 @@ class LocalLedger:
             self.journal.close()
 
     def hand_over(self, successor: NodeLedger) -> None:
-        """Stop, but leave the journal open. From now on, this object forwards everything to `successor`.
+        """Stop this ledger, and make it a proxy for `successor`, the cluster's ledger. The journal stays open.
 
-        All parts of the node refer to this object. Changing its class spares standalone nodes a proxy on the hot path.
+        All parts of the node refer to this object, so it changes its own class. A permanent proxy would slow down the
+        hot path of standalone nodes.
         """
         self._stop_serving()
         self.__dict__ = {"successor": successor}

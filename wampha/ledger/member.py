@@ -28,7 +28,7 @@ _LATE_SHARE: Final = 0.2  # fraction of the election timeout above which the ave
 
 @attrs.define(eq=False, repr=False)
 class _Proposal:
-    """A proposed command, and the callback for its result. Calls after the first one are ignored."""
+    """A proposed command that awaits its outcome. The engine calls it with the result; only the first call counts."""
 
     _proposals: Proposals
     callback: Callable[[Outcome], None]
@@ -123,7 +123,11 @@ class RaftMember:
         recovering: bool,
         held_until: float,
     ) -> None:
-        """Until `held_until`, a leader grants no lease and doesn't announce what all applied (protocol rule 54)."""
+        """Create this node's Raft engine for the cluster with the id `cluster`.
+
+        If this node leads before the time `held_until`, it grants no lease and does not announce which log index all
+        nodes have applied. The previous cluster's leases must expire first (protocol rule 54).
+        """
         self.cluster: Final = cluster
         self.machine: Final = machine
         self._context: Final = context
@@ -183,7 +187,10 @@ class RaftMember:
 
     @property
     def is_late(self) -> bool:
-        """True if the average delay `late_s` exceeds a fifth of the minimum election timeout."""
+        """True if the leader's replies are slow on average (`late_s`): over a fifth of the minimum election timeout.
+
+        On the leader, `late_s` measures how late its own timer fires.
+        """
         return self.late_s > self._timing.election_min_s * _LATE_SHARE
 
     def record_delay(self, seconds: float) -> None:
@@ -251,7 +258,11 @@ class RaftMember:
         return True
 
     def ping(self, owner: Owner, life: int, *, leaving: bool, wants_open: bool) -> Ping:
-        """Build a ping (protocol rule 10). A leaving node asks for no lease, but confirms the leader's timestamp."""
+        """Build the ping with which this node asks the leader for a lease (protocol rule 10).
+
+        A node that is `leaving` asks for none, but still sends back the leader's timestamp, which the leader needs for
+        its quorum. With `wants_open`, a restarted voter also asks for its right to vote.
+        """
         term = self.engine.term
         return Ping(
             cluster=self.cluster,
@@ -267,7 +278,11 @@ class RaftMember:
         )
 
     def on_ping(self, owner: Owner, ping: Ping) -> bool:
-        """Record a ping if this node leads (rules 11, 14). Return True if the reply may wait for a heartbeat."""
+        """Record a node's ping if this node is the leader (protocol rules 11, 14).
+
+        Return True if the reply can be postponed until the leader's next heartbeat, because the sender's lease is long
+        enough.
+        """
         book, now = self.book, self._now()
         if book is None or ping.cluster != self.cluster:
             return False
@@ -323,7 +338,10 @@ class RaftMember:
         return True
 
     def on_reply(self, reply: Reply, owner: Owner) -> bool:
-        """Extend this node's lease from the leader's reply (protocol rule 15). Return True for a term's first reply."""
+        """Extend this node's lease from the leader's reply to a ping (protocol rule 15).
+
+        Return True if it is the first reply that this node has accepted in the current term.
+        """
         if reply.term != self.engine.term or reply.incarnation != owner.incarnation or self.book:
             return False
         now = self._now()

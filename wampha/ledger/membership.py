@@ -16,12 +16,15 @@ class Proposer(Protocol):
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None: ...
 
     def up_refused(self, owner: Owner) -> None:
-        """Handle the refusal of an `Up` command because the incarnation is dead."""
+        """Rejoin under a new identity, because the cluster has refused to let `owner` join: it is declared dead."""
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class MembershipProposals:
-    """Proposes `Up`, `Down` and `Leave`. At most one command of each kind is in flight for an incarnation."""
+    """Proposes the commands that add a node (`Up`), declare it dead (`Down`), or remove it at shutdown (`Leave`).
+
+    At most one command of each kind is in flight for each incarnation (one run of a node).
+    """
 
     _ledger: Proposer
     _clock: Clock

@@ -79,7 +79,7 @@ class Peers:
         return True
 
     def discount_pause(self, seconds: float, now: float) -> None:
-        """Don't count this process's pause toward the time until a disconnected peer is declared dead (rule 26)."""
+        """Postpone declaring disconnected peers dead by `seconds`, for which this process was paused (rule 26)."""
         if seconds > 0:
             for name, since in self.hung_up.items():
                 self.hung_up[name] = min(now, since + seconds)
@@ -108,7 +108,10 @@ class Peers:
             self._answer(member, name)
 
     def all_await_reply(self, members: int) -> bool:
-        """Return True if the leader holds an unanswered ping from each of the other `members - 1` nodes (rule 13)."""
+        """Return True if each other node has sent this leader a ping that it has not answered yet (protocol rule 13).
+
+        `members` is the number of nodes in the cluster, including the leader.
+        """
         return len(self._unanswered) == members - 1
 
     def _answer(self, member: RaftMember, name: str) -> None:
@@ -163,7 +166,10 @@ class Peers:
             self._send(peer, Claim(member.cluster, member.safe))
 
     def ping(self) -> None:
-        """Ping the leader, or all voters if none was heard lately. A leader answers held pings instead (rule 10)."""
+        """Ping the leader to renew this node's lease, or ping all voters if no leader was heard lately (rule 10).
+
+        On the leader, send the postponed replies to the other nodes' pings instead.
+        """
         member = self._identity.member
         if member and member.engine.heard_leader(2 * self._timing.election_max_s):
             for name in list(self._unanswered):

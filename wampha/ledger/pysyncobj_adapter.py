@@ -182,7 +182,7 @@ class Driver(Protocol):
         """Return False if committed entries must wait, so that the event loop can do other work first."""
 
     def has_many_changes(self) -> bool:
-        """Return True if the entries that were just applied are enough work for one event-loop iteration."""
+        """Return True if so many table changes await handling that this event-loop iteration should apply no more."""
 
     def seconds(self) -> float:
         """Read the clock that is used for metrics."""
@@ -279,7 +279,10 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             self._answer(forwarded, term)
 
     def _answer(self, forwarded: Sequence[tuple[int, Origin]], term: int) -> None:
-        """Report the log positions of forwarded commands to their senders, in one message per consecutive batch."""
+        """Tell the followers at which log indexes this leader has appended the commands that they forwarded.
+
+        Consecutive commands of one batch share one message.
+        """
         index, (peer, request) = forwarded[0]
         count = 1
         for position, origin in forwarded[1:]:

@@ -79,8 +79,8 @@ class RaftLedger:
 
         A node whose name is not among `voters` is an observer. `machine_factory` takes a cluster id, or None, and
         returns an empty state machine. `incarnations` knows which earlier incarnations of this node are dead (protocol
-        rule 27). A voter with a `journal` keeps the stored data on disk, and closes the journal in `stop`. With
-        `growth`, a standalone node founds the cluster.
+        rule 27). A voter with a `journal` keeps the stored data on disk, and closes the journal in `stop`. Pass
+        `growth` to turn a running standalone node into the first member of the cluster.
         """
         check_library()
         self._name: Final = name
@@ -173,7 +173,10 @@ class RaftLedger:
         return self._cluster_identity.recovering
 
     def voters_with_data(self) -> list[str]:
-        """Return the other voters that are in a cluster or have newer stored data. Ask only while recovering."""
+        """Return the names of the voters that are already in a cluster, or have newer stored data than this node.
+
+        Call this only before this node has joined a cluster. Afterwards, the result includes this node.
+        """
         own, bootstrap = self._cluster_identity.storage.offer.position, self._bootstrap
         states = bootstrap.voter_states(self._clock.now()) if bootstrap else {}
         return sorted(name for name, each in states.items() if each.cluster is not None or (each.position or own) > own)
@@ -214,9 +217,10 @@ class RaftLedger:
         self._schedule_processing()
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Stop serving, give up the lease, commit `Leave`, and call `done()`.
+        """Stop serving, give up the lease, commit the `Leave` command, and then call `done()`.
 
-        In another order, a stopping node could rejoin, get a lease and then die with it (protocol rule 5).
+        The order matters. Otherwise a stopping node could rejoin and get a new lease, and after its exit the other
+        nodes would have to wait for that lease to expire (protocol rule 5).
         """
         self._cluster_identity.leaving = True
         if self._member:
@@ -274,12 +278,18 @@ class RaftLedger:
             self._schedule_processing()
 
     def _note_heartbeat(self, name: str, data: bytes, frame: Raft) -> None:
-        """Remember a frame if it was a heartbeat that changed nothing. Forget it after any other Raft message."""
+        """Cache the bytes of a heartbeat that changed nothing, so that an identical one needs no decoding.
+
+        Any other Raft message clears the cache.
+        """
         heartbeat = self._member and self._member.engine.last_heartbeat
         self._heartbeat = (name, data, heartbeat) if heartbeat is not None and frame.body is heartbeat else None
 
     def _repeats_heartbeat(self, name: str, data: bytes) -> bool:
-        """Answer a frame that equals the leader's previous heartbeat, and tick. Return False for any other frame."""
+        """If `data` equals the leader's previous heartbeat, answer it without decoding, run a tick, and return True.
+
+        Return False if the frame needs the normal handling.
+        """
         heartbeat, member = self._heartbeat, self._cluster_identity.member
         if heartbeat is None or heartbeat[:2] != (name, data) or member is None or not self._ticks_with_leader():
             return False
@@ -341,7 +351,11 @@ class RaftLedger:
         self.ticking = False
 
     def _set_timer(self) -> None:
-        """Schedule the next tick in 50 ms. An idle node ticks with the leader's heartbeat, or when that is overdue."""
+        """Schedule the next tick, normally in 50 ms.
+
+        An idle leader ticks once per heartbeat. An idle follower ticks when a heartbeat arrives, so its timer fires
+        only if the heartbeat is overdue.
+        """
         self._idle = self._is_idle()
         wait_s = self._timing.tick_s
         member = self._member
@@ -392,7 +406,10 @@ class RaftLedger:
         self._settled = self._is_settled()
 
     def _is_settled(self) -> bool:
-        """Return True if this node is idle and has no pending frames, proposals, leadership transfer or founding."""
+        """Return True if this node is idle, and has no pending frames, proposals or leadership transfer.
+
+        On a voter, all voters must also have told each other that they are in the same cluster.
+        """
         return (
             self._processing_call is None
             and self._is_idle()
@@ -442,7 +459,11 @@ class RaftLedger:
             self._set_timer()
 
     def _process(self) -> None:
-        """Run Raft, then report proposal outcomes, table changes, the index that all applied, and the serving state."""
+        """Run the Raft engine once, and then notify the rest of the node of what has changed.
+
+        The notifications come in this order: the outcomes of proposals, the changes to the tables, the log index that
+        all nodes have applied, and whether this node may serve clients.
+        """
         member = self._member
         if member is None:
             self._proposals.run_callbacks()
@@ -470,7 +491,10 @@ class RaftLedger:
             self._schedule_processing()
 
     def _report_changes(self, member: RaftMember) -> None:
-        """Report the changes of the tables. After many, pause the log for a tick to handle pings and clients first."""
+        """Pass the changes of the replicated tables to `LedgerEvents.applied`.
+
+        If there were many, apply no log entries for one tick, so that pings and clients are handled first.
+        """
         many = member.machine.has_many_changes()
         changes = member.machine.take_changes()
         if changes:
@@ -513,7 +537,10 @@ class RaftLedger:
         self._guarded(self._events.serving_changed, serving)
 
     def _fence_if_suspended_for_long(self, awake_s: float) -> None:
-        """End this incarnation if it has had no lease for too long (protocol rule 4)."""
+        """End this node's cluster membership if it has had no lease for too long (protocol rule 4).
+
+        The node then disconnects its clients, and rejoins under a new identity (incarnation).
+        """
         if self._suspension.timed_out(awake_s, lambda: not (self.serving() or self._cluster_identity.leaving)):
             self._cluster_identity.fence("this node had no contact with the cluster for too long")
 

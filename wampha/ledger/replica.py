@@ -67,7 +67,7 @@ class Replica:
         self._lib._SyncObj__raftLeader = None
 
     def lose_leader(self) -> None:
-        """Forget the leader. Forwarded commands without a log position from it get the outcome UNKNOWN (defect D7)."""
+        """Forget the leader. Commands forwarded to it but not yet confirmed get the outcome UNKNOWN (defect D7)."""
         self._lib._SyncObj__onLeaderChanged()
         self._lib._SyncObj__raftLeader = None
 

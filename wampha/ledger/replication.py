@@ -200,7 +200,10 @@ class Follower:
             self._answer_override = None
 
     def answer_heartbeat(self, leader: str, heartbeat: Append) -> None:
-        """Postpone the election and confirm the log. The heartbeat must match this node's leader, term and log."""
+        """Restart the election timer, and tell `leader` that this node has its whole log.
+
+        The caller must have checked that the heartbeat matches this node's leader, term and log.
+        """
         assert heartbeat.previous_index is not None, "the heartbeat names the end of the log"
         self.last_append_at = now = self._now()
         self._replica.election_deadline = now + self._election_timeout()

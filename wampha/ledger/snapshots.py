@@ -47,7 +47,7 @@ class StateMachine(Protocol):
         """Apply a command. Called once for each command, in log order."""
 
     def has_many_changes(self) -> bool:
-        """Return True if the commands that were just applied are enough work for one event-loop iteration."""
+        """Return True if so many table changes await handling that this event-loop iteration should apply no more."""
 
     def begin_snapshot(self) -> Source: ...
 
@@ -193,7 +193,10 @@ class Snapshots:
         self._log_bytes += size
 
     def on_link_lost(self, name: str) -> None:
-        """Cancel the snapshot transfer to this peer, and the incoming one from any peer. Both start over if needed."""
+        """Cancel the snapshot that is being sent to the peer `name`, and any snapshot that this node is receiving.
+
+        Both transfers start over if they are still needed.
+        """
         self._sending.on_link_lost(name)
         self._receiving = None
 
@@ -254,7 +257,10 @@ class Snapshots:
     # ---- receiving
 
     def receive(self, leader: str, piece: Piece) -> None:
-        """Add and acknowledge a snapshot piece, and install after the final one. Decline a snapshot already applied."""
+        """Add and acknowledge a piece of the leader's snapshot. After the last piece, install the snapshot.
+
+        Decline a snapshot if this node has already applied all entries that it covers.
+        """
         if piece.snapshot <= self._replica.applied:
             self._receiving = None
             self._answer(leader, reset=True)

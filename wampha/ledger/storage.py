@@ -1,4 +1,8 @@
-"""A voter's stored data: what it writes while it votes, and what it offers to a new cluster (protocol rules 60-69)."""
+"""Manage a voter's retained events, event histories and login cookies on disk (protocol rules 60-69).
+
+In a cluster, the voter writes them to its journal. Outside a cluster, its copy is its *offer*: the voters compare their
+offers, and a new cluster starts with the newest one.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +22,19 @@ from wampha.state.tables import Tables
 
 
 class Storage:
-    """A voter's journal and its offer to the next founding. It outlives the voter's Raft states.
+    """A voter's journal on disk, and its `offer`: the copy of the stored data that a new cluster could start with.
 
-    Without a journal, the voter offers nothing, agrees to every founder and never waits for a disk.
+    Both remain when the voter discards its Raft state. A voter without a journal has no data to offer, accepts any
+    other voter's data, and never waits for a disk.
     """
 
     _log = Logger(namespace="wampha.ledger")
 
     def __init__(self, journal: Journal | None, growth: Growth | None = None) -> None:
-        """With `growth`, a standalone node offers its tables. It brings its journal along when it hands over."""
+        """Pass `growth` if a running standalone node is turning into a cluster.
+
+        That node's tables are then the data for the new cluster. Its journal is taken over later, in `founding_offer`.
+        """
         self.journal = journal
         self.growth = growth  # None again once the voter has entered a cluster or failed to found one
         offer = journal.take_loaded() if journal else growth.offer() if growth else StoredData()
@@ -34,28 +42,35 @@ class Storage:
 
     @property
     def standalone(self) -> bool:
-        """True while the node serves clients alone. It then joins no cluster but its own (protocol rule 70)."""
+        """True while the node still serves as a standalone node, and waits for other voters to form a cluster with it.
+
+        Meanwhile it joins no cluster that another voter has proposed, because it would lose its data (protocol rule
+        70).
+        """
         return self.growth is not None and not self.growth.handed_over
 
     @property
     def position(self) -> Position | None:
-        """The position of the offer, or None for a voter that has neither a journal nor data."""
+        """How new this voter's stored data is, for comparison with other voters. None if it has no journal or data."""
         return self.offer.position if self.journal or self.offer.position > NO_DATA else None
 
     @property
     def intact(self) -> bool:
-        """True if the voter has data, and its disk was neither replaced nor damaged since."""
+        """True if this voter has stored data that is undamaged. False for a new, empty disk."""
         return self.offer.position > NO_DATA and not self.offer.damaged
 
     @property
     def highest_generation(self) -> int:
-        """The highest generation that the voter has stored or pledged."""
+        """The highest cluster number (generation) that this voter has stored data for or has promised to join."""
         voter = self.journal.voter if self.journal else None
         return max(self.offer.position.generation, voter.generation if voter else 0)
 
     @property
     def writing(self) -> bool:
-        """True while a pledge or a new file is being written. A failing disk does not count (protocol rule 69)."""
+        """True while this voter must wait for its disk: a new journal or a promise to join a cluster is being written.
+
+        False if the disk has failed or hangs, so that the voter continues without it (protocol rule 69).
+        """
         return self.journal is not None and self.journal.busy and not self.journal.failure
 
     @property
@@ -64,17 +79,19 @@ class Storage:
         return self.journal.progress if self.journal else 0, self.writing
 
     def accepts(self, generation: int, position: Position) -> bool:
-        """Return True if the voter may pledge to a cluster of `generation` with the data at `position` (rule 64).
+        """Return True if this voter may promise to join a proposed new cluster (protocol rule 64).
 
-        Generation 0 means that the founder is of an earlier release.
+        The cluster's number, `generation`, must exceed all that this voter knows, or be 0, which earlier releases send.
+        Its data, at `position`, must be at least as new as this voter's. A node that still serves standalone refuses.
         """
         is_later = generation == 0 or generation > self.highest_generation
         return is_later and self.offer.position <= position and not self.standalone
 
     def founding_offer(self, now_ms: int) -> StoredData:
-        """Return the data with which this voter founds a cluster. A standalone node hands over now (rule 71).
+        """Return the stored data for the new cluster that this voter has proposed.
 
-        Sessions and routes are part of it only then. After a failed attempt their connections are gone.
+        A standalone node stops serving alone in this call, and the result includes its sessions and routes (protocol
+        rule 71). Later calls leave those out, because the clients were disconnected when the first attempt failed.
         """
         if self.growth and self.standalone:
             self.offer, self.journal = self.growth.hand_over(now_ms)
@@ -83,7 +100,10 @@ class Storage:
         return self.offer
 
     def on_entered(self) -> None:
-        """End the offer of a former standalone node, because the voter has entered a cluster."""
+        """Forget that this voter was a standalone node. Called when it has entered a cluster.
+
+        Without a journal, also drop the data that it kept for starting a cluster.
+        """
         self.growth = None
         if self.journal is None:
             self.offer = StoredData()
@@ -93,14 +113,18 @@ class Storage:
             self.journal.pledge(generation)
 
     def adopt(self, data: StoredData) -> None:
-        """Write a new cluster's initial data, and offer it from now on (protocol rule 65)."""
+        """Replace this voter's stored data with a new cluster's initial `data`, on disk too (protocol rule 65).
+
+        Do nothing without a journal.
+        """
         if self.journal:
             self._replace(self.journal, data.tables, data)
 
     def follow(self, member: RaftMember) -> None:
-        """Write the member's tables, and each later change, to the journal (protocol rules 60, 62).
+        """Keep the journal up to date with this node's copy of the cluster's tables (protocol rules 60, 62).
 
-        This starts a new file after the voter has regained its vote, and after each snapshot from the leader.
+        From now on, each applied change is appended. If the journal holds other tables, it is rewritten first. That
+        happens after the voter has regained its right to vote, and after each snapshot from the leader.
         """
         if self.journal is None:
             return
@@ -113,14 +137,17 @@ class Storage:
         if journal.tables is None and self.offer.position > NO_DATA and tables is not self.offer.tables:
             self._log.info(
                 "replacing {path} with the cluster's data; to restore a backup instead, stop all voters, leave a "
-                "journal on only one of them, and start all",
+                "journal on only one of them, and start all voters",
                 path=journal.path,
             )
         self.offer = offer
         journal.restart(tables, *offer.position)
 
     def offer_tables(self, member: RaftMember, now_ms: int) -> None:
-        """Offer the tables of the cluster that the voter is leaving (protocol rule 66)."""
+        """Keep the stored events and cookies of the cluster that this voter is leaving, for a new cluster (rule 66).
+
+        Do nothing without a journal.
+        """
         if self.journal:
             position = _position(member)
             if self.journal.tables is member.tables:  # later log entries have changed no stored data

@@ -17,7 +17,7 @@ _LATEST_CLOCK_S: Final = 1 << 33  # the year 2242; leaves room for as many gener
 
 
 class Position(NamedTuple):
-    """A point in the history of the stored data. The greater position is the newer one."""
+    """The version of a copy of the stored data: (cluster generation, log index). The greater position is newer."""
 
     generation: int  # rises whenever the voters found a cluster
     log_index: int
@@ -37,7 +37,10 @@ class StoredData:
     damaged: bool = False
 
     def expire_cookies(self, now_ms: int) -> bool:
-        """End the cookie periods that have passed since `time_ms`. Return True if that changed the tables."""
+        """Age the login cookies by the time since this copy was last up to date, and drop those that expire.
+
+        Return True if that changed the tables.
+        """
         periods = int((now_ms - self.time_ms) / 1000 / PERIOD_S)
         if periods <= 0 or not len(self.tables.cookies):
             return False
@@ -53,7 +56,10 @@ def persistent_part(tables: Tables) -> Tables:
 
 
 def next_generation(highest: int, now_ms: int) -> int:
-    """Return a generation above `highest`. The clock makes it exceed those that only a lost disk knew (rule 64)."""
+    """Return the number (generation) for a new cluster: above `highest`, and at least the seconds since 1970.
+
+    Using the clock keeps the number above earlier ones that were recorded only on a disk that has failed (rule 64).
+    """
     return max(highest + 1, min(now_ms // 1000, _LATEST_CLOCK_S))
 
 

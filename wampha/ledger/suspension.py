@@ -9,22 +9,29 @@ from wampha.ledger.timing import Timing
 
 
 class Suspension:
-    """The suspension timer. It restarts whenever the node serves, and is off until an incarnation first serves."""
+    """Measures how long a node has been without a lease, and so unable to serve its clients.
+
+    The timer restarts whenever the node serves. After the node joins or rejoins, it is off until the node first serves.
+    """
 
     def __init__(self, timing: Timing) -> None:
         self._timing: Final = timing
         self._lasted_s: float | None = None  # None until this incarnation has served
 
     def reset(self) -> None:
-        """Switch the timer off for a new incarnation."""
+        """Switch the timer off until the node serves again. Call this when the node rejoins under a new identity."""
         self._lasted_s = None
 
     def start(self, *, extra_s: float) -> None:
-        """Start the timer although the node has no lease yet, and allow `extra_s` more than usual."""
+        """Start the timer before the node's first lease, with a timeout that is `extra_s` seconds longer than usual."""
         self._lasted_s = -extra_s
 
     def on_serving(self, *, leading: bool) -> None:
-        """Restart the timer while the node serves. The timeout counts from the end of the longest possible lease."""
+        """Restart the timer, because the node holds a lease now.
+
+        The timer starts below zero, so that the timeout counts from the time at which the longest possible lease would
+        end.
+        """
         lease_s = self._timing.leader_lease_s if leading else self._timing.granted_s
         self._lasted_s = lease_s - self._timing.lease_s
 

@@ -50,23 +50,24 @@ class Timing:
 
     @property
     def embargo_s(self) -> float:
-        """The time from losing its Raft state until a voter may ask for its right to vote (protocol rule 42)."""
+        """How long a voter that has lost its Raft state must wait before it asks to vote again (protocol rule 42)."""
         return 1.1 * self.election_max_s
 
     @cached_property
     def granted_s(self) -> float:
         """The length of the leases that a leader grants. After a node dies, the others wait for its lease to expire.
 
-        A node that hears nothing from its leader for less than an election timeout keeps its lease, with two pings to
-        spare.
+        It is the shortest election timeout plus two ping periods. So a node keeps its lease if its leader is silent for
+        less than an election timeout.
         """
         return min(self.lease_s, self.election_min_s + 2 * self.ping_s)
 
     @cached_property
     def horizon_s(self) -> float:
-        """H: no lease ends later than this after a majority last confirmed its leader (protocol rule 13).
+        """The longest time that any lease lasts after a majority last confirmed the leader (H in protocol rule 13).
 
-        The confirmation is normally at most one ping old, so this does not shorten a lease. Earlier releases use F.
+        The confirmation is normally at most one ping old, so this limit does not shorten a lease. Earlier releases use
+        the longer `lease_s` instead.
         """
         return min(self.lease_s, self.granted_s + self.ping_s)
 

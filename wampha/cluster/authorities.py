@@ -29,10 +29,10 @@ _STEPS: Final = (
 
 @dataclass(frozen=True)
 class Admission:
-    """Keeps clients from joining as nodes where the client CA from `wampha certs` also signs the nodes.
+    """Keeps clients from joining as nodes if one CA, the client CA from `wampha certs`, signs both kinds.
 
-    Only the list of voters tells the two apart there, so observers need a node CA or a secret. The rule leaves other
-    CAs alone, because observers with their certificates must keep working after an upgrade.
+    A certificate from that CA is accepted only if it names a voter. So observers need a node CA or `cluster.secret`.
+    Certificates from other CAs are not checked, because existing observers must keep working after an upgrade.
     """
 
     client_cas: tuple[x509.Certificate, ...] = ()
@@ -49,7 +49,10 @@ class Admission:
         return cls(tuple(ca for ca in trusted if name_of(ca) == CLIENT_CA), voters)
 
     def is_client(self, certificate: x509.Certificate, names: Collection[str]) -> bool:
-        """Return True if a client CA signed the certificate and its DNS `names` include no voter. It must not join."""
+        """Return True if the certificate is a client's, so that its holder must not join the cluster as a node.
+
+        That is the case if a client CA signed it, and none of its DNS `names` is a voter's name.
+        """
         return self.voters.isdisjoint(names) and _signed([certificate], self.client_cas)
 
 
@@ -63,7 +66,10 @@ def warning(settings: Any) -> str | None:
         if not _signed([each for each in _read(paths) if each not in own], trusted):
             continue
         if all(name_of(ca) == CLIENT_CA and ca in Admission.of(settings).client_cas for ca in trusted):
-            effect = "this node accepts only voters, and a client could join at a node without that client_ca"
+            effect = (
+                "this node accepts only voters as peers, but a client could join the cluster through any node that "
+                "does not have that client_ca"
+            )
         else:
             effect = "the owners of those certificates could join the cluster as nodes"
         return f"shares a CA with {key}, and there is no cluster.secret: {effect}. {_STEPS}"

@@ -1,4 +1,8 @@
-"""Carries the content of an open link: ledger frames on the control channel, a stream on the data channel."""
+"""Carries the content of an open link between two nodes.
+
+The control channel carries the ledger's frames (Raft and leases). The data channel carries a numbered stream of
+forwarded messages, such as events and calls.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,10 @@ class Carrier(Protocol):
         """Handle an item from `read`, or an undecoded frame body. May raise FrameError."""
 
     def chunk_ended(self) -> bool:
-        """Finish the `receive` calls for one read from the socket. Return True if the link must flush at once."""
+        """Finish handling the data of one socket read, after its last `receive` call.
+
+        Return True if the link must write its queued output at once.
+        """
 
     def keep_alive(self) -> None:
         """Queue a keep-alive unless other frames already show the peer that the link is alive. Called every 0.5 s."""
@@ -118,7 +125,7 @@ class StreamLink(Protocol):
 
 class DataReceiver(Protocol):
     def on_chunk(self, link: StreamLink) -> None:
-        """Prepare for the `on_data` calls that one read from `link` causes.
+        """Prepare for the messages in one socket read from `link`. Called before they are passed to `on_data`.
 
         To postpone the remaining calls, call `link.stop_flow()`, and `link.resume()` in a later event-loop iteration.
         """
@@ -133,7 +140,10 @@ class StreamEvents(Protocol):
         """Flush the output that the messages of one read from a link caused."""
 
     def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
-        """Handle the peer's `Resume` on a new data link. `outgoing` and `incoming` count lost messages, or are None."""
+        """Report lost messages and start sending. Called when the peer's `Resume`, a data link's first frame, arrives.
+
+        `outgoing` counts the lost messages to the peer, and `incoming` those from it. Each is None if nothing was lost.
+        """
 
     def on_missing(self, peer: Owner, loss: Loss) -> None:
         """Report that messages from `peer` were lost."""
@@ -153,7 +163,7 @@ class DataCarrier:
         receiver: DataReceiver,
         events: StreamEvents,
     ) -> None:
-        """`incarnation` is this node's, as sent in the handshake. `batches` is True if the peer can read `Batch`."""
+        """`incarnation` is this node's member id from the handshake. `batches` is True if the peer can read `Batch`."""
         self._stream: Final = stream
         self._incarnation: Final = incarnation
         self._counters: Final = counters
@@ -186,7 +196,10 @@ class DataCarrier:
             self._extra = self._ack() or KEEP_ALIVE
 
     def read(self, frames: Iterator[bytes]) -> Iterator[_Content]:
-        """Yield each decoded frame. After a batch for this incarnation, also yield its messages, without duplicates."""
+        """Decode and yield each frame. After a `Batch`, also yield those of its messages that have not arrived before.
+
+        The messages are skipped if the batch is addressed to another incarnation (another run) of this node.
+        """
         return chain.from_iterable(map(self._read, frames))
 
     def _read(self, body: bytes) -> Iterable[_Content]:

@@ -66,10 +66,10 @@ def round_trip_s(transport: Any) -> tuple[float, float] | None:
 
 class Identified(Protocol):
     def identity(self) -> tuple[int, int]:
-        """Return the random ids of this node's current Raft state (its life) and of its incarnation."""
+        """Return two random ids: that of this node's Raft state (`life`), and its id as a member (`incarnation`)."""
 
     def serving_cluster(self) -> int | None:
-        """Return the id of the cluster whose lease this node holds now, or None."""
+        """Return the id of the cluster in which this node may serve clients now, or None if it holds no lease."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -98,7 +98,10 @@ class Connections:
         return tuple(self._links)
 
     def tenure(self) -> Tenure | None:
-        """Sample this node's lease, and return its tenure. Call this at least every 0.5 s."""
+        """Record whether this node holds a lease now, and return the period in which it has held leases, or None.
+
+        The handshake uses that period to detect nodes of a separate cluster. Call this at least every 0.5 s.
+        """
         return self._tenure.sample(self._node.serving_cluster())
 
     # ---- opening

@@ -67,7 +67,10 @@ class ControlLinks:
         self._peers.pop(name).carrier.receiver = None  # breaks the reference cycle of a peer that was never up
 
     def send(self, name: str, data: bytes) -> bool:
-        """Queue a frame. Return False if it is too large, no link is open, or the queue overflows and resets it."""
+        """Queue a frame for the peer `name`. Return False if the frame is too large or no link is open.
+
+        If the queue exceeds its limit, reset the link and also return False.
+        """
         peer = self._peers.get(name)
         if peer is None or peer.link.state is not State.OPEN or len(data) > self._limits.link_frame_bytes_max:
             return False

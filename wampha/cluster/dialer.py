@@ -168,7 +168,7 @@ class Contacts:
         return self._addresses.keys()
 
     def on_linked(self, name: str, ip_address: str) -> None:
-        """Remember the IP address of a peer that completed a handshake, for a DNS outage."""
+        """Remember the IP address of a peer that completed a handshake, to dial it there if DNS fails later."""
         if name in self._addresses:
             self._last_addresses.remember(self._addresses[name], ip_address)
 
@@ -202,7 +202,7 @@ class Contacts:
         dialer.start()
 
     def dial(self, name: str, channel: Channel) -> defer.Deferred[Any]:
-        """Make one connection attempt. If the peer asked to be dialled, prefer the host that it asked from."""
+        """Make one attempt to connect to a peer. If it has asked to be dialled, use the IP address of that request."""
         address = self._addresses[name]
         if name in self._requested_from:
             address = f"[{self._requested_from[name]}]:{split_address(address)[1]}"
@@ -226,7 +226,10 @@ class Contacts:
                 request.addErrback(lambda _: None)  # the peer is down, and will dial when it starts
 
     def on_dial_request(self, name: str, host: str) -> None:
-        """Redial a peer now at `host`, the source of its request. Ignore it unless this node is trying to reach it."""
+        """Dial the peer `name` now at `host`, the IP address from which it has asked to be dialled.
+
+        Do nothing if this node is already connected to the peer, or is not the side that dials.
+        """
         if self._is_dialling(name) and name in self._addresses:
             self._requested_from[name] = host
             self._dial_again(name)

@@ -136,7 +136,10 @@ class EncryptedTransport(TlsTransport):
     _received_data = False
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        """Decrypt received data. A peer that does not use TLS is refused, unless it dialled and the mode permits it."""
+        """Decrypt received data. If the peer does not use TLS, refuse it or continue without encryption.
+
+        The link continues unencrypted only if the peer opened the connection and `cluster.tls.mode` is not `require`.
+        """
         if not self._received_data:
             self._received_data = True
             if data[0] not in _RECORD_TYPES:
@@ -162,7 +165,10 @@ class EncryptedTransport(TlsTransport):
             super().abortConnection()  # type: ignore[no-untyped-call]  # of Twisted
 
     def peer_names(self) -> frozenset[str]:
-        """Return the DNS names in the peer's verified certificate. Raise HandshakeRefused if `Admission` rejects it."""
+        """Return the DNS names in the peer's verified certificate.
+
+        Raise HandshakeRefused if it is a client's certificate, and not a node's (see `Admission`).
+        """
         presented = self.getPeerCertificate()  # type: ignore[no-untyped-call]  # of Twisted
         if presented is None:
             return frozenset()
@@ -195,7 +201,10 @@ class _EncryptedFactory(TLSMemoryBIOFactory):
         return prefix
 
     def buildProtocol(self, addr: Any) -> Any:  # noqa: N802 - Twisted's name
-        """Return None if the wrapped factory declines the connection. Twisted's version cannot handle that case."""
+        """Wrap a new connection's protocol in TLS, or return None if the wrapped factory declines the connection.
+
+        Twisted's own method cannot handle a declined connection.
+        """
         protocol = self.wrappedFactory.buildProtocol(addr)
         if protocol is None:
             return None

@@ -25,7 +25,7 @@ class _Series:
 
 
 class Flapping:
-    """Counts how often each link breaks and reconnects. A restart of either node is no break."""
+    """Counts how often each link breaks and reconnects. A reconnect after a restart of either node does not count."""
 
     _log = Logger(namespace="wampha.cluster")
 
@@ -47,14 +47,14 @@ class Flapping:
                 self._log.warn("{fault}", fault=_describe(link.peer.name, link.channel, series))
 
     def tick(self) -> None:
-        """Forget the links that have calmed down. Call this every 0.5 s."""
+        """Forget the breaks of each link that has neither broken nor reconnected for 10 s. Call this every 0.5 s."""
         for key, series in tuple(self._series.items()):
             series.calm_ticks += 1
             if series.calm_ticks >= _CALM_TICKS:
                 del self._series[key]
 
     def fault(self, name: str) -> str | None:
-        """Return a message for the operator if a link to this peer is flapping."""
+        """Return a message for the operator if a link to this peer keeps breaking and reconnecting, or else None."""
         for channel in Channel:
             series = self._series.get((name, channel))
             if series is not None and series.breaks >= _BREAKS:

@@ -35,7 +35,10 @@ class FrameError(WamphaError):
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """A message for the incarnation `target` (protocol rule 29). `sequence` is its number in the stream, from 1."""
+    """One message to another node. `sequence` is its number in the stream, from 1.
+
+    `target` is the receiver's incarnation id, so that a restarted node ignores messages to its previous run (rule 29).
+    """
 
     target: int
     sequence: int
@@ -49,7 +52,10 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class Resume(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """The first data frame on a connection: how far the sender has received, and the oldest message it can resend."""
+    """The first frame that each side sends on a data connection, so that the stream continues where it ended.
+
+    It names the last message that its sender has received, and the oldest message that its sender can still resend.
+    """
 
     stream: _Count
     heard: _Count
@@ -66,9 +72,10 @@ class EnvelopeBatch(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=Fals
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True, tag=5, gc=False):
-    """Messages for the incarnation `target`, numbered consecutively from `first`. Needs link protocol version 5.
+    """Several messages to another node, numbered consecutively from `first`. Needs link protocol version 5.
 
-    After a reconnect, the batch may start with messages that the receiver already has.
+    `target` is the receiver's incarnation id, which identifies one run of that node. After a reconnect, the batch may
+    start with messages that the receiver already has.
     """
 
     target: int

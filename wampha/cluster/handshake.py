@@ -173,7 +173,10 @@ def refusal(reason: Refusal) -> bytes:
 
 
 def is_certified(name: str, dns_names: Collection[str]) -> bool:
-    """Return True if a certificate with these DNS names belongs to the node `name`, or to the node of that worker."""
+    """Return True if a certificate with these DNS names is valid for the cluster member `name`.
+
+    A worker process (`worker-N.NODE`) may also use its node's certificate. Case and a final dot are ignored.
+    """
     return not {canonical_host(name), canonical_host(node_of(name))}.isdisjoint(map(canonical_host, dns_names))
 
 
@@ -191,7 +194,10 @@ class Membership:
     versions: tuple[int, int] = VERSIONS
 
     def dials(self, dialer: str, acceptor: str) -> bool:
-        """Return True if `dialer` must dial `acceptor`. Observers dial voters; among equals, the greater name dials."""
+        """Return True if the node `dialer` must open the connection to the node `acceptor`, and not the reverse.
+
+        An observer dials a voter. Between two voters or two observers, the node whose name sorts last dials.
+        """
         if (dialer in self.voters) != (acceptor in self.voters):
             return acceptor in self.voters
         return dialer > acceptor
@@ -218,7 +224,11 @@ class Handshake:
         channel: Channel | None = None,
         tenure: Tenure | None = None,
     ) -> None:
-        """`identity` is this node's (Raft state id, incarnation). A dialer passes `channel` and the peer `expects`."""
+        """`identity` holds this node's Raft state id and incarnation id.
+
+        The dialling side passes `channel`, and as `expects` the name of the node that it dialled. `tenure` is the
+        period in which this node has held leases, and serves to detect a peer from a separate cluster.
+        """
         self.role: Final = Role.ACCEPTOR if channel is None else Role.DIALER
         self.stage = Stage.HELLO
         self.channel = channel

@@ -40,8 +40,8 @@ class _Known:
 class LastAddresses:
     """Makes connection attempts by host name, and falls back to the IP address that worked last.
 
-    Attempts alternate. One falls back after `SHORT_WAIT_S`, in case the DNS server hangs. The next one waits for the
-    lookup's result, in case the server is only slow and knows a new address.
+    Two kinds of attempt alternate. The first falls back after `SHORT_WAIT_S`, in case the DNS server hangs. The second
+    waits for the lookup's result, in case the server is only slow and knows a new address.
     """
 
     _log = Logger(namespace="wampha.cluster")
@@ -52,7 +52,7 @@ class LastAddresses:
         self._known: Final[dict[str, _Known]] = {}  # by configured `host:port`, oldest first
 
     def remember(self, address: str, ip_address: str) -> None:
-        """Record that the node at the configured `address` completed a handshake from or at `ip_address`."""
+        """Store `ip_address` as the fallback for the configured `host:port`. Call this after a handshake."""
         host, _, port = address.rpartition(":")
         if is_ip_address(ip_address) and not is_ip_address(host.strip("[]")):
             self._known.pop(address, None)

@@ -108,22 +108,25 @@ class LinkEvents(typing.Protocol):
     """The receiver of a link's events. While it flushes, a link calls none of these methods except `on_broken`."""
 
     def admit(self, link: Link) -> None:
-        """Raise HandshakeRefused to reject an authenticated peer. A peer that dialled receives the reason."""
+        """Decide whether an authenticated peer may connect, and raise HandshakeRefused if not.
+
+        If the peer opened the connection, it is sent the reason.
+        """
 
     def on_open(self, link: Link) -> None:
-        """Handle a completed handshake. The handler must call `link.carry` before it returns."""
+        """Start using a link whose handshake is complete. The handler must call `link.carry` before it returns."""
 
     def on_refused(self, link: Link, error: LinkRefused) -> None:
-        """Handle a handshake that either side refused. The link is closing."""
+        """Record a handshake that this node or the peer refused. The link is already closing."""
 
     def on_broken(self, link: Link, reason: str) -> None:
-        """Handle a protocol violation or timeout of an authenticated peer. The link is closing."""
+        """Log why this node resets an open link, such as a protocol violation or a timeout. The link is closing."""
 
     def on_closed(self, link: Link) -> None:
-        """Handle the loss of the connection. This is the last event of every link."""
+        """Forget a link whose connection has ended, and redial if needed. This is the last event of every link."""
 
     def on_drained(self, link: Link) -> None:
-        """Handle a link that can write again after its transport's buffer was full. Its queue may now be shorter."""
+        """Resume paused senders if the link's queue is now short. Called when its full write buffer has emptied."""
 
 
 @implementer(IHandshakeListener)
@@ -223,7 +226,7 @@ class Link(Protocol):
             self._handle(self._read(self._reader.frames(data)))
 
     def connectionLost(self, reason: Failure) -> None:  # type: ignore[override]  # noqa: N802 - Twisted's name and default
-        """Report the end of the link, preceded by a refusal if a TLS error ended the handshake."""
+        """Call `on_closed` for this link. If a TLS error ended the handshake, call `on_refused` first."""
         error = None
         if self.state is State.HANDSHAKING and isinstance(self.transport, EncryptedTransport):
             error = self.transport.refusal(reason)
@@ -329,7 +332,10 @@ class Link(Protocol):
     # ---- timeouts and closing
 
     def tick(self) -> None:
-        """Send a keep-alive if needed, and end a slow handshake, a silent link or a slow close. Call every 0.5 s."""
+        """Send a keep-alive if needed, and enforce the timeouts. Call this every 0.5 s.
+
+        The connection is ended if the handshake or the close takes too long, or if the peer is silent for too long.
+        """
         self.age_ticks += 1
         if self._postponed is None:  # a peer does not count as silent while reading is paused
             self._silent_ticks += 1

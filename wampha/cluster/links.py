@@ -49,16 +49,16 @@ class LinkOwner(MessageReceiver, Identified, Members, Protocol):
     """The node that owns the links. `Links.send_control` and `Links.forward` never call it synchronously."""
 
     def is_dead(self, owner: Owner) -> bool:
-        """Return True if the ledger has declared this incarnation dead."""
+        """Return True if the cluster has declared `owner`, one run (incarnation) of a node, dead."""
 
     def on_up(self, name: str, life: int, incarnation: int) -> None:
-        """Handle a peer whose control and data links are now both up."""
+        """Tell the ledger that a peer is connected. Called when its control and data links are both up."""
 
     def on_control(self, name: str, data: bytes) -> None:
         """Handle a ledger frame from the peer `name`. Called only between `on_up` and `on_down`."""
 
     def on_down(self, name: str, hung_up: bool) -> None:
-        """Handle the loss of a peer's control link. `hung_up` is True if the peer closed it or its process exited."""
+        """Tell the ledger that a peer's control link is lost. `hung_up` is True if the peer closed it or has exited."""
 
 
 __all__ = ("Links", "configuration_hash", "configuration_terms")
@@ -71,7 +71,11 @@ _SETTLE_S: Final = 0.05  # how often `confirm` checks for acknowledgements
 
 
 class Links:
-    """A node's connections to its peers. Control frames are addressed by name, and messages by incarnation."""
+    """A node's connections to its peers.
+
+    Control frames are addressed by node name. Forwarded messages are addressed by incarnation (one run of a node), so a
+    restarted peer gets none that were meant for its previous run.
+    """
 
     _log = Logger(namespace="wampha.cluster")
 
@@ -205,7 +209,10 @@ class Links:
         self._contacts.readdress(voters)
 
     def set_secrets(self, secrets: Sequence[bytes]) -> None:
-        """Apply the secrets from a reloaded configuration. The next ticks reset the links that used a removed one."""
+        """Apply `cluster.secret` from a reloaded configuration.
+
+        Links that were authenticated with a secret that is no longer listed are reset during the next ticks.
+        """
         self._membership.secrets = secrets
 
     # ---- sending
@@ -235,7 +242,10 @@ class Links:
             self._clock.call_later(_SETTLE_S, self._poll_settled, settled, done)
 
     def connected(self) -> list[str]:
-        """Return the sorted names of the peers whose two links came up, and whose control link is still open."""
+        """Return the sorted names of the connected peers.
+
+        A peer counts from the time that its control and data links are both up, until its control link closes.
+        """
         return sorted(self._up)
 
     def refusal(self) -> str | None:
@@ -276,21 +286,28 @@ class Links:
         self._streams.expect(owner)
 
     def replace_members(self, up: Collection[Owner]) -> None:
-        """Replace the set of other members after a snapshot. Former members that are missing from `up` are dead."""
+        """Set the other cluster members to `up`, after this node has installed a snapshot of the tables.
+
+        Former members that are missing from `up` are treated as dead, and their queued messages are discarded.
+        """
         self._streams.set_incarnation(self._identity()[1])
         self._streams.replace_members(up)
         self._contacts.retain({owner.name for owner in up})
 
     def owner_dead(self, owner: Owner) -> None:
-        """Discard the queued messages for a dead incarnation: now, or when its still open data link closes."""
+        """Discard the messages queued for a peer that the cluster has declared dead.
+
+        If its data link is still open, they are discarded only when that link closes.
+        """
         self._streams.on_dead(owner)
 
     # ---- LinkEvents
 
     def admit(self, link: Link) -> None:
-        """Refuse a dead incarnation, or a second process with the same name, that would replace a live peer's links.
+        """Raise HandshakeRefused if the new link's peer must not replace a connected peer with the same node name.
 
-        Otherwise the two would keep replacing each other, and messages for both would be lost.
+        The new peer is refused if the cluster has declared it dead, or if it is a second process while the first still
+        responds. Otherwise the two would keep replacing each other, and messages for both would be lost.
         """
         hello = link.handshake.peer
         assert hello is not None, "the handshake is complete"
@@ -303,13 +320,19 @@ class Links:
                 raise HandshakeRefused(Refusal.TWIN, f"{peer.name!r} is at {older.address}")
 
     def _keeps_its_name(self, link: Link) -> bool:
-        """Return False if the link's peer must give way to a namesake: it is dead, or is from another cluster."""
+        """Return True if the peer on this link may stay connected when another process with its node name connects.
+
+        It may not if it was declared dead, or if it reported another cluster's id and is not a member of this cluster.
+        """
         hello, own = link.handshake.peer, self._node.serving_cluster()
         is_other = hello is not None and own is not None and hello.cluster_id not in (None, own)
         return self._node.is_member(link.peer) if is_other else not self._node.is_dead(link.peer)
 
     def _links_of_namesakes(self, peer: Owner, life: int) -> list[tuple[str, Channel]]:
-        """Return the keys of the current links to other incarnations or processes with the peer's name."""
+        """Return (name, channel) for each current link to a node with the name of `peer`, but another identity.
+
+        The identity differs if the incarnation or the Raft state id (`life`) does, as after a restart.
+        """
         return [
             key
             for key, link in self._current.items()
@@ -460,7 +483,10 @@ class Links:
 
 
 def _is_mismatch(error: LinkRefused) -> bool:
-    """Return True if a refusal shows settings or certificates that do not fit, and not a port scan or a delay."""
+    """Return True if a handshake was refused because the two nodes' settings or certificates do not match.
+
+    Return False for other causes, such as a port scan or a timeout.
+    """
     return any(str(error).startswith(reason.value) for reason in Refusal if reason not in _NO_MISMATCH)
 
 

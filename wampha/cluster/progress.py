@@ -1,4 +1,4 @@
-"""Measures if a stream delivers its messages, by what the peer acknowledges and not by the state of its connection.
+"""Measures whether the messages to a peer get through, by its acknowledgements and not by the connection's state.
 
 A slow connection that stays open loses nothing, however long it takes. Only a connection that breaks can be *futile*:
 it delivered little or none of its backlog, and the backlog is no smaller now. A path that drops large packets causes a
@@ -16,7 +16,10 @@ _USEFUL_BYTES: Final = 64 * 1024  # a connection that delivers this much is not 
 
 
 class Progress:
-    """The progress of one stream. It counts time in ticks, so a pause of this process does not count."""
+    """Tracks whether a peer acknowledges the messages of one stream.
+
+    It measures time by counting ticks, so time in which this process was paused does not count.
+    """
 
     def __init__(self, stream: Stream) -> None:
         self._stream: Final = stream
@@ -39,9 +42,10 @@ class Progress:
             self._acked, self._acked_at = acked, self._now_s
 
     def on_resumed(self) -> float:
-        """Return the seconds without real progress if the previous connection was futile, or else 0.
+        """Return for how many seconds repeated reconnects have delivered almost nothing.
 
-        Call this after the stream has handled the peer's `Resume`, before it sends anything.
+        Return 0 if the previous connection made progress. Call this on each new connection, after the stream has
+        handled the peer's `Resume` frame and before it sends anything.
         """
         backlog = self._stream.queued_bytes
         done = self._stream.total_bytes - backlog

@@ -16,7 +16,7 @@ _PERSISTENT_TICKS: Final = 3  # a node keeps retrying for longer than this, unli
 
 
 class _Refused(NamedTuple):
-    """A series of refusals between this node and one peer."""
+    """A series of refused handshakes between this node and one peer, in either direction."""
 
     message: str  # of the last one
     first_tick: int
@@ -68,7 +68,10 @@ class RefusalLog:
         return refused.message if refused else None
 
     def problems(self, omitted: Container[str]) -> Iterator[Problem]:
-        """Yield a problem for each peer that is refused again and again, except for the peers in `omitted`."""
+        """Yield a problem for `wampha status` for each peer whose handshakes keep being refused, by either side.
+
+        Skip the peers in `omitted`.
+        """
         for peer, refused in sorted(self._refusals.items()):
             if peer not in omitted and refused.last_tick - refused.first_tick >= _PERSISTENT_TICKS:
                 yield Problem("link_refused", refused.message, peer)

@@ -1,7 +1,8 @@
-"""Resets open links whose handshake would now end differently. The dialer then repeats the handshake.
+"""Resets open links that a new handshake might refuse. The dialling node then reconnects and repeats the handshake.
 
-A reload may remove the secret that a peer has proved, or begin to require TLS. A node may also join its cluster only
-after it has connected to a node of another one. A reset loses no message, because the next data link resends them.
+A reload may remove the secret that a peer has used, or begin to require TLS. A link may also be older than this node's
+membership, so that its handshake could not detect a peer from a separate cluster. A reset loses no messages, because
+the next data link resends them.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _JOIN_MS: Final = 2000  # time for the peers to become members after this node d
 
 class Members(Protocol):
     def is_member(self, owner: Owner) -> bool:
-        """Return True if this incarnation is a member of this node's cluster."""
+        """Return True if `owner`, one run (incarnation) of a node, is a member of this node's cluster."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -32,9 +33,10 @@ class Revalidation:
     _encryption: Encryption | None
 
     def tick(self, links: Collection[Link], tenure: Tenure | None) -> None:
-        """Reset the outdated ones among the open `links`. Call this every 0.5 s with this node's current `tenure`.
+        """Reset each of the open `links` that a new handshake might refuse, for example because its secret was removed.
 
-        Each call resets the links of at most one voter, so that a leader keeps its majority.
+        Call this every 0.5 s. `tenure` is the period in which this node has held leases. Each call resets the links of
+        at most one voter, so that a leader keeps its majority.
         """
         outdated = {link: reason for link in links if (reason := self._why_outdated(link, tenure))}
         postponed = sorted(self._membership.voters.intersection(link.peer.name for link in outdated))[1:]
@@ -44,7 +46,7 @@ class Revalidation:
 
     def _why_outdated(self, link: Link, tenure: Tenure | None) -> str | None:
         if link.handshake.secret not in self._membership.secrets:
-            return "its secret was removed from cluster.secret"
+            return "the secret that authenticated this link was removed from cluster.secret"
         if self._encryption and self._encryption.is_required and not isinstance(link.transport, EncryptedTransport):
             return "cluster.tls.mode now requires TLS"
         sent = link.handshake.tenure

@@ -63,13 +63,16 @@ _BROKEN: Final = State.BROKEN
 
 
 class Loss(NamedTuple):
-    """Messages that were lost between two incarnations. `frames` is their number, or None if it is unknown."""
+    """Messages that were lost between two nodes. `frames` is their number, or None if it is unknown."""
 
     frames: int | None
 
 
 class Stream:
-    """The message flow in both directions between this incarnation and `peer`, over at most one connection."""
+    """The numbered messages in both directions between this node and `peer`, over at most one connection at a time.
+
+    It survives reconnects, but not a restart of either node.
+    """
 
     def __init__(self, *, peer: Owner, new_id: Callable[[], int], frame_bytes_max: int, ring_bytes_max: int) -> None:
         """`new_id` returns a unique positive number. `ring_bytes_max` limits the sent data kept for resending."""
@@ -113,15 +116,19 @@ class Stream:
     # ---- sending
 
     def refuse(self, relayed: Relayed) -> None:
-        """Count a new message as lost while the stream is given up, unless its type is harmless to drop."""
+        """Count a message as lost that was not queued because the stream is `BROKEN` (see `give_up`).
+
+        Message types that are harmless to drop, such as queries, are not counted.
+        """
         if type(relayed) not in _HARMLESS_TO_DROP:
             self.sent = self._discarded = self.sent + 1
             self.refused += 1
 
     def seal(self) -> int:
-        """Number, encode and queue the new messages. Return how many were dropped as unencodable or too large.
+        """Number, encode and queue the new messages in `gathered`. Return how many were too large or unencodable.
 
-        The messages after one that is too large stay in `gathered`, so that the report of its loss can precede them.
+        Those are dropped. After a message that is too large, the later ones stay in `gathered`, so that the caller can
+        report the loss before they are sent.
         """
         messages = tuple(self.gathered)
         self.gathered.clear()
@@ -156,7 +163,7 @@ class Stream:
         return sum(len(data) for last, data in self._ready if last > self._written)
 
     def oldest_bytes(self) -> int:
-        """Return the size of the oldest unacknowledged chunk, or 0 if the peer has acknowledged all of them."""
+        """Return the size of the oldest batch of messages that the peer has not acknowledged, or 0 if there is none."""
         chunks = self._ring or self._ready
         return len(chunks[0][1]) if chunks else 0
 
@@ -196,7 +203,7 @@ class Stream:
             self._forget_oldest()
 
     def is_settled(self, number: int) -> bool:
-        """Return True if the peer acknowledged all messages up to `number`, or the stream was given up since."""
+        """Return True if the peer has acknowledged all messages up to `number`, or if `give_up` has discarded them."""
         return self.acked >= number or self.state is _BROKEN
 
     def _confirm(self, received: int) -> None:
@@ -205,7 +212,10 @@ class Stream:
         self.acked = max(self.acked, received)
 
     def give_up(self) -> Loss:
-        """Discard all unacknowledged messages, and drop new ones until a reconnect. Return the most that were lost."""
+        """Discard all unacknowledged messages, and drop new ones until a reconnect.
+
+        Return the number of discarded messages. It is an upper limit for the loss, because some may have arrived.
+        """
         self.sent += len(self.gathered)
         loss = Loss(self.sent - self.acked)
         self.gathered.clear()
@@ -271,7 +281,10 @@ class Stream:
         return Loss(lost) if lost else None
 
     def _skip_to(self, received: int) -> None:
-        """Discard the queued messages up to `received`. Keep a partly received batch: the peer skips duplicates."""
+        """Discard the queued messages up to number `received`, which must not be sent again.
+
+        A batch that also holds later messages is kept whole, because the peer skips duplicates.
+        """
         ready = self._ready
         while ready and ready[0][0] <= received:
             self._discarded, data = ready.popleft()

@@ -61,7 +61,10 @@ class MessageReceiver(DataReceiver, Protocol):
         """Report that messages between two live nodes were lost."""
 
     def on_owner_lost(self, owner: Owner) -> None:
-        """Stop waiting for messages in flight to or from the peer `owner`. If any were lost, `on_gap` comes first."""
+        """Fail the calls and requests that are pending between this node and the peer `owner`.
+
+        Called when their messages may never arrive. If messages are known to be lost, `on_gap` is called first.
+        """
 
     def on_relieved(self, owner: Owner) -> None:
         """Resume the senders that were paused because the peer `owner` read too slowly. It has caught up."""
@@ -84,7 +87,7 @@ class _Entry:
 
     @property
     def ended(self) -> bool:
-        """True if the peer is dead or replaced, so that this node no longer waits for a reconnect."""
+        """True if the peer was declared dead or has restarted, so that this node no longer waits for a reconnect."""
         return self.dead or self.replaced
 
     def cancel_timer(self) -> None:
@@ -94,7 +97,7 @@ class _Entry:
 
 
 class Streams:
-    """The data streams of a node, one for each peer incarnation."""
+    """A node's streams of forwarded messages, one for each incarnation (run) of each other node."""
 
     _log = Logger(namespace="wampha.cluster")
 
@@ -131,7 +134,7 @@ class Streams:
     # ---- sending
 
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
-        """Queue a message for the incarnation `owner`. Return False if it is unreachable or the message unsendable.
+        """Queue a message for the peer `owner`. Return False if the peer is unreachable or the message cannot be sent.
 
         While the data link is down, the message stays queued for up to `WAIT_MAX_S`. Events are only encoded in
         `flush`, so an event that is too large or cannot be encoded returns True, and is dropped later.
@@ -167,9 +170,10 @@ class Streams:
                 self._report_refused(self._entries[stream.peer])
 
     def _report_refused(self, entry: _Entry) -> None:
-        """Schedule a gap report for a dropped message, unless one was made already or the peer is dead or replaced.
+        """Schedule a report of lost messages (`Gap`), because a message for an unreachable peer was just dropped.
 
-        This covers a stream that was given up with nothing in flight, and therefore without a gap.
+        Do nothing if this outage was reported already, or if the peer is dead or has restarted. The report is needed if
+        no message was in flight when this node stopped waiting for the link, because nothing was reported then.
         """
         if not entry.loss_reported and not entry.ended:
             entry.loss_reported = True
@@ -199,7 +203,10 @@ class Streams:
         return sizes
 
     def delivery_check(self) -> Callable[[], bool]:
-        """Return a check that is True once each message sent so far is acknowledged, given up, or for a dead peer."""
+        """Return a function that returns True once none of the messages sent so far awaits an acknowledgement.
+
+        Messages that were discarded, or whose receiver is dead, no longer count.
+        """
         marks = [(entry, entry.stream.sent) for entry in self._entries.values()]
 
         def settled() -> bool:
@@ -236,7 +243,7 @@ class Streams:
             self._on_high_water(stream)
 
     def _report_oversize(self, stream: Stream) -> None:
-        """Report each event that was too large for a frame as a gap, and send the messages that waited behind it."""
+        """Report each event that exceeded the link's frame limit as lost, then send the messages queued after it."""
         while stream.oversize and self._streams.get(stream.peer) is stream:
             name, waiting = stream.peer.name, stream.gathered[:]
             reason = (
@@ -288,7 +295,7 @@ class Streams:
     def attach(self, peer: Owner, incarnation: int, link: StreamLink, *, batches: bool) -> DataCarrier:
         """Connect the stream for `peer` to an authenticated link, and return the object that handles the link's data.
 
-        `incarnation` is this node's, as sent in the handshake. `batches` is True if the peer can read `Batch`.
+        `incarnation` is this node's member id from the handshake. `batches` is True if the peer can read `Batch`.
         """
         self.set_incarnation(incarnation)
         entry = self._entry(peer)
@@ -340,9 +347,10 @@ class Streams:
             entry.link.flush()
 
     def _give_up_stalled(self, entry: _Entry, link: StreamLink) -> None:
-        """Drop the messages that keep breaking the link. The next `Resume` informs the peer.
+        """Discard all queued messages for a peer whose link breaks each time they are sent, and reset the link.
 
-        The later messages are dropped too: TCP would combine them into large packets, which may be the cause.
+        The peer learns of the loss when it reconnects. Small messages are discarded too, because TCP would combine them
+        into large packets, which may be what breaks the link.
         """
         size, queued, name = entry.stream.oldest_bytes(), entry.stream.queued_bytes, entry.stream.peer.name
         reason = (
@@ -350,7 +358,7 @@ class Streams:
             f"the network path, any firewall on it, and limits.link_frame_bytes_max on {name}"
         )
         loss = entry.stream.give_up()
-        link.reset("the previous connection delivered almost nothing")
+        link.reset("the link keeps breaking before it delivers the queued messages, so they are discarded")
         self._show_loss(name, reason)
         self._report_given_up(entry, loss, reason)
 
@@ -360,7 +368,7 @@ class Streams:
             entry.progress.tick()
 
     def faults(self) -> dict[str, str]:
-        """Describe each stream to a live peer that delivers nothing at present, by the peer's name."""
+        """Return a message for the operator, by node name, for each live peer that messages do not reach now."""
         found = {}
         for peer, entry in self._entries.items():
             if entry.stream.state is _BROKEN and entry.member and not entry.ended:
@@ -373,7 +381,10 @@ class Streams:
         return found
 
     def detach(self, peer: Owner) -> None:
-        """Detach a closed link. Wait for a reconnect, unless the stream is given up or the peer dead or replaced."""
+        """Disconnect the stream for `peer` from its closed link, and start the timer that waits for a reconnect.
+
+        Do not wait if the stream's messages were already discarded, or if the peer is dead or has restarted.
+        """
         entry = self._entries.get(peer)
         if entry is None:
             return
@@ -437,7 +448,10 @@ class Streams:
         self._report_lost(peer)
 
     def supersede(self, peer: Owner) -> None:
-        """Discard the queued messages for other incarnations with the name of `peer`, and stop waiting for them."""
+        """Discard the messages queued for earlier runs (incarnations) of the node `peer`, which has just connected.
+
+        Also call `on_owner_lost` for each of them, so that this node stops waiting for their replies.
+        """
         for owner, entry in tuple(self._entries.items()):
             if owner.name == peer.name and owner != peer and not entry.ended:
                 entry.replaced = True
@@ -454,7 +468,10 @@ class Streams:
             self._end_stream(entry)
 
     def replace_members(self, up: Collection[Owner]) -> None:
-        """Replace the set of members after a snapshot. Former members that are missing from `up` are dead."""
+        """Set the other cluster members to `up`, after this node has installed a snapshot of the tables.
+
+        Former members that are missing from `up` are treated as dead, and their queued messages are discarded.
+        """
         for owner, entry in tuple(self._entries.items()):
             if entry.member and owner not in up:
                 self.on_dead(owner)
@@ -483,7 +500,10 @@ class Streams:
                 self._report_outgoing_loss(oldest, Loss(oldest.stream.refused), "the link did not reconnect")
 
     def set_incarnation(self, incarnation: int) -> None:
-        """Set this node's incarnation. If it changed, drop all streams and schedule `on_owner_lost` for each."""
+        """Set this node's own member id (incarnation), which changes when the node rejoins the cluster.
+
+        If it has changed, drop all streams, and schedule `on_owner_lost` for each peer.
+        """
         if incarnation == self._incarnation:
             return
         self._incarnation = incarnation

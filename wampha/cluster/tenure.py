@@ -1,7 +1,8 @@
-"""Tells a node of another cluster from a node that remembers an earlier founding of this one (protocol rule 58).
+"""Detects that a peer belongs to a separate cluster with the same name and credentials (protocol rule 58).
 
-Both have another cluster id. But a new founding grants no lease while a lease of the earlier one may be valid (rule
-54). So two nodes that held leases at the same time under different ids belong to two separate clusters.
+Another cluster id does not prove that, because a cluster also gets a new id when its voters create it again. But the
+new cluster then grants no lease while a lease of the old one may be valid (rule 54). So two nodes that held leases at
+the same time under different ids belong to two separate clusters.
 """
 
 from __future__ import annotations
@@ -18,21 +19,27 @@ _FORGET_S: Final = 300.0
 
 
 class Tenure(NamedTuple):
-    """The period in which a process has held leases of one cluster. It uses ages, because the nodes' clocks differ."""
+    """The period in which a process has held leases of one cluster, and so was allowed to serve clients.
+
+    Its start and end are given as milliseconds before now, because the nodes' clocks differ.
+    """
 
     cluster_id: int
     first_lease_age_ms: int
     last_lease_age_ms: int
 
     def excludes(self, other: Tenure) -> bool:
-        """Return True if the two periods overlap, but belong to different clusters."""
+        """Return True if two nodes held leases at the same time under different cluster ids.
+
+        They then belong to two separate clusters, and must not connect.
+        """
         ended_ms = max(self.last_lease_age_ms, other.last_lease_age_ms)
         return self.cluster_id != other.cluster_id and ended_ms < min(self.first_lease_age_ms, other.first_lease_age_ms)
 
 
 @attrs.define(eq=False, repr=False)
 class TenureTracker:
-    """Derives this process's `Tenure` from regular samples of its lease."""
+    """Tracks the period in which this process has held leases of its cluster, from regular calls of `sample`."""
 
     _clock: Clock
     _cluster_id: int | None = attrs.field(init=False, default=None)
@@ -40,7 +47,10 @@ class TenureTracker:
     _last_at: float = attrs.field(init=False, default=0.0)
 
     def sample(self, cluster_id: int | None) -> Tenure | None:
-        """Record the id of the cluster whose lease this node holds now, or None. Return the tenure, if there is one."""
+        """Record that this node now holds a lease of the cluster `cluster_id`, or no lease if that is None.
+
+        Return the period in which it has held leases of its latest cluster, or None if it had none for five minutes.
+        """
         now = self._clock.now()
         if cluster_id is not None:
             if cluster_id != self._cluster_id:

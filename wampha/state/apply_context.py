@@ -17,14 +17,14 @@ _OK: Final = Outcome.OK
 
 
 class RowRules(Protocol):
-    """The rules for one table: how commands change it, and what an incarnation's death removes from it."""
+    """The rules for one replicated table: how commands change it, and which rows are removed when a node dies."""
 
     @property
     def handlers(self) -> Mapping[type[Command], Handler]:
         """The function that applies each command type of this table."""
 
     def remove_node(self, owner: Owner) -> None:
-        """Remove all rows of a dead incarnation in one step, however many there are (protocol rule 28)."""
+        """Remove all rows of the dead node `owner` in one step, however many there are (protocol rule 28)."""
 
 
 class ApplyContext:
@@ -40,7 +40,11 @@ class ApplyContext:
         self.encoders: Final[dict[str, Encoder]] = {}  # purpose -> the latest snapshot for it
 
     def admit(self, owner: Owner, number: int) -> Outcome:
-        """Return DEAD for a non-member, STALE unless `number` exceeds its last, or else record it: OK (rule 30)."""
+        """Check a command's sender and sequence number, so that no command takes effect twice (protocol rule 30).
+
+        Return DEAD if `owner` is not a cluster member, and STALE if `number` is not above its last accepted number.
+        Otherwise record `number` and return OK.
+        """
         numbers = self.tables.number  # has an entry for each incarnation that is up
         last = numbers.get(owner)
         if last is None:
@@ -52,18 +56,22 @@ class ApplyContext:
         return _OK
 
     def dead(self) -> Outcome:
-        """Count a command from an incarnation that is not a member of the cluster, and return DEAD."""
+        """Count a command that is ignored because its sender is not a cluster member, and return the outcome DEAD."""
         self.counters.add("commands_dead")
         return Outcome.DEAD
 
     def reports(self, owner: Owner, realm: str) -> bool:
-        """Return True if this node needs a change to a route or callee: because it owns it, or for meta events."""
+        """Return True if a change to a subscription or callee of the node `owner` must be added to `changes`.
+
+        It must if `owner` is this node, or if a client in `realm` subscribes to the meta events for such changes.
+        Otherwise only count the change in `unreported`.
+        """
         if self.local_name in (None, owner.name) or realm in self.tables.watched:
             return True
         self.unreported += 1
         return False
 
     def before_change(self, route: Route) -> None:
-        """Let the snapshots in progress save which nodes subscribe to this route. Call this before changing that."""
+        """Let each snapshot in progress copy the route's current set of nodes. Call this before changing that set."""
         for encoder in self.encoders.values():
             encoder.before_change(route)

@@ -1,7 +1,7 @@
 """Applies the commands that store retained events and event history, exactly once and in publishing order.
 
-A node numbers its `Keep` commands from 1, and proposes the next one only after the previous one is applied. So it can
-safely repeat a command that may have been lost.
+Each `Keep` command holds a batch of events to store. A node numbers these commands from 1, and proposes the next one
+only after the previous one is applied. So it can safely repeat a command that may have been lost.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class EventRules:
         self.handlers: Final[Mapping[type[Command], Handler]] = {Keep: self._keep}
 
     def remove_node(self, owner: Owner) -> None:
-        """Forget the number of a dead incarnation's last `Keep`. Its stored events stay: they belong to the realm."""
+        """Forget the sequence number of a dead node's last request to store events. The stored events stay."""
         self._apply_context.tables.kept.handled.pop(owner, None)
 
     def _keep(self, index: int, keep: Keep) -> Outcome:

@@ -1,4 +1,7 @@
-"""Applies the commands that record the leader and the live and dead incarnations (protocol rules 5, 12, 25, 26, 28)."""
+"""Applies the commands that record the leader and the cluster's members (protocol rules 5, 12, 25, 26, 28).
+
+A member is an *incarnation*: one run of a node, with a random id. A node that restarts or rejoins gets a new one.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,10 @@ class NodeRules:
         return Outcome.OK
 
     def _up(self, index: int, up: Up) -> Outcome:
-        """Add an incarnation and declare its predecessors dead, unless it is dead or its release too old (rule 25)."""
+        """Add a node to the cluster, and declare dead the earlier runs of it that `up.succeeds` lists (rule 25).
+
+        Refuse if this run (incarnation) of the node was already declared dead, or if its release cannot read the log.
+        """
         tables = self._apply_context.tables
         if up.owner.incarnation in tables.dead:
             return self._apply_context.dead()
@@ -60,7 +66,7 @@ class NodeRules:
         return Outcome.OK
 
     def _down(self, index: int, down: Down) -> Outcome:
-        """Declare an incarnation dead, but only in the term of the leader that proposed it (protocol rule 26)."""
+        """Declare a node dead and remove its rows. Refuse if the term has changed since the proposal (rule 26)."""
         if down.term != self._apply_context.tables.term:
             return Outcome.REFUSED
         return self._end(down.owner, "down")

@@ -106,7 +106,10 @@ class RegistrationRules:
         return Outcome.FULL if len(existing.callees) >= CALLEES_MAX else None
 
     def _move(self, index: int, existing: Registration | None, add: AddRegistration, former: Owner) -> Outcome:
-        """Move a callee to its session's new node, and to the end of the callees, in one entry so that nodes agree."""
+        """Move a callee from the node `former` to the node where its session was resumed. It becomes the last callee.
+
+        One log entry both removes and adds the callee, so no node sees the registration without it.
+        """
         if existing is None:
             return Outcome.TAKEN
         if existing.callee(add.owner, add.session) is not None:

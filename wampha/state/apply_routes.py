@@ -47,7 +47,10 @@ class RouteRules:
         return _OK
 
     def add(self, index: int, add: AddRoute, report: bool) -> int:
-        """Apply a valid command, and return the subscription id. With `report`, record the change."""
+        """Record that the node `add.owner` has a subscriber for a topic, and return the subscription id.
+
+        The caller must have validated the command. With `report`, also add a `RouteAdded` to the pending changes.
+        """
         context, owner, created = self._apply_context, add.owner, None
         tables = context.tables
         route = tables.route(add.realm, add.match, add.topic)
@@ -65,7 +68,10 @@ class RouteRules:
         return route.id
 
     def remove(self, remove: RemoveRoute, report: bool) -> None:
-        """Apply a valid command. With `report`, record the change."""
+        """Record that the node `remove.owner` has lost its last subscriber for a topic.
+
+        The caller must have validated the command. With `report`, also add a `RouteRemoved` to the pending changes.
+        """
         context, owner = self._apply_context, remove.owner
         route = context.tables.route(remove.realm, remove.match, remove.topic)
         if route is not None and owner in route.owners:
@@ -77,6 +83,9 @@ class RouteRules:
 
 
 def _removed(route: Route, owner: Owner, session: int) -> RouteRemoved:
-    """Describe the coming removal of the node `owner`. `session` was its last subscriber, or 0 if the node died."""
+    """Build the change that says the node `owner` no longer subscribes to `route`. Call this before removing it.
+
+    `session` was that node's last subscriber, or 0 if the node died.
+    """
     last, added = len(route.owners) == 1, route.owners[owner]
     return RouteRemoved(owner, route.realm, route.match, route.topic, route.id, session, last, added)

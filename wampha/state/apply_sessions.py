@@ -1,8 +1,8 @@
-"""Applies the session updates that home nodes report (protocol rules 28, 30).
+"""Applies the session updates that each node reports about its clients, such as joins and leaves (rules 28, 30).
 
-An incarnation numbers its reports from 1. It has one report in flight, and proposes it again until it is applied. So
-each report takes effect exactly once and in order, and updates need not be idempotent. A session that joins and ends
-within one report produces both changes.
+Each run (incarnation) of a node numbers its reports from 1. It has one report in flight, and proposes it again until it
+is applied. So each report takes effect exactly once and in order, and updates need not be idempotent. A session that
+joins and ends within one report produces both changes.
 """
 
 from __future__ import annotations
@@ -110,7 +110,10 @@ class SessionRules:
         self._apply_context.changes.append(SessionJoined(row))
 
     def _come(self, report: Report, place: int, come: Come) -> None:
-        """Move a session to the node that reports it, without a join or leave event. An unknown session joins."""
+        """Move a resumed session to the reporting node, without a join or leave event.
+
+        If the session is not in the table, add it as a newly joined one.
+        """
         table = self._session_table
         row = table.get(come.realm, come.session)
         if row is None:
@@ -125,7 +128,10 @@ class SessionRules:
             table.locks.lock(lock)
 
     def _revive(self, report: Report, place: int, revive: Revive) -> None:
-        """Resume a dead node's session if its resume token's digest matches. Of two attempts, the first logged wins."""
+        """Resume a dead node's session at the reporting node, if the digest of the resume token matches.
+
+        If two nodes try this, the one whose report comes first in the log gets the session.
+        """
         table = self._session_table
         lost = table.locks.lost(revive.realm, revive.session)
         resumed = lost is not None and lost.digest == revive.digest and not table.has(revive.session)
@@ -190,7 +196,7 @@ class SessionRules:
         self._apply_context.changes.append(SessionsMatched(report.owner, report.number, place, matched))
 
     def _subscribing(self, report: Report, place: int, fact: Subscribing) -> None:
-        """Emit `SubscriberChanged` for meta events. Store nothing, as only the home node tracks its subscribers."""
+        """Emit `SubscriberChanged` for meta events. Store nothing: each node tracks only its own subscribers."""
         number = (report.owner.incarnation << 96) + (report.number << 16) + place
         self._apply_context.changes.append(
             SubscriberChanged(fact.realm, fact.session, fact.subscription, fact.begins, number)
@@ -203,7 +209,10 @@ def _lost(row: SessionRow, lock: Lock) -> LostSession:
 
 
 def _matching(kill: Kill, table: SessionTable) -> list[SessionRow]:
-    """Return the live sessions that `kill` selects, in log order. This includes `kill.spared`, the caller."""
+    """Return the live sessions that the kill request selects, in log order.
+
+    The result may include `kill.spared`, the session that asked for the kill. The caller must leave that one out.
+    """
     if kill.of == SESSION:
         row = table.get(kill.realm, kill.value) if isinstance(kill.value, int) else None
         return [] if row is None else [row]
@@ -224,7 +233,10 @@ def kill_matches(kill: Kill, row: SessionRow | LostSession) -> bool:
 
 
 def difference(former: SessionTable, present: SessionTable) -> Iterator[Change]:
-    """Yield the joins and leaves between two session tables, which a node misses by installing a snapshot."""
+    """Yield `SessionLeft` for each session that is only in `former`, and `SessionJoined` for each only in `present`.
+
+    A node that installs a snapshot would otherwise miss these changes.
+    """
     for row in former:
         if present.get(row.realm, row.id) is None:
             yield SessionLeft(row, former.testaments(row.id).all())

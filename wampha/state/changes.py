@@ -24,7 +24,7 @@ class NodeUp(Change, frozen=True, gc=False):
 
 
 class NodeGone(Change, frozen=True, gc=False):
-    """An incarnation left or died. The changes that remove its sessions, routes and registrations come before this."""
+    """A node left the cluster or died. The changes that remove its sessions, routes and registrations come first."""
 
     owner: Owner
     reason: str  # "down", "left" or "succeeded"
@@ -95,7 +95,7 @@ class SessionLeft(Change, frozen=True, gc=False):
 
 
 class SessionIdTaken(Change, frozen=True, gc=False):
-    """A new session's id is already in use. Its home node, `owner`, must end the new session."""
+    """A new session's id is already in use. The node `owner`, where the new session has joined, must end it."""
 
     owner: Owner
     session: int
@@ -110,7 +110,10 @@ class TestamentsDue(Change, frozen=True, gc=False):
 
 
 class SessionsMatched(Change, frozen=True, gc=False):
-    """The sessions that a `Kill`, `Modify` or `Revive` matched. `place` is that update's position in its `Report`."""
+    """The result of a request to kill, modify or resume sessions: the ids of the sessions that it affected.
+
+    `place` is the request's position in its batch of session updates (`Report`).
+    """
 
     owner: Owner
     report: int

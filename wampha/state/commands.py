@@ -1,7 +1,7 @@
 """Defines the commands of the replicated log. Each is encoded as a version byte followed by MessagePack.
 
-Old versions stay readable. Most commands name the incarnation that proposes them, their `owner`. Applying a command
-never depends on a clock or on random numbers.
+Old versions stay readable. Most commands name their `owner`: the incarnation (one run of a node) that proposes them.
+Applying a command never depends on a clock or on random numbers.
 """
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ from wampha.state.session_updates import AnyFact
 
 
 class Owner(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
-    """An incarnation of a node, as the owner of sessions, subscriptions and registrations in the replicated tables."""
+    """One run (incarnation) of a node: its name, and a random id that changes when it restarts or rejoins.
+
+    In the replicated tables, it owns the sessions, subscriptions and registrations of that node's clients.
+    """
 
     name: str
     incarnation: int
@@ -33,7 +36,7 @@ class Lead(Command, frozen=True, gc=False, tag=1):
 
 
 class Up(Command, frozen=True, gc=False, tag=2):
-    """Adds an incarnation to the cluster, and declares its predecessors in `succeeds` dead (protocol rule 25)."""
+    """Adds a node to the cluster, and declares its earlier runs (incarnations) in `succeeds` dead (rule 25)."""
 
     owner: Owner
     succeeds: tuple[int, ...]
@@ -43,14 +46,14 @@ class Up(Command, frozen=True, gc=False, tag=2):
 
 
 class Down(Command, frozen=True, gc=False, tag=3):
-    """The leader declares the incarnation `owner` dead. The command is valid only in `term` (protocol rule 26)."""
+    """The leader's command that declares the node `owner` dead. It is valid only in `term` (protocol rule 26)."""
 
     owner: Owner
     term: int
 
 
 class Leave(Command, frozen=True, gc=False, tag=4):
-    """Removes an incarnation that is shutting down cleanly (protocol rule 5)."""
+    """Removes a node that is shutting down cleanly from the cluster (protocol rule 5)."""
 
     owner: Owner
 
@@ -108,7 +111,7 @@ class RemoveRegistration(Command, frozen=True, gc=False, tag=8):
 
 
 class Report(Command, frozen=True, gc=False, tag=9):
-    """A batch of one node's session updates, such as joins and leaves. Each incarnation numbers its batches from 1."""
+    """A batch of one node's session updates, such as joins and leaves. Each run of a node numbers them from 1."""
 
     owner: Owner
     number: int
@@ -131,7 +134,7 @@ class KeptEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Ring(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Names an event history by its configured topic pattern, and carries that history's limits."""
+    """Identifies an event history by its configured topic pattern, and gives its limits in events and bytes."""
 
     match: str
     topic: str
@@ -157,7 +160,7 @@ class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class Keep(Command, frozen=True, gc=False, tag=10):
-    """A batch of one node's requests (`wishes`) to store or delete events. Each incarnation numbers its batches from 1.
+    """A batch of one node's requests (`wishes`) to store or delete events. Each run of a node numbers them from 1.
 
     `topics_max` and `bytes_max` limit the retained events per realm. The command carries them so that all nodes apply
     the same limits.
@@ -200,7 +203,11 @@ class ForgetCookie(Command, frozen=True, gc=False, tag=12):
 
 
 class EndPeriod(Command, frozen=True, gc=False, tag=13):
-    """Advances the clock that expires cookies by one period (10 s). It is refused unless `period` is current."""
+    """Advances the clock that expires login cookies by one period (10 s).
+
+    `period` is the number of the period to end. The command is refused unless that is the current one, so a repeated
+    command has no effect.
+    """
 
     owner: Owner
     period: int

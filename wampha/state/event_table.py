@@ -33,7 +33,7 @@ class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The result of an incarnation's last applied request to store events (`Keep`)."""
+    """The sequence number and result of a node's last applied batch of events to store (a `Keep` command)."""
 
     number: int
     index: int
@@ -168,7 +168,10 @@ class EventTable:
         return (realm for realm, archive in self.archives.items() if archive.has_events())
 
     def handled_of(self, owner: Owner) -> Handled:
-        """Return the result of the incarnation's last request to store events. Its number is 0 if there was none."""
+        """Return the result of the last applied batch of events to store from the node `owner`.
+
+        If there was none, the result has the sequence number 0.
+        """
         return self.handled.get(owner, NOTHING_HANDLED)
 
     def in_realm(self, realm: str) -> Archive:

@@ -72,9 +72,10 @@ class Machine:
         self._apply_context.id_offset = offset
 
     def report_for(self, name: str) -> None:
-        """Report changes of other nodes' routes and callees only in realms that have subscribers for their meta events.
+        """Make `take_changes` omit the changes to other nodes' subscriptions and callees. `name` is this node.
 
-        `name` is this node. A subscriber misses nothing, because its route is in the tables before it gets SUBSCRIBED.
+        They are still returned for realms in which a client subscribes to their meta events. Such a client misses
+        nothing, because its subscription is in the tables before it gets SUBSCRIBED.
         """
         self._apply_context.local_name = name
 
@@ -147,10 +148,11 @@ class Machine:
         restoring.install()
 
     def install(self, tables: Tables) -> None:
-        """Replace all tables, and discard the pending changes except for joins, leaves and testaments.
+        """Replace all tables with `tables`, for example from a snapshot.
 
-        Also report the sessions that differ between the old and new tables. No other node publishes these events to
-        this node's clients.
+        Pending changes are discarded, except for joins, leaves and testaments. A join or leave is added for each
+        session that only the new or only the old tables have. This node must publish those events to its own clients,
+        because no other node does.
         """
         former = self.tables
         self.tables = self._apply_context.tables = tables

@@ -1,6 +1,7 @@
-"""Stores the replicated sessions, with their realms, home nodes, testaments and resume tokens.
+"""Stores the replicated sessions, with their realms, testaments, resume tokens and home nodes.
 
-Rows are replaced instead of changed, so readers may keep references.
+A session's *home node* is the node that its client is connected to. Rows are replaced instead of changed, so readers
+may keep references.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
 
 
 class SessionRow(msgspec.Struct, frozen=True, gc=False):
-    """The replicated details of a session. `owner` is its home node."""
+    """The replicated details of a session. `owner` is the node that its client is connected to."""
 
     id: int
     realm: str
@@ -94,7 +95,7 @@ class Load(msgspec.Struct, frozen=True, gc=False):
 
 
 class LastReport(msgspec.Struct, frozen=True, gc=False):
-    """The sequence number and log index of an incarnation's last applied batch of session updates."""
+    """The sequence number and log index of a node's last applied batch of session updates."""
 
     number: int
     index: int
@@ -132,15 +133,18 @@ class SessionTable:
         return self._realms
 
     def owned(self, owner: Owner) -> Mapping[int, SessionRow]:
-        """Return an incarnation's sessions by id, in log order."""
+        """Return the sessions on the node `owner` by id, in log order."""
         return self._owned.get(owner, _EMPTY)
 
     def has(self, session: int) -> bool:
-        """Return True if a session in any realm has this id, or a killed one still reserves it. WAMP ids are global."""
+        """Return True if this session id is in use in any realm, because WAMP session ids are global.
+
+        A killed session's id stays in use until its node reports that the session has ended.
+        """
         return session in self._rows or self.is_killed(session)
 
     def is_killed(self, session: int) -> bool:
-        """Return True if the session was killed and its home node has not reported its end yet."""
+        """Return True if the session was killed through the meta API, and its node has not reported its end yet."""
         return any(session in ids for ids in self._killed.values())
 
     def killed(self, owner: Owner) -> Collection[int]:
@@ -203,30 +207,36 @@ class SessionTable:
         return former
 
     def move(self, row: SessionRow) -> None:
-        """Replace a session's details with ones that name a new home node. The session then comes last in log order."""
+        """Replace a session's row with `row`, which names the node it has moved to. It then comes last in log order."""
         former = self._rows.pop(row.id)
         _drop(self._realms, former.realm, former.id)
         _drop(self._owned, former.owner, former.id)
         self.add(row)
 
     def release_id_everywhere(self, session: int) -> None:
-        """Free a killed session's id after the session moved, because its old node will never report its end."""
+        """Free a killed session's id, whichever node it is reserved for.
+
+        Call this after the session has moved to another node, because its old node will never report its end.
+        """
         for owner in [owner for owner, ids in self._killed.items() if session in ids]:
             _drop(self._killed, owner, session)
 
     def kill(self, owner: Owner, session: int) -> None:
-        """Reserve the id of a killed session until its home node reports the end."""
+        """Reserve the id of a killed session until its node, `owner`, reports that the session has ended."""
         self._killed.setdefault(owner, {})[session] = None
 
     def release_id(self, owner: Owner, session: int) -> None:
-        """Free a killed session's id. Call this when its home node reports the end."""
+        """Free a killed session's id for reuse. Call this when its node, `owner`, reports the session's end."""
         _drop(self._killed, owner, session)
 
     def report(self, owner: Owner, number: int, index: int) -> None:
         self._reported[owner] = LastReport(number, index)
 
     def remove_node(self, owner: Owner) -> None:
-        """Forget a dead incarnation's killed session ids and its last `Report`. Remove its sessions first."""
+        """Forget the ids of a dead node's killed sessions, and the number of its last batch of session updates.
+
+        The caller must remove the node's sessions first.
+        """
         self._killed.pop(owner, None)
         self._reported.pop(owner, None)
 
@@ -259,7 +269,10 @@ class LostSession(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Locks:
-    """The resume token digests ("locks") of live sessions, and the lost sessions of dead nodes."""
+    """The data for resuming sessions after their node dies.
+
+    It holds the digest of each live session's resume token (its "lock"), and the resumable sessions of dead nodes.
+    """
 
     __slots__ = ("_locks", "_lost")
 

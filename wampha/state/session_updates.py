@@ -1,4 +1,4 @@
-"""Defines the session updates ("facts") that a home node batches into one `Report` command.
+"""Defines the session updates ("facts"), such as joins and leaves, that a node batches into one `Report` command.
 
 Updates are applied in order. `End`, `Detach`, `Bequeath`, `Flush` and `Lock` change only sessions of the reporting
 node. `Kill`, `Modify`, `Come` and `Revive` may name a session of any node.
@@ -89,7 +89,10 @@ class Flush(Fact, frozen=True, gc=False, tag=5):
 
 
 class Kill(Fact, frozen=True, gc=False, tag=6):
-    """Ends the realm's sessions on all nodes, except `spared`: those whose attribute `of` equals `value`, or all."""
+    """Ends sessions of a realm on all nodes: those whose id, authid or authrole (chosen by `of`) equals `value`.
+
+    If `of` is EVERYBODY, it ends all of them. The session `spared`, which asked for the kill, is never ended.
+    """
 
     realm: str
     of: str  # SESSION, AUTHID, AUTHROLE or EVERYBODY
@@ -117,11 +120,17 @@ class Subscribing(Fact, frozen=True, gc=False, tag=8):
 
 
 class Come(Join, frozen=True, gc=False, tag=11):
-    """A session continues with a new connection at the reporting node. An unknown session joins instead."""
+    """A session was resumed over a new connection, and now belongs to the reporting node.
+
+    If the session is not in the table, it is added as a newly joined one.
+    """
 
 
 class Evidence(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The login that opened a resumable session. A resume fails if the principal has changed since that login."""
+    """Identifies the login that opened a resumable session, so that a resume can be checked against it.
+
+    The resume fails if that user's entry (the principal) has changed since the login.
+    """
 
     method: str
     name: str  # the principal's name in that authentication method
@@ -137,7 +146,10 @@ class Lock(Fact, frozen=True, gc=False, tag=9):
 
 
 class Revive(Join, frozen=True, gc=False, tag=10):
-    """Resumes a dead node's session at the reporting node, if `digest` matches its token. The first node wins."""
+    """Resumes a dead node's session at the reporting node, if `digest` matches that of its resume token.
+
+    If several nodes try this, the first in the log gets the session.
+    """
 
     digest: bytes = b""
 

@@ -72,7 +72,7 @@ class Encoder:
         self._stopped = False
 
     def before_change(self, route: Route) -> None:
-        """Save which nodes subscribe to this route, for this snapshot. Call this before changing that."""
+        """Copy the route's current set of nodes for this snapshot. Call this before changing that set."""
         if not self._stopped and route not in self._former:
             self._former[route] = self._owners(route)
 

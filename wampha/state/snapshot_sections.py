@@ -19,7 +19,7 @@ from wampha.state.tables import Callee, Registration, Route, Tables
 
 
 class SnapshotStart(Protocol):
-    """The members, and the nodes of each route, as they were when a snapshot started."""
+    """The cluster's members, and the nodes that subscribe to each topic, as they were when a snapshot started."""
 
     @property
     def position(self) -> dict[Owner, int]:
@@ -203,7 +203,10 @@ class HomesPiece(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class HomeSection(Section):
-    """Each node's last applied batch of session updates (number and log index), and its killed sessions' ids."""
+    """The snapshot section with each node's killed session ids and its last applied batch of session updates.
+
+    Of that batch, it holds only the sequence number and the log index.
+    """
 
     piece = HomesPiece
 
@@ -237,7 +240,7 @@ class LocksPiece(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 class LockSection(Section):
-    """The resume token digests of live sessions, followed by the lost sessions of dead nodes."""
+    """The snapshot section with live sessions' resume token digests, then dead nodes' resumable sessions."""
 
     piece = LocksPiece
 
@@ -365,7 +368,10 @@ class CookiesPiece(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class CookieSection(Section):
-    """The login cookies. The first row is no cookie: its digest is empty, and `ends` holds the expiry clock."""
+    """The snapshot section with the login cookies.
+
+    Its first row is not a cookie: the digest is empty, and `ends` holds the current period of the expiry clock.
+    """
 
     piece = CookiesPiece
 

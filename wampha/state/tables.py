@@ -26,7 +26,7 @@ DEAD_MAX: Final = 200  # dead incarnations to remember; a late `Up` from an olde
 
 
 class NodeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The address, release and newest readable log format that an incarnation announced when it joined."""
+    """The address, release and newest readable log format that a node announced when it joined the cluster."""
 
     address: str  # host:port of its peer listener
     version: str
@@ -36,7 +36,8 @@ class NodeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Route(msgspec.Struct, eq=False, gc=False):
     """A subscription to (realm, match, topic), with the nodes that have subscribers for it.
 
-    The garbage collector skips routes, and dictionaries that hold only routes. Walking a million would take 0.3 s.
+    Python's garbage collector does not track routes, or dictionaries that hold only routes. Scanning a million of them
+    would block the node for 0.3 s.
     """
 
     id: int  # the subscription id, derived from the log index that created the route
@@ -116,7 +117,11 @@ class Tables:
         return index
 
     def subscription(self, realm: str, subscription: int) -> Route | None:
-        """Look up a route by its id, in each node's index. One index of all routes would block long when it grows."""
+        """Return the realm's route with this subscription id, or None.
+
+        This searches one dictionary per node. A single dictionary of all routes would block the event loop for too long
+        when it is resized.
+        """
         route = next((owned[subscription] for owned in self._owned_routes.values() if subscription in owned), None)
         return route if route is not None and route.realm == realm else None
 
@@ -140,7 +145,7 @@ class Tables:
     # ---- changing routes
 
     def add_route(self, route: Route) -> None:
-        """Add a route that has no owners yet. Its id, and its (realm, match, topic), must be unused."""
+        """Add a route (a subscription) that lists no nodes yet. Its id and (realm, match, topic) must be unused."""
         if route.realm not in self.routes:
             self.routes[route.realm] = PatternIndex()
         self.routes[route.realm].add(route.match, route.topic, route)

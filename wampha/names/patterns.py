@@ -49,11 +49,14 @@ def overlap(match: str, uri: str, other_match: str, other: str) -> bool:
 
 
 def common(match: str, uri: str, other_match: str, other: str, depth: int = 1) -> str | None:
-    """Return the most general URI that matches both patterns, or None if they don't overlap.
+    """Return an example URI that matches both patterns and is as unspecific as possible, or None if there is none.
 
-    A third pattern matches this URI only if it covers the whole overlap. The URI has the placeholder `_OTHER`
-    wherever any component would fit, so it may be invalid. For two prefixes it gets `depth` extra components.
-    Pass the length of the longest wildcard pattern as `depth`, so that none matches merely because of its length.
+    Use it to test whether a third pattern covers everything that the two have in common: only then does that pattern
+    match the example. The example has the placeholder `_OTHER` wherever any component would fit, so it may be an
+    invalid URI.
+
+    For two prefixes, the example gets `depth` extra components. Pass the number of components of the longest wildcard
+    pattern, so that no wildcard pattern matches merely because it has the same length.
     """
     if PREFIX not in (match, other_match):
         mine, theirs = uri.split("."), other.split(".")
@@ -80,7 +83,10 @@ def _compatible(component: str, other: str) -> bool:
 
 
 def _literal_prefix_length(components: list[str], literal: int) -> int:
-    """Return a wildcard pattern's length up to its first empty component. `literal` masks the non-empty components."""
+    """Return the length of a wildcard pattern's text before its first empty component.
+
+    `literal` is a bit mask of the non-empty components.
+    """
     length = 0
     for index, component in enumerate(components, 1):
         if not literal >> (len(components) - index) & 1:
@@ -186,9 +192,10 @@ class PatternIndex(Generic[T]):
         return next(self._search(uri), None)
 
     def narrowest(self, uri: str) -> list[T]:
-        """Return the values of the matching patterns, except patterns that strictly contain another matching pattern.
+        """Return the values of the patterns that match `uri`, but omit a pattern if a narrower one matches too.
 
-        The most specific pattern comes first. The result is not cached.
+        A pattern is narrower if it matches a strict subset of the other's URIs. The most specific pattern comes first.
+        The result is not cached.
         """
         exact = self._tables[EXACT].get(uri)
         wildcards = self._narrowest_wildcards(uri) if self._tables[WILDCARD] else ()

@@ -53,7 +53,10 @@ class UriRules:
         self._known.clear()
 
     def check(self, uri: str) -> None:
-        """Raise InvalidUri unless the syntax and length fit a concrete topic or procedure. Reserved URIs pass."""
+        """Raise InvalidUri unless `uri` has the syntax and length of a concrete topic or procedure.
+
+        This does not reject reserved URIs such as `wamp.session.list`; `check_not_reserved` does.
+        """
         if uri in self._known:
             return
         self.check_pattern(EXACT, uri)
@@ -62,14 +65,20 @@ class UriRules:
         self._known.add(uri)
 
     def check_reason(self, uri: str) -> None:
-        """Raise InvalidUri unless this is a valid ERROR or GOODBYE reason. Loose URI rules apply in every realm."""
+        """Raise InvalidUri unless `uri` is a valid ERROR or GOODBYE reason.
+
+        The loose URI rules apply here, even if the realm uses the strict ones.
+        """
         if self._grammar is _GRAMMARS[False]:
             self.check(uri)
         else:
             self.check_pattern(EXACT, uri, loose=True)
 
     def check_pattern(self, match: str, uri: str, loose: bool = False) -> None:
-        """Raise InvalidUri unless the URI is valid under the match policy, which must be exact, prefix or wildcard."""
+        """Raise InvalidUri unless the URI is valid under the match policy, which must be exact, prefix or wildcard.
+
+        With `loose`, apply the loose URI rules even if the realm uses the strict ones.
+        """
         grammar = _GRAMMARS[False] if loose else self._grammar
         try:
             size = len(uri.encode())
@@ -139,7 +148,7 @@ class Ids:
     __slots__ = ("_getrandbits", "_publication_bits")
 
     def __init__(self, rng: RandomBits, publications: RandomBits | None = None) -> None:
-        """`rng` provides all random bits, unless `publications` is a faster source for publication ids (not secret)."""
+        """`rng` is the source of random bits. Publication ids are not secret, so `publications` may be a faster one."""
         self._getrandbits: Final = rng.getrandbits
         self._publication_bits: Final = (publications or rng).getrandbits
 

@@ -31,7 +31,10 @@ def number_of(name: str) -> int:
 
 
 def socket_address(number: int) -> str:
-    """Return the placeholder address of a worker that only its own node can reach, through a Unix socket."""
+    """Return the placeholder that worker `number` announces instead of `host:port` if it has no TCP port for peers.
+
+    Only the other workers of its node can reach such a worker, through a Unix socket.
+    """
     return f"worker-{number}:1"
 
 

@@ -140,9 +140,9 @@ class AuthCalls:
         self._internal_sessions.ask(call.ask, partial(self._answered, call))
 
     def retry(self, serving: bool = False) -> None:
-        """Retry the queued calls of procedures that have a new callee. Called when the log advances.
+        """Retry the queued calls of procedures that have a new callee. Called when the replicated log advances.
 
-        With `serving`, this node has just resumed serving: retry the calls of all procedures that have any callee.
+        With `serving`, this node has just regained its lease: retry the calls of all procedures that have any callee.
         """
         for procedure, queue in list(self._by_procedure.items()) if self._by_procedure else ():
             newest = self._newest_callee(procedure)
@@ -161,7 +161,7 @@ class AuthCalls:
                     self._retry_oldest(procedure)
 
     def reset(self) -> None:
-        """Fail all running and queued calls as unavailable. Called when this node's incarnation ends."""
+        """Fail all running and queued calls as unavailable. Called when the cluster has declared this node dead."""
         self._resetting = True
         self._internal_sessions.reset()
         for queue in self._by_procedure.values():
@@ -171,7 +171,10 @@ class AuthCalls:
         self._resetting = False
 
     def _newest_callee(self, procedure: _Procedure) -> int:
-        """Return the log index of the newest callee that all serving nodes know, or 0 (protocol rule 22)."""
+        """Return the log index that added the procedure's newest callee, or 0 if it has none.
+
+        Only callees that all serving nodes know count (protocol rule 22).
+        """
         rows = self._ledger.tables.registrations.get(procedure[0])
         registration = None if rows is None else rows.first(procedure[1])
         if registration is None:
@@ -238,7 +241,11 @@ class AuthCalls:
 
 
 def _is_answer(result: ProcedureResult) -> bool:
-    """Return False for an unavailability error from any source, except the procedure's own `no_such_realm`."""
+    """Return True if the result is the procedure's decision, and False if the procedure was unavailable.
+
+    Errors such as a timeout count as unavailable even if the procedure raised them. The exception is a `no_such_realm`
+    from the procedure itself, which is a decision.
+    """
     return result.error not in _UNAVAILABLE or (result.error == NO_SUCH_REALM and result.text is not None)
 
 

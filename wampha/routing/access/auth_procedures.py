@@ -52,7 +52,7 @@ class AuthProcedure:
 
 
 class _Use(NamedTuple):
-    """A use of an authenticator or authorizer in the configuration."""
+    """A configured authenticator or authorizer: its URI, and the realms in which the router calls it."""
 
     uri: str
     realm: str | None
@@ -135,12 +135,19 @@ class ReservedProcedures:
         self._component_uris: set[str] = set()  # URIs that a component has registered, on any node
 
     def adapt(self, procedures: Iterable[AuthProcedure]) -> None:
-        """Apply a new configuration. A URI stays reserved for components while a reload restarts its component."""
+        """Replace the list of the realm's authenticators and authorizers after a configuration change.
+
+        A URI that a component has registered stays reserved for components, even while the reload restarts that
+        component.
+        """
         self.procedures = [each for each in procedures if each.realm in (None, self._realm)]
         self._component_uris &= {each.uri for each in self.procedures if each.has_components and not each.is_named}
 
     def learn(self) -> bool:
-        """Reserve for components the authenticators and authorizers that one serves. Return True if any is new."""
+        """Reserve for components each authenticator and authorizer that a component has registered on any node.
+
+        Ordinary clients may then no longer register it. Return True if this call reserved a further URI.
+        """
         known = len(self._component_uris)
         for each in self.procedures:
             if not each.is_named and each.uri not in self._component_uris and COMPONENT in self._authmethods(each.uri):
@@ -148,7 +155,10 @@ class ReservedProcedures:
         return len(self._component_uris) > known
 
     def displaces(self, session: Any, match: str, uri: str) -> bool:
-        """Return True if a component's REGISTER must replace clients' registrations of an auth procedure."""
+        """Return True if this REGISTER comes from a component and must evict the procedure's current callees.
+
+        That applies to an authenticator or authorizer that only ordinary clients have registered so far.
+        """
         if match != EXACT or session.grant.authmethod != COMPONENT:
             return False
         methods = (
@@ -157,7 +167,7 @@ class ReservedProcedures:
         return bool(methods) and COMPONENT not in methods
 
     def _authmethods(self, uri: str) -> set[str]:
-        """Return the authmethods of the procedure's callees on all nodes."""
+        """Return the authmethods with which the procedure's callees, on all nodes, have logged in."""
         tables = self._ledger.tables
         row = tables.registration(self._realm, EXACT, uri)
         sessions = (tables.session_table.get(self._realm, each.session) for each in (row.callees if row else ()))

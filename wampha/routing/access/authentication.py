@@ -100,7 +100,7 @@ class Authentication:
         return None if request.authid is None else _identity(request), _address(request)
 
     def permissions(self, realm: Realm, session: int, grant: Grant, client: Client) -> Rights:
-        """Return the permissions of a session with this grant. Raise SessionRefused if the realm lacks its role.
+        """Return the permissions of the role that the login granted. Raise SessionRefused if the realm lacks it.
 
         If the role has an authorizer, that procedure gets the connection details of `client`.
         """
@@ -153,7 +153,8 @@ class Authentication:
 def _account(hello: Any, realm: str, listener_auth: ListenerAuth) -> str:
     """Return the account name under which failed logins count: the authid, sometimes with the realm.
 
-    The realm is included only if it has its own authenticator. Otherwise a client could invent realms.
+    The realm is included only if the login calls an authenticator in the realm that HELLO names. Otherwise a client
+    could evade the limit by inventing realm names.
     """
     has_own_authenticator = listener_auth.asks_about(hello.authmethods) and listener_auth.needs_realm(hello.authmethods)
     return f"{realm if has_own_authenticator else ''} {hello.authid}"

@@ -118,7 +118,7 @@ class Authorization:
         self._require(_Key(action, EXACT, uri))
 
     def purge(self) -> None:
-        """Discard all cached and pending decisions. Waiting messages call the authorizer again."""
+        """Discard this session's cached and pending decisions. A message that awaits one asks the authorizer again."""
         self._verdicts.clear()
         self._awaited.clear()
 

@@ -82,7 +82,10 @@ class KnownCookies:
         return self._ledger.tables.cookies.identity(digest_of(cookie)) is not None
 
     def on_login(self, session: Session, request: LoginRequest, grant: Grant, listener_auth: ListenerAuth) -> None:
-        """Link a new session to its cookie, and store a new cookie in the cluster. Invalidate another user's cookie."""
+        """Link a new session to its browser's cookie, so that a logout with that cookie ends the session.
+
+        Store the cookie in the cluster if it is new. If it belongs to another user, invalidate it and link nothing.
+        """
         assert request.cookie is not None, "the client has a cookie"
         if is_cookie_login(grant):
             assert request.identity is not None, "a cookie login has an identity"
@@ -154,7 +157,10 @@ class KnownCookies:
             self._link(session, _CookieLogin(digest, Identity(session.realm, session.authid, "", b""), 2))
 
     def on_resume(self, session: Session, cookie: BrowserCookie | None) -> None:
-        """Link a resumed session without a cookie to its new connection's cookie, if that has its realm or its user."""
+        """Link a resumed session to its new connection's login cookie, so that a logout ends the session.
+
+        Do so only if the session has no cookie yet, and the cookie was issued for the session's realm or to its user.
+        """
         if cookie is None or session.id in self._by_session:
             return
         identity, proved = self._ledger.tables.cookies.identity(digest_of(cookie.value)), session.grant.proved
@@ -183,7 +189,10 @@ class KnownCookies:
             self._forget(login)
 
     def log_out_users(self, realm: str, users: Collection[tuple[str, str]]) -> None:
-        """Invalidate the cookies of these users, given as (authmethod, name), except cookies bound to another realm."""
+        """Invalidate these users' cookies in the whole cluster. Each user is a pair (authmethod, name).
+
+        Cookies that were issued for another realm than `realm` stay valid.
+        """
         cookies = self._ledger.tables.cookies
         for cookie in list(cookies):
             identity = cookie.identity
@@ -226,7 +235,10 @@ class KnownCookies:
     # ---- time
 
     def on_tick(self) -> None:
-        """Propose unconfirmed logouts again. As the leader, advance the cookies' expiry clock every `PERIOD_S`."""
+        """Propose unconfirmed logouts to the cluster again, and make old cookies expire.
+
+        Cookie lifetimes count in periods of `PERIOD_S`. Only the leader proposes the end of each period.
+        """
         ledger = self._ledger
         if not ledger.serving():
             return

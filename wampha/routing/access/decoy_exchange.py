@@ -1,7 +1,10 @@
-"""Nodes without a `cluster.secret` adopt the oldest decoy key, the secret behind challenges for unknown names.
+"""Make the nodes of a cluster without `cluster.secret` agree on one decoy key: the oldest.
 
-Each node asks all others once it is a member. The question carries the sender's key, so both sides learn both keys.
-Of two nodes that join together, the later one in the log sees the earlier one.
+A client that logs in with an unknown authid gets a fake challenge, so that it cannot find out which authids exist. The
+*decoy key* is the secret from which a node derives those challenges.
+
+Each node asks all others once it is a member. The question carries the sender's key, so both sides learn both keys. Of
+two nodes that join together, the later one in the log sees the earlier one.
 """
 
 from __future__ import annotations
@@ -17,18 +20,24 @@ _RETRY_S: Final = 1.0
 
 
 class OfferDecoyKey(Question, frozen=True, tag="OfferDecoyKey"):
-    """A node's offer of its decoy key. The receiver adopts it if it is older, and replies with the key in use."""
+    """Sends a node's decoy key, the secret behind fake challenges for unknown authids, to another node.
+
+    The receiver adopts the key if it is older than its own, and replies with the key that it uses from then on.
+    """
 
     dated: bytes  # creation time, then the key, so the oldest sorts first
 
 
 class AdoptableKey(Protocol):
     def adopt(self, dated: bytes) -> None:
-        """Replace this node's decoy key with an older one from another node."""
+        """Replace the secret behind this node's fake login challenges with an older one from another node.
+
+        `dated` is the key's creation time, followed by the key.
+        """
 
 
 class DecoyExchange:
-    """Exchanges decoy keys with the other nodes, so that all give an unknown name the same challenge."""
+    """Shares one secret among the nodes, so that all send the same fake challenge for an unknown authid."""
 
     def __init__(
         self, dated: bytes, key: AdoptableKey, *, ledger: Ledger, queries: ClusterQueries, clock: Clock

@@ -29,7 +29,7 @@ class InternalSession(Unconnected):
     """The router's session in one realm. It calls authenticators and authorizers, and is its own `Client`."""
 
     def __init__(self, realm: Realm, session_id: int) -> None:
-        """Callees see `session_id` as the caller."""
+        """Create the session. Authenticators and authorizers see `session_id` as their caller's id."""
         self._realm: Final = realm
         self._requests: Final = itertools.count(1)
         self._pending: Final[dict[int, Callable[[ProcedureResult], None]]] = {}  # key: CALL.Request
@@ -118,6 +118,6 @@ class InternalSessions:
             internal_session.session.client = NULL_CONNECTION  # breaks a reference cycle that holds the realm
 
     def reset(self) -> None:
-        """Close all the router's sessions and fail their pending calls. Called when this node's incarnation ends."""
+        """Close the router's own sessions and fail their calls. Called when the cluster declares this node dead."""
         for realm in list(self._by_realm):
             self.forget(realm)

@@ -38,7 +38,10 @@ class Attempt:
     __slots__ = ("address", "authenticator", "identity", "places", "wake")
 
     def __init__(self, identity: bytes | None, address: str, authenticator: bytes) -> None:
-        """`identity` is the account's hash, or None without one. `authenticator` is empty if the router checks."""
+        """Describe the attempt. `identity` is the hash of the account name, or None if HELLO has no authid.
+
+        `authenticator` names the procedure that checks the credentials. It is empty if the router checks them itself.
+        """
         self.identity: Final = identity
         self.address: Final = address
         self.authenticator: Final = authenticator
@@ -77,7 +80,11 @@ class LoginLimits:
             raise self._rejection(wait_s)
 
     def admit(self, attempt: Attempt, wake: _Wake) -> None:
-        """Reserve a slot in each bucket, or queue the attempt. Only if queued, `wake` later gets None or an error."""
+        """Let a login attempt proceed if it could fail without exceeding a limit on failed logins, else queue it.
+
+        An admitted attempt holds a slot in each limit's token bucket until `end`. `wake` is called only for a queued
+        attempt: with None once it is admitted, or with the error that rejects it.
+        """
         queue = attempt.address, attempt.authenticator
         if attempt.identity in self._waiting.get(queue, ()) or self._take(attempt) is not None:
             attempt.wake = wake
@@ -89,13 +96,17 @@ class LoginLimits:
     def start_early(self, attempt: Attempt, start: Callable[[], None]) -> None:
         """Call `start` if another login from the same address succeeds while this attempt is queued.
 
-        The attempt may then call its authenticator and hold the result back. Otherwise a slow authenticator would get a
-        fleet's logins ten at a time, and the last ones would time out.
+        The attempt may then call its authenticator, but its client learns the result only once the attempt is admitted.
+        Otherwise a slow authenticator would check many clients of one address ten at a time, and the last would time
+        out.
         """
         self._early.setdefault(attempt.address, {})[attempt] = start
 
     def end(self, attempt: Attempt, *, failed: bool) -> None:
-        """Free the attempt's bucket slots, or remove it from the queue. If it `failed`, count the failure first."""
+        """Finish a login attempt: free its slots in the failed-login limits, or remove it from the queue.
+
+        If it `failed`, first count the failure on all workers.
+        """
         if attempt.wake is not None:
             self._dequeue(attempt)
         if failed:
@@ -136,10 +147,13 @@ class LoginLimits:
     def _rejection(self, wait_s: int) -> SessionUnavailable:
         self._counters.add("authentications_throttled")
         # Not final: another client may have failed, behind the same proxy for example.
-        return SessionUnavailable(Unavailable.uri, f"Too many attempts have failed; try again in {wait_s} s.")
+        return SessionUnavailable(Unavailable.uri, f"Too many login attempts have failed; try again in {wait_s} s.")
 
     def _take(self, attempt: Attempt) -> Throttle | None:
-        """Take a slot in each bucket and return None. If one has no free slot, take none and return its throttle."""
+        """Reserve one possible failure (a slot) for the attempt in each failed-login limit, and return None.
+
+        If a limit has no free slot, reserve nothing and return that limit's `Throttle`.
+        """
         identity, address, now = attempt.identity, attempt.address, self._clock.now()
         pair, at = (address, identity), b"%b %b" % (attempt.authenticator, address.encode())
         known = pair in self._known
@@ -157,7 +171,7 @@ class LoginLimits:
         return None
 
     def _occupy(self, attempt: Attempt, bucket: bytes) -> int:
-        """Take one slot in the bucket. Return the number of its slots that all workers now hold together."""
+        """Give the attempt one slot of a failed-login limit. Return how many are now taken, over all workers."""
         attempt.places.append(bucket)
         taken = self._taken[bucket] = self._taken.get(bucket, 0) + 1
         self.shared.publish(bucket, taken)
@@ -188,7 +202,7 @@ class LoginLimits:
             self._advance(queue)
 
     def _advance(self, queue: _Queue) -> None:
-        """Wake the queued attempts that can now get a slot in each bucket, and those that must be rejected."""
+        """Admit the queued login attempts that now fit the failed-login limits, and reject those over a limit."""
         self._due.discard(queue)
         ready = []
         for identity, attempts in self._waiting.get(queue, {}).items():

@@ -82,7 +82,9 @@ class Permissions:
     __slots__ = ("_by_pattern", "_depth", "_everywhere", "_filtered", "_index", "_subject", "_verdicts")
 
     def __init__(self, permissions: Iterable[Permission], *, role: str = "", filtered: bool = False) -> None:
-        """Of two permissions with the same pattern, the later one wins. `role` is the name for error messages.
+        """Index a role's permissions. `role` is its name for error messages.
+
+        Of two permissions with the same pattern, the later one wins.
 
         With `filtered`, the role may subscribe to a pattern that matches some denied topics. The broker must then call
         `may_receive` for each event.

@@ -54,7 +54,11 @@ class PolicyReload:
     _refusals: dict[tuple[Permissions, str, str, str], NotAuthorized | None] = attrs.Factory(dict)
 
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
-        """Apply a reload, and discard all cached authorizer decisions. `changed` maps realms to their changed roles."""
+        """Recheck open sessions after a configuration reload, and discard all cached authorizer decisions.
+
+        Sessions lose what is now forbidden, or end if their realm, role or principal is gone. `changed` maps realms to
+        their changed roles.
+        """
         for session in self._sessions.values():
             if isinstance(session.permissions, Authorization):
                 session.permissions.purge()
@@ -72,7 +76,11 @@ class PolicyReload:
         self._start()
 
     def arrive(self, realm: Realm, session: Session, resume: Callable[[], None]) -> None:
-        """Recheck a migrated session and its queue, then call `resume`. End the session if it is no longer allowed."""
+        """Check a session from another node against this node's configuration, then call `resume`.
+
+        Forbidden messages are removed from its queue first. If its realm, role or principal is not valid here, the
+        session ends right after `resume`.
+        """
         end = self._update_permissions(realm, session) or self._check_principal(session)
         recall(session, realm.dealer.callees, unregistered=False)
         resume()
@@ -88,7 +96,10 @@ class PolicyReload:
         self._start()
 
     def _check_principal(self, session: Session) -> Ending | None:
-        """If the session's principal has changed, strip the session of its permissions and return why it must end."""
+        """Return None if the configuration still accepts the session's login.
+
+        Otherwise remove all of the session's permissions, and return the reason with which the caller must end it.
+        """
         if self._revalidation.is_valid(session):
             return None
         session.permissions = _NO_PERMISSIONS

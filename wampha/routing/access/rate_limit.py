@@ -49,7 +49,7 @@ class RateLimiter:
         self._due -= self._interval
 
     def release(self) -> None:
-        """Resume a paused connection. Called when the limit is replaced or the session ends."""
+        """Continue reading from the client if this limiter paused it. Called when the limiter is discarded."""
         if self._timer is not None:
             self._timer.cancel()
             self._unblock()

@@ -13,10 +13,12 @@ from wampha.routing.sessions.session import Session
 
 
 def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
-    """Remove the forbidden messages from the session's queues. Return the number of messages examined.
+    """Remove the queued EVENTs and INVOCATIONs that the session may no longer receive.
 
-    A recalled call goes to another callee, or its caller gets an error. `unregistered`: also recall the calls of
-    registrations that the session no longer has. Otherwise a callee that sent UNREGISTER may finish them.
+    Return the number of messages examined. A removed call goes to another callee, or its caller gets an error.
+
+    With `unregistered`, also remove the calls of registrations that the session no longer has. Otherwise a callee that
+    sent UNREGISTER may finish them.
     """
     examined = 0
     recalled: set[tuple[int, int]] = set()  # (request, registration)

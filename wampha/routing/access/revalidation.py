@@ -36,7 +36,7 @@ class Revalidation:
         self._checked: dict[ListenerAuth, int] = {}  # the edition of each at the last call of `changed`
 
     def changed(self) -> Collection[ListenerAuth]:
-        """Return the listeners whose methods were replaced since the last call."""
+        """Return the listeners and paths whose authentication settings have changed since the last call."""
         editions = {listener_auth: listener_auth.edition for listener_auth in self._listener_auths}
         changed = {auth for auth, edition in editions.items() if self._checked.get(auth, 1) != edition}
         self._checked = editions
@@ -61,7 +61,9 @@ def check_resume(session: Session, listener_auth: ListenerAuth) -> None:
 def readmit(
     grant: Grant, realm: str, token: str, sent: Evidence | None, listener_auth: ListenerAuth
 ) -> tuple[Grant, ListenerAuth | None]:
-    """Recheck the login of a session from another node. Return its grant and listener, or raise SessionRefused.
+    """Check that this listener would accept the login of a session that comes from another node.
+
+    Return the session's grant, and the listener settings for later checks. Raise SessionRefused otherwise.
 
     `sent` ties the resume token to the original login. An older node sends none; then nothing is checked.
     """
@@ -82,12 +84,19 @@ def authenticator_digest(session: Session) -> bytes:
 
 
 def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> bool:
-    """Return True if this listener has the grant's method, and the same principal or an authenticator (not called)."""
+    """Return True if this listener would still accept the login that produced `grant`.
+
+    The listener must offer the same method, and either have the same principal with unchanged settings or use an
+    authenticator. This never calls the authenticator.
+    """
     proved = grant.proved
     return proved is None or listener_auth.matching_digest(proved, realm, matches_digest(proved.standing)) is not None
 
 
 def evidence_of(grant: Grant, token: str) -> Evidence | None:
-    """Return what another node needs to recheck the login: method, name and an HMAC. None if it is never rechecked."""
+    """Return the data with which another node can check the session's login: method, name and an HMAC.
+
+    Return None for a login that is never checked again.
+    """
     proved = grant.proved
     return None if proved is None else Evidence(proved.method, proved.name, evidence(token, proved.standing))

@@ -19,7 +19,7 @@ class Unconnected(Client):
 
     @property
     def group(self) -> None:
-        """Always None: this client has no subscriptions, so no events are serialized for it."""
+        """Always None: this client subscribes to nothing, so it needs no key for sharing serialized events."""
 
     def send_frames(self, frames: list[bytes]) -> None:
         pass

@@ -15,7 +15,7 @@ PURGE: Final = "wampha.authorizer.purge"
 
 
 class Forget(Question, frozen=True, tag="Forget"):
-    """Asks a node to clear the cached decisions for a realm's sessions, or only for those with `authid`."""
+    """Asks a node to clear cached authorizer decisions: of all sessions in a realm, or of those with `authid`."""
 
     realm: str
     authid: str | None
@@ -35,7 +35,10 @@ class AuthorizerApi:
         realm.procedures.add(PURGE, lambda call: self._purge(realm, call), changes=True)
 
     def _purge(self, realm: Realm, call: MetaCall) -> None:
-        """Clear the realm's cached decisions on all nodes, for one authid if given. Answer with the session count."""
+        """Clear the realm's cached authorizer decisions on all nodes, only for one authid if the call names it.
+
+        Answer with the number of sessions whose cache was cleared.
+        """
         authid = call.optional(0, "authid", str, "a string")
         revoke = call.optional(1, "revoke", bool, "true or false") is True
 

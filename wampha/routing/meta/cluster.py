@@ -133,5 +133,5 @@ def _merge_workers(node: str, workers: Mapping[str, dict[str, Any]]) -> dict[str
 
 
 def _hex(owner: Owner) -> str:
-    """Return the incarnation as a hex string, since it is too large for a JavaScript number."""
+    """Return the id of a node's run (its incarnation) in hex, since it is too large for a JavaScript number."""
     return f"{owner.incarnation:016x}"

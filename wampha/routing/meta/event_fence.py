@@ -35,7 +35,11 @@ class EventFence:
         self._awaited: Owner | None = None  # the node that the timer waits for; other marks leave it running
 
     def holds(self, change: Change) -> bool:
-        """Return True if a remote session's leave or testaments must wait for its last events. Then start a timeout."""
+        """Return True if the `on_leave` event or testaments of another node's session must not be published yet.
+
+        They wait until the last events that the session published have arrived here. The first such wait starts a
+        timeout.
+        """
         if not isinstance(change, SessionLeft | TestamentsDue) or not change.report:
             return False
         owner = change.member.owner
@@ -48,7 +52,10 @@ class EventFence:
         return True
 
     def on_mark(self, owner: Owner, number: int) -> None:
-        """Note that the events `owner` sent before its session update batch `number` are here. Resume meta events."""
+        """Record a marker from node `owner`, and publish the meta events that waited for it.
+
+        The marker proves that all events have arrived that the node sent before its batch `number` of session updates.
+        """
         self._marks[owner] = max(number, self._marks.get(owner, 0))
         if owner == self._awaited:
             self._cancel_timer()
@@ -64,7 +71,10 @@ class EventFence:
         self._cancel_timer()
 
     def _give_up(self, owner: Owner) -> None:
-        """Stop waiting for the events of all the node's ended sessions. On a broken link, timeouts would pile up."""
+        """Publish the delayed meta events of all sessions that ended on node `owner`, since its marker timed out.
+
+        One timeout covers all of them. Otherwise the timeouts would add up on a broken link.
+        """
         self._counters.add("marks_missed")
         self.on_mark(owner, self._ledger.tables.session_table.reported(owner).number)
 

@@ -100,7 +100,10 @@ class HistoryApi:
         self._counters: Final = ports.counters
 
     def get_events(self, call: MetaCall) -> None:
-        """Answer with the history events of a subscription that the caller may see. Set `more` if a limit cut them."""
+        """Answer with a subscription's past events, leaving out those that the caller may not see.
+
+        The result has the keyword `more` if the router's size limits for one answer left events out.
+        """
         route = self._route(call.id(0, "subscription"))
         call.caller.permissions.require_pattern("subscribe", route.match, route.topic)
         if not self._retention.has_history_of(route.match, route.topic):
@@ -161,7 +164,7 @@ class HistoryApi:
 
 
 def _selected(call: MetaCall, events: list[StoredEvent]) -> list[StoredEvent]:
-    """Return the events that pass the call's publication, time and topic filters."""
+    """Return the events that match the filter arguments of `get_events`: publication id range, times and topic."""
     first, end = 0, len(events)
     for name, narrow in _PUBLICATIONS.items():
         publication = call.kwargs.get(name)

@@ -33,7 +33,7 @@ class MetaCall:
     __slots__ = ("_calls", "_counters", "_pending", "_read_index", "args", "kwargs", "missing")
 
     def __init__(self, calls: Calls, counters: Counters, read_index: ReadIndex, pending: PendingCall) -> None:
-        """Raises WampError if the payload is passthru, encrypted or undecodable."""
+        """Decode the call's arguments. Raises WampError if the payload is passthru, encrypted or undecodable."""
         self._calls: Final = calls
         self._counters: Final = counters
         self._read_index: Final = read_index
@@ -74,7 +74,8 @@ class MetaCall:
     def read(self, handler: Handler, *, anyway: bool = False) -> None:
         """Run the handler once this node's tables show every change that any node has acknowledged to a client.
 
-        If a node does not respond in time, run it all the same. Skip it if the call has ended, unless `anyway` is set.
+        If a node does not respond in time, run the handler without its changes. If the call has ended meanwhile, run
+        the handler only with `anyway`.
         """
 
         def may_read(missing: tuple[str, ...]) -> None:
@@ -110,7 +111,10 @@ class MetaCall:
         self.answer(*args, **self._partial_kwargs())
 
     def refuse(self, error: WampError) -> None:
-        """End the call with an ERROR, unless it has already ended. The keywords name nodes that gave no answer."""
+        """End the call with an ERROR, unless it has already ended.
+
+        If some nodes gave no answer, the ERROR gets the keyword arguments `partial` and `missing`, which names them.
+        """
         if not self.ended:
             self._counters.add("meta_calls_refused")
             error.kwargs.update(self._partial_kwargs())
@@ -176,10 +180,10 @@ class Procedures:
         self._procedures: Final[dict[str, _Procedure]] = {}
 
     def add(self, procedure: str, handler: Handler, *, changes: bool = False, reads: bool = False) -> None:
-        """Register a handler.
+        """Register the handler of one of the router's own procedures.
 
-        If it `changes` something, callers need an explicit permission for it, and the call is audited. If it `reads`
-        the tables, it runs once they show everything acknowledged to clients before the CALL.
+        With `changes`, callers need an explicit permission for the procedure, and each call goes to the audit log. With
+        `reads`, the handler waits until this node's tables show everything acknowledged to clients before the CALL.
         """
         assert is_reserved(procedure) and procedure not in self._procedures, (
             f"{procedure!r} must be reserved and not yet registered"

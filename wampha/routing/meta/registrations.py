@@ -60,7 +60,7 @@ class RegistrationApi:
         add("wamp.registration.remove_callee", self.remove_callee, changes=True)
 
     def list_all(self, call: MetaCall) -> None:
-        """Answer with the ids of all registrations by match policy."""
+        """Answer with the ids of the realm's registrations on all nodes, grouped by match policy."""
         rows = self._ledger.tables.registrations.get(call.caller.realm)
         call.answer(ids_by_match(rows, self._limits.meta_list_max))
 
@@ -121,7 +121,10 @@ class RegistrationApi:
     # ---- events: each node publishes them to its own clients when it applies the entry
 
     def registered(self, change: RegistrationAdded) -> None:
-        """Publish `on_register`, after `on_create` for the first callee. A migrating session causes no event."""
+        """Publish `on_register` for a new callee, preceded by `on_create` if it is the registration's first.
+
+        A callee that only migrates between nodes causes no event.
+        """
         if change.moved:
             return
         registration, session = change.registration, change.session
@@ -131,7 +134,10 @@ class RegistrationApi:
         self._publish(change, ON_REGISTER, change.added, session, registration)
 
     def unregistered(self, change: RegistrationRemoved) -> None:
-        """Publish `on_unregister`, then `on_delete` for the last callee. A migrating session causes no event."""
+        """Publish `on_unregister` for a removed callee, followed by `on_delete` if it was the registration's last.
+
+        A callee that only migrates between nodes causes no event.
+        """
         if change.reason == MOVED:
             return
         registration, session = change.registration, change.session

@@ -162,7 +162,10 @@ class SessionApi:
 
 
 def _number(member: SessionRow) -> int:
-    """Return the seed for a join's or leave's publication id. It differs if the session rejoins at another node."""
+    """Return the number from which all nodes derive the publication id of a session's `on_join` or `on_leave`.
+
+    It includes the session's node, so the id differs if the session joins again at another node.
+    """
     return (member.owner.incarnation << 64) + member.id
 
 

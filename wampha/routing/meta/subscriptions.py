@@ -115,7 +115,7 @@ class SubscriptionApi:
     def _ask_homes(
         self, call: MetaCall, kind: type[Subscribers | CountSubscribers], combine: Callable[[Iterable[Any]], Any]
     ) -> None:
-        """Ask the nodes that have the subscription, and answer with `combine` of their results."""
+        """Ask each node that has subscribers for their ids or count, and answer with `combine` of the results."""
         route = self._requested(call)
 
         def on_answers(result: QueryResult) -> None:
@@ -128,7 +128,7 @@ class SubscriptionApi:
         self._cluster_queries.ask(kind(call.caller.realm, route.id), on_answers, nodes=route.owners)
 
     def _answer_unless_gone(self, found: Any, call: MetaCall) -> None:
-        """Answer with the empty `found`, or raise NoSuchSubscription if the subscription was removed meanwhile."""
+        """Answer with `found`, an empty list or 0. Raise NoSuchSubscription if the subscription is gone by now."""
         self._requested(call)
         call.answer(found)
 
@@ -142,7 +142,8 @@ class SubscriptionApi:
             if any(result.answers.values()):
                 call.answer()
             elif result.partial:
-                call.refuse(Unavailable(f"Not every node has answered: {', '.join(nodes_in(result.missing))}."))
+                missing = ", ".join(nodes_in(result.missing))
+                call.refuse(Unavailable(f"Cannot confirm the removal; these nodes did not answer: {missing}."))
             else:
                 call.refuse(NoSuchSession(f"Session {session} does not have subscription {route.id}."))
 
@@ -178,7 +179,7 @@ class SubscriptionApi:
     # ---- events: each node publishes them to its own clients when it applies the entry
 
     def route_added(self, change: RouteAdded) -> None:
-        """Publish `on_create` if the subscription is new. A further node with subscribers causes no event."""
+        """Publish `on_create` if a node's first subscriber of a topic is also the first in the whole cluster."""
         if change.created is not None:
             details = _details(change.subscription, change.created, change.topic, change.match)
             self._publish(change, ON_CREATE, change.subscription, change.session, details)
@@ -194,7 +195,7 @@ class SubscriptionApi:
             self._publish(change, ON_DELETE, change.subscription, change.session, change.subscription)
 
     def subscriber_changed(self, change: SubscriberChanged) -> None:
-        """Publish `on_subscribe` or `on_unsubscribe` for a change that a session's home node reported."""
+        """Publish `on_subscribe` or `on_unsubscribe` to local subscribers, for a session on any node."""
         topic = ON_SUBSCRIBE if change.begins else ON_UNSUBSCRIBE
         realm = self._realms.get(change.realm)
         publish_here(realm, topic, change.number, (change.session, change.subscription))

@@ -131,9 +131,10 @@ class TestamentApi:
 
 
 def _cbor_item(call: MetaCall, position: int, name: str, value: list[Any] | dict[str, Any]) -> bytes:
-    """Return the argument `value` as a CBOR caller encoded it. Decoding has changed its dates, sets and map keys.
+    """Return the `args` or `kwargs` argument of `add_testament` in the caller's original CBOR bytes.
 
-    Encode `value` again if the original is not valid as args or kwargs: it has a tag, or a name that is not a string.
+    `value` is the decoded argument, but decoding has changed its dates, sets and map keys. Encode `value` only if the
+    original is not valid as args or kwargs: it has a tag, or a name that is not a string.
     """
     if not value or (isinstance(value, dict) and any(type(key) is not str for key in value)):
         return dump(Family.CBOR, value)

@@ -56,7 +56,7 @@ _META_EVENTS_MAX: Final = 200  # changes published per event-loop iteration; abo
 
 
 class _Barrier(NamedTuple):
-    """An entry in the queue of changes. Its callback runs when the changes before it are published."""
+    """A marker in the queue of meta events. Its callback runs once all events ahead of it are published."""
 
     callback: Callable[[], None]
 
@@ -165,11 +165,17 @@ class MetaApis:
         at_once = False
 
     def marked(self, source: Owner, number: int) -> None:
-        """Record that all events that node `source` sent before its batch `number` of session updates have arrived."""
+        """Record that all events that node `source` sent before its batch `number` of session updates have arrived.
+
+        The `on_leave` events and testaments of that batch may then be published.
+        """
         self._event_fence.on_mark(source, number)
 
     def installed(self) -> None:
-        """Publish `wampha.meta.on_gap` where a snapshot may have skipped subscription or registration meta events."""
+        """Publish `wampha.meta.on_gap`, because a snapshot replaced log entries whose meta events are now lost.
+
+        Only realms in which a local session subscribes to subscription or registration meta events get it.
+        """
         for name, realm in self._realms.by_name.items():
             if any(realm.subscriptions.has_subscribers(*topics) for topics in _TOPICS.values()):
                 self._realms.announce(ON_GAP, [], realm=name)

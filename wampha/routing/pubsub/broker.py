@@ -81,7 +81,10 @@ class LatePublications:
             self._event_store_writer.keep(to_store, partial(self._on_stored, publication))
 
     def _on_stored(self, publication: Publication, index: int | None) -> None:
-        """Mark a publication as stored at log `index` (None: refused), and send the queued ones that are ready."""
+        """Record that a publication is stored at log `index`, or (None) that the store was full.
+
+        Then send or refuse, in order, the publisher's queued publications that no longer have to wait.
+        """
         publication.ready = True
         publication.refused = index is None
         publication.index = index or 0
@@ -97,7 +100,10 @@ class LatePublications:
             self._outbox.unblock(self._ledger.owner)
 
     def _refuse(self, publication: Publication) -> None:
-        """Drop a publication undelivered, as the retained events are full. Send ERROR if `acknowledge` is set."""
+        """Drop a publication undelivered, because the realm has no room for another retained event.
+
+        The publisher gets ERROR if it set `acknowledge`.
+        """
         self._counters.add("events_not_kept")
         publish = publication.publish
         if publish.options.get("acknowledge") is not True:
@@ -171,7 +177,10 @@ class Broker:
                 self._outbox.forward(owner, forward)
 
     def send_late(self, late: Publication) -> None:
-        """Acknowledge, deliver and forward a publication from `LatePublications`. Mirrors the end of `publish`."""
+        """Acknowledge, deliver and forward a publication that may have waited for an event to be stored.
+
+        This repeats the last steps of `publish`.
+        """
         publisher, publish, details = late.publisher, late.publish, late.details
         topic, options, payload = publish.topic, publish.options, publish.payload
         if options.get("acknowledge") is True:
@@ -192,7 +201,7 @@ class Broker:
         return publisher in self._queues
 
     def reset(self) -> None:
-        """Drop the queued publications, since the incarnation is dead."""
+        """Drop the publications that wait for storage. Called when the cluster has declared this node dead."""
         self._queues.clear()
 
     @property
@@ -261,8 +270,8 @@ class Broker:
     ) -> Iterable[Owner]:
         """Deliver an event to local subscribers. Return the other nodes that have subscribers, each once.
 
-        `retained` is the log index that retains the event, or 0. A session that got its retained events at that index
-        or later is skipped, as it already has this event or a newer one.
+        `retained` is the log index at which the event was stored as a retained event, or 0. A session that got its
+        retained events at that index or later is skipped, as it already has this event or a newer one.
         """
         routes = self._ledger.tables.routes.get(self._realm)
         if routes is None:

@@ -46,7 +46,8 @@ class EventStoreWriter(LogWriter[_Write]):
     def keep(self, request: StoreRequest, callback: OnStored) -> None:
         """Store an event or clear retained events. Call `callback` when all serving nodes have applied that.
 
-        `callback` may run before this returns. It never runs if this incarnation ends first.
+        `callback` gets the log index, or None if the realm's store is full. It may run before this returns, and never
+        runs if this node stops or is declared dead first.
         """
         self._waiting.append(_Write(request, callback))
         self._waiting_bytes += _weight(request)
@@ -117,7 +118,7 @@ class EventStoreWriter(LogWriter[_Write]):
             self.notify_confirmed()
 
     def reset(self) -> None:
-        """Drop all pending writes without calling their callbacks, since the incarnation is dead."""
+        """Drop all pending writes without their callbacks. Called when the cluster has declared this node dead."""
         super().reset()
         self._applied.clear()
         self._waiting_bytes = 0

@@ -1,7 +1,8 @@
-"""Add and remove the routes of a standalone node, without the reconciler.
+"""Add and remove the routes of a standalone node directly, without the reconciler (`Rows`).
 
-A standalone ledger applies each command at once and loses none, and no other node must learn of it. So a route is
-confirmed as soon as it is in the table (protocol rule 22). The reconciler would add half to the cost of SUBSCRIBE.
+A *route* is the table row that says that a node has subscribers for a topic. A standalone ledger applies each command
+at once and loses none, and there is no other node to wait for. So a route is confirmed as soon as it is in the table
+(protocol rule 22). The reconciler would make SUBSCRIBE about 50 % more expensive.
 
 `Rows` does not know these routes. `Subscriptions.on_clustered` passes them on if the node becomes a cluster member.
 """
@@ -16,16 +17,22 @@ from wampha.state.commands import AddRoute, RemoveRoute
 
 
 class StandaloneLedger(Ledger, Protocol):
-    """The ledger if `Ports.standalone` is set. Its route commands need no number, since they stay in order."""
+    """The ledger of a standalone node (`Ports.standalone`), which adds and removes routes synchronously.
+
+    These commands need no sequence number, since nothing can reorder them.
+    """
 
     def add_route(self, add: AddRoute) -> int:
-        """Apply the command, and return the subscription id. Return 0 if the node no longer serves."""
+        """Record at once that this node has subscribers for a topic, and return the subscription id.
+
+        Return 0 if the node no longer serves clients.
+        """
 
     def remove_route(self, remove: RemoveRoute) -> None: ...
 
 
 class LocalRoutes:
-    """The methods of `Rows` that `Subscriptions` uses for routes."""
+    """A faster replacement for `Rows` on a standalone node: it writes subscribed topics straight to the table."""
 
     def __init__(self, ports: Ports, rows: Rows) -> None:
         self._ledger: Final = cast(StandaloneLedger, ports.ledger)
@@ -35,19 +42,22 @@ class LocalRoutes:
         rows.ignore_routes()
 
     def want(self, key: RowKey, _: Want, watcher: Watcher, session: int) -> None:
-        """Add the route unless it exists, and call `watcher.confirmed`."""
+        """Add the topic to the route table unless it is there, and pass its subscription id to `watcher.confirmed`.
+
+        The watcher is not called if the node no longer serves clients.
+        """
         self._counts["proposals"] += 1
         add = AddRoute(self._ledger.owner, 0, key.realm, key.match, key.uri, session, self._clock.wall_ms())
         if route_id := self._ledger.add_route(add):
             watcher.confirmed(route_id)
 
     def withdraw(self, key: RowKey, session: int) -> None:
-        """Remove the route, and run the reads that wait for its removal."""
+        """Remove the topic from the route table, and run the `Rows.after_removals` callbacks that waited for that."""
         self._counts["proposals"] += 1
         self._ledger.remove_route(RemoveRoute(self._ledger.owner, 0, key.realm, key.match, key.uri, session))
         self._rows.removal_done(key)
 
     def confirmed_id(self, key: RowKey) -> int:
-        """Return the route's id, or 0 if there is no such route."""
+        """Return the subscription id of the topic or pattern `key`, or 0 if the route table lacks it."""
         route = self._ledger.tables.route(key.realm, key.match, key.uri)
         return 0 if route is None else route.id

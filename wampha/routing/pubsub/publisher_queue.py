@@ -54,7 +54,10 @@ class PublisherQueue:
             yield first
 
     def is_full(self) -> bool:
-        """Return True if the publisher must wait. The queue then counts as full until `has_drained` returns True."""
+        """Return True if the queue has exceeded its byte limit, so that the publisher must wait.
+
+        The result then stays True until `has_drained` has returned True.
+        """
         self._full = self._full or self._bytes > _WAITING_BYTES_MAX
         return self._full
 

@@ -100,9 +100,10 @@ class Retention:
         return Clear(self._realm, EXACT, event.topic) if retain and not lists else None
 
     def _may_store_large(self, event: KeptEvent, *, retain: bool) -> bool:
-        """Return True if an event above `kept_event_bytes_max` can be stored, because no replicated log carries it.
+        """Return True if an event above `kept_event_bytes_max` may be stored anyway.
 
-        An operator who lowered that limit wants it to apply. A standalone node's tables are always current.
+        Only a standalone node allows that, since it replicates nothing, and only if the operator has not lowered the
+        limit. A retained event must also fit the realm's limits, which the standalone node's tables show exactly.
         """
         limits, size = self._limits, weight(event)
         is_lowered = limits.kept_event_bytes_max < _DEFAULT_EVENT_BYTES
@@ -140,9 +141,10 @@ class Retention:
             yield Event(subscription, kept.event.publication, details, payload)
 
     def _newest(self, session: Session, archive: Archive, match: str, pattern: str) -> list[StoredEvent]:
-        """Return each matching topic's retained event for the session, oldest first.
+        """Return the newest retained event that the session may see for each matching topic, oldest first.
 
-        Above `retained_events_sent_max`, return only the newest, and stop searching early.
+        If there are more than `retained_events_sent_max`, return only that many of the newest, and stop searching
+        early.
         """
         topics, count_max = archive.topics(match, pattern), self._limits.retained_events_sent_max
         found: list[tuple[tuple[int, int], StoredEvent]] = []  # a heap with the oldest event first
@@ -182,7 +184,7 @@ def lists_of(event: KeptEvent) -> Options | None:
 
 
 def details_of(event: KeptEvent) -> dict[str, Any]:
-    """Return the stored EVENT details that all subscriptions share."""
+    """Return a stored event's EVENT.Details, without those that depend on the subscription, such as `topic`."""
     details: dict[str, Any] = _unpack(event.details) if event.details else dict(NO_OPTIONS)
     return details
 

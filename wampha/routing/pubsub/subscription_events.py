@@ -30,12 +30,18 @@ class SubscriptionEvents:
     _session_updates: SessionUpdates
 
     def gained(self, session: int, subscription: int, topic: str) -> None:
-        """Queue a log update for `on_subscribe`, if `has_listeners`. The cluster must already know the subscription."""
+        """Report a new subscriber through the log, so that all nodes publish `on_subscribe`.
+
+        Do nothing unless `has_listeners`. The cluster must already know the subscription.
+        """
         if self._realm in self._ledger.tables.watched:
             self._report(session, subscription, topic, begins=True)
 
     def lost(self, session: int, subscription: int, topic: str) -> None:
-        """Queue a log update for `on_unsubscribe`, if `has_listeners`. Call this before removing the node's route."""
+        """Report through the log that a subscriber has left, so that all nodes publish `on_unsubscribe`.
+
+        Do nothing unless `has_listeners`. Call this before removing the node's route for the topic.
+        """
         if self._realm in self._ledger.tables.watched:
             self._report(session, subscription, topic, begins=False)
 

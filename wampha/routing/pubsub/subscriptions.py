@@ -35,10 +35,10 @@ class MetaEvents(Protocol):
     """The publisher of meta events. It publishes an event some time after the change, through the log."""
 
     def matches(self, match: str, topic: str) -> bool:
-        """Return True if a subscription to this topic or pattern receives such events."""
+        """Return True if this topic or pattern matches a session, subscription or registration meta topic."""
 
     def after_earlier_events(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once this node has published the events of all changes so far, possibly at once."""
+        """Call `callback` once this node has published the meta events of all changes so far, possibly at once."""
 
 
 class PendingSubscribe(PendingRequest):
@@ -61,7 +61,10 @@ def _held(requests: Iterable[PendingRequest]) -> Iterator[PendingSubscribe]:
 
 
 class Subscription:
-    """This node's subscribers for one topic and match policy. `Rows` notifies it when the cluster knows its route."""
+    """This node's subscribers for one topic and match policy.
+
+    `Rows` calls `confirmed` once all serving nodes know that they must forward the topic's events to this node.
+    """
 
     __slots__ = ("_subscriptions", "id", "key", "leaving", "members", "receivers", "retained_indexes", "waiting")
 
@@ -100,14 +103,17 @@ class Subscription:
         raise AssertionError("a route is never revoked")
 
     def withdraw(self, pending_request: PendingRequest) -> None:
-        """Remove a pending request, and drop the subscription if it is now unused."""
+        """Remove a pending SUBSCRIBE. Drop the subscription if no subscriber or other request is left."""
         self.waiting = [request for request in self.waiting if request is not pending_request]
         if self.retained_indexes and pending_request.session not in self.members:
             self.retained_indexes.pop(pending_request.session, None)
         self._subscriptions.drop_if_unused(self, pending_request.session.id)
 
     def receiving(self, topic: str) -> tuple[Session, ...]:
-        """Return the subscribers that may receive an event on the topic. Only filtered patterns check permissions."""
+        """Return the local subscribers that may receive an event on the topic.
+
+        Permissions are checked only for a pattern in a realm with `pattern_subscriptions: filtered`.
+        """
         members = tuple(self.members)
         if self.key.match != EXACT and self._subscriptions.filtered:
             allowed = {each for each in {session.permissions for session in members} if each.may_receive(topic)}
@@ -159,7 +165,10 @@ class Subscriptions:
         self._withdrawing: Final[Counter[RowKey]] = Counter()
 
     def on_clustered(self) -> None:
-        """Pass the routes to the reconciler, because this standalone node has become a cluster member."""
+        """Switch from direct table writes to replicated ones, because this standalone node is now in a cluster.
+
+        The reconciler (`Rows`) takes over the routes of all existing subscriptions.
+        """
         self._routes, self._retention.standalone = self._rows, False
         for key, subscription in self._subscriptions.items():
             self._rows.want(key, SUBSCRIBERS, subscription)
@@ -208,9 +217,10 @@ class Subscriptions:
             self._meta_events.after_earlier_events(partial(self._release, request))
 
     def _release(self, request: PendingSubscribe) -> None:
-        """Resume a session's SUBSCRIBEs that waited for earlier meta events, if `request` is its last one.
+        """Continue a session's SUBSCRIBEs to meta topics, which waited until older meta events were published.
 
-        They complete together, so that a client that asks for `on_join` and `on_leave` at once misses no `on_leave`.
+        Do nothing while the session has a later such request than `request`. They complete together, so that a client
+        that asks for `on_join` and `on_leave` at once misses no `on_leave`.
         """
         session = request.session
         if request.open and next(_held(reversed(session.pending_requests)), None) is not request:
@@ -253,7 +263,10 @@ class Subscriptions:
             self._add_subscriber(request.session, subscription, retained=request.retained, moves=request.moves)
 
     def _check_limits(self, session: Session, key: RowKey, *, is_new: bool) -> None:
-        """Raise Unavailable at the session's limit, or at the realm's for a new topic. Pending topics count too."""
+        """Raise Unavailable if the session has too many subscriptions, or a new topic exceeds the realm's limit.
+
+        Requests that still wait for the cluster count too.
+        """
         if len(session.subscriptions) + len(session.pending_requests) >= session.bounds.subscriptions:
             self._counters.add("session_bounds_reached")
             raise Unavailable(f"This session has reached its limit of {session.bounds.subscriptions} subscriptions.")
@@ -337,7 +350,10 @@ class Subscriptions:
             self._rows.removal_done(session_id)
 
     def reset(self) -> None:
-        """Forget all subscriptions without reporting them, since the incarnation is dead (protocol rule 4)."""
+        """Forget all local subscriptions without notifying sessions or other nodes.
+
+        Called when the cluster has declared this node dead (protocol rule 4).
+        """
         self._subscriptions.clear()
         self.by_id.clear()
         self._withdrawing.clear()

@@ -57,7 +57,10 @@ class FlushBarrier:
         cluster_queries.answer(Passed, lambda _: True, answers=bool)
 
     def wait(self, wanted: Callable[[], bool], done: Callable[[], None]) -> None:
-        """Call `done` once all that other nodes sent so far has arrived. Never call it if `wanted()` becomes False."""
+        """Call `done` once every message that other nodes have sent to this node so far has arrived.
+
+        Give up without calling `done` if `wanted()` returns False meanwhile.
+        """
         self._ask(tuple(self._ledger.tables.up), wanted, done)
 
     def _ask(self, nodes: tuple[Owner, ...], wanted: Callable[[], bool], done: Callable[[], None]) -> None:
@@ -118,7 +121,7 @@ class Coordinator(ResumableEnder, Protocol):
 
 
 class HandOffs:
-    """Releases sessions to other nodes, and remembers where they went."""
+    """Hands this node's resumable sessions over to the nodes where their clients reconnect, and remembers where."""
 
     def __init__(
         self,
@@ -163,7 +166,7 @@ class HandOffs:
         self._moved.pop(session, None)
 
     def clear(self) -> None:
-        """Forget all unfinished migrations, because this incarnation ends."""
+        """Forget all unfinished migrations from this node, because it stops or was declared dead."""
         for hand_off in list(self._hand_offs.values()):
             self._forget(hand_off)
 
@@ -253,7 +256,11 @@ class HandOffs:
         return None
 
     def _wait_for_all(self, hand_off: _HandOff) -> None:
-        """Remove the session once its publications are sent and other nodes' messages for it have arrived (P3)."""
+        """Remove a migrating session from this node, but wait first so that no message is lost or reordered (P3).
+
+        Its own publications must be stored and sent, and the messages that other nodes sent here for it must have
+        arrived.
+        """
         session = hand_off.resumption.session
         if self._find(session.id) is not hand_off:
             return
@@ -281,7 +288,11 @@ class HandOffs:
         hand_off.timer = StallTolerantTimer(self._clock, _SILENCE_S, self._give_up, hand_off)
 
     def _give_up(self, hand_off: _HandOff) -> None:
-        """End a migration. A session that is still here stays detached, or ends if it has lost a registration."""
+        """Forget an outgoing migration, because the new node has finished it, abandoned it or fallen silent.
+
+        A session that has not left yet can be resumed here again. It ends instead if it has already lost a
+        registration.
+        """
         stage, resumption = hand_off.stage, hand_off.resumption
         self._forget(hand_off)
         session = resumption.session
@@ -296,7 +307,7 @@ class HandOffs:
             self._coordinator.end(session, LOST_IN_MIGRATION)
 
     def _end_if_lost(self, session: int, home: Owner) -> None:
-        """Report the session's end if the replicated table still places it here, so the new node never took it over."""
+        """End a session in the cluster's table if it left this node, but its new node never reported its arrival."""
         table = self._ledger.tables.session_table
         listed = session in table.owned(home) or session in table.killed(home)
         if listed and home == self._ledger.owner and session not in self._sessions:

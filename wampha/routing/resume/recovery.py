@@ -78,13 +78,16 @@ class Recoveries:
         session_updates.kill_lost = self._kill
 
     def node_gone(self, owner: Owner) -> None:
-        """Start the grace period for the sessions of a dead incarnation, unless it has started already."""
+        """Start the grace period in which a dead node's sessions can be resumed, unless it has started already."""
         if owner not in self._deaths and len(self._deaths) >= DEAD_MAX:
             del self._deaths[next(iter(self._deaths))]
         self._deaths.setdefault(owner, self._clock.now())
 
     def can_recover(self, hello: Any, rules: ResumptionRules) -> bool:
-        """Return True if HELLO's token fits a dead node's session, within the grace period and without a logout."""
+        """Return True if HELLO has the valid resume token of a session whose node has died.
+
+        The grace period must still run, and the session's login cookie must not be logged out.
+        """
         lost = self._ledger.tables.session_table.locks.lost(hello.realm, hello.resume_session)
         if lost is None or not hmac.compare_digest(lost.digest, digest_of(hello.resume_token)):
             return False
@@ -97,7 +100,10 @@ class Recoveries:
         return self._clock.now() - self._deaths[lost.owner] <= rules.grace_s
 
     def begin(self, connection: Connection, hello: Any, realm: Realm) -> None:
-        """Ask the cluster to move the session here, then resume or refuse it. Raises SessionRefused if not allowed."""
+        """Ask the cluster to assign a dead node's session to this node. Then resume it, or refuse the client.
+
+        Raises SessionRefused at once if this listener or realm does not accept the session's login.
+        """
         lost = self._ledger.tables.session_table.locks.lost(hello.realm, hello.resume_session)
         assert lost is not None, "`can_recover` has just found the record"
         recovery = Recovery(connection, hello, realm, lost)
@@ -115,7 +121,11 @@ class Recoveries:
         return grant, listener_auth, self._authentication.permissions(realm, lost.id, grant, connection.client)
 
     def _kill(self, change: SessionsMatched, callback: OnMatched) -> None:
-        """Remove the dead nodes' sessions that this node's Kill matched. `callback` gets the ids of all it ended."""
+        """Complete a kill request of this node that also matched resumable sessions of dead nodes.
+
+        Remove their records, so that they cannot be resumed. `callback` gets the ids of all killed sessions, live ones
+        included, or None if the outcome is unknown.
+        """
         assert change.kill is not None, "only a Kill matches lost sessions"
         realm = self._realms.get(change.kill.realm)
         rules = None if realm is None else realm.resumption
@@ -130,7 +140,10 @@ class Recoveries:
         self._session_updates.report_now(last, lambda met: callback(None if met is None else ended))
 
     def _decline(self, lost: LostSession) -> None:
-        """Report the session's end to the cluster, which may have assigned it here before the recovery failed."""
+        """End a dead node's session in the cluster's table, because resuming it here has failed.
+
+        The cluster may already have assigned the session to this node.
+        """
         self._session_updates.report(End(lost.id))
 
     def _decided(self, recovery: Recovery, met: tuple[int, ...] | None) -> None:

@@ -164,7 +164,11 @@ class ResumeCoordinator:
         self._resumptions.by_session[session].proved()
 
     def lost(self, connection: Connection, session: Session, proved: bool, ending: Ending = LOST) -> None:
-        """Keep a disconnected session for resuming, or end it if too many wait. `proved`: its client got WELCOME."""
+        """Keep a session whose connection has ended for resuming, or end it if too many sessions are detached.
+
+        `proved` is True if the client is known to have its latest resume token. The previous token then becomes
+        invalid.
+        """
         resumption = self._resumptions.by_session[session]
         self._connections.pop(connection, None)
         if proved:
@@ -186,12 +190,15 @@ class ResumeCoordinator:
         return session is not None and session.resumable and len(self._ledger.tables.up) > 1
 
     def prepare_move(self, session: Session) -> None:
-        """Send a drained session no new INVOCATIONs. Calls go to other callees, or wait for the session's next node."""
+        """Stop sending new INVOCATIONs to a resumable session that a drain is about to disconnect.
+
+        New calls go to other callees if there are any. Otherwise they wait until the session resumes on another node.
+        """
         self._resumptions.by_session[session].session_outbox.postpone_invocations(after=session.invoked)
         self._realms[session.realm].dealer.callees.mark_away(session)
 
     def cancel_move(self, session: Session) -> None:
-        """Send the INVOCATIONs that `prepare_move` has postponed, if any."""
+        """Deliver INVOCATIONs to the session again, starting with those that `prepare_move` has postponed."""
         if session.resumable:
             self._resumptions.by_session[session].session_outbox.release_invocations()
 
@@ -247,10 +254,10 @@ class ResumeCoordinator:
         return ending is None
 
     def finish_first(self, resumption: Resumption) -> bool:
-        """Return True if the session cannot be resumed yet, because its old connection has unhandled input.
+        """Return True if resuming must wait, because the session's old connection still has unhandled messages.
 
-        That input may wait for a rate limit. From now on the old connection gets no messages, and it is closed when its
-        input is handled.
+        Those messages may be waiting for a rate limit. If this returns True, the router sends nothing more on the old
+        connection, and closes it once they are handled.
         """
         previous = resumption.session.connection
         if previous is None or not previous.client.has_input():
@@ -289,7 +296,7 @@ class ResumeCoordinator:
     ) -> None:
         realm = self._realms[session.realm]
         session.connection = connection
-        if session.departure is not None:  # an operator drained this node, and has taken it back
+        if session.departure is not None:  # an operator drained this node, and has ended the drain
             session.departure = None
             self.cancel_move(session)
             realm.restart_rate_limit(session)
@@ -323,7 +330,10 @@ class ResumeCoordinator:
         self._policy_reload.arrive(takeover.realm, session, resume)
 
     def on_recovered(self, recovery: Recovery, resumption: Resumption, used: Key) -> None:
-        """Make a dead node's session a local one and resume it. It keeps only its identity."""
+        """Open a dead node's session on this node and resume it.
+
+        It keeps its id and identity, but has lost its subscriptions, registrations and queued messages.
+        """
         session = resumption.session
         self._resumptions.begin(resumption, session)
         self._sessions[session.id] = session

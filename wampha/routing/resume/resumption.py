@@ -64,7 +64,10 @@ class Resumption:
     dropped: int = 0  # dropped events that the node's counter already includes
 
     def opened_by(self, digest: bytes) -> Key | None:
-        """Return the record of the valid token with this hash, or None. The caller must check `session.moving`."""
+        """Return the record of this session's resume token with this hash, or None if no valid token has it.
+
+        The caller must also check that the session is not migrating (`session.moving`).
+        """
         if self.session_outbox.ended:
             return None
         keys = [self.key] if self.session.connection or self.former is None else [self.key, self.former]
@@ -126,7 +129,7 @@ class Resumptions:
         return resumption
 
     def begin(self, resumption: Resumption, session: Session) -> None:
-        """Link the state to its session, which is now open on this node."""
+        """Attach the resume state to its session, and track it as one of this node's resumable sessions."""
         resumption.session = session
         self.by_session[session] = resumption
 
@@ -162,7 +165,9 @@ class Resumptions:
         return True
 
     def resume(self, resumption: Resumption, used: Key, node: str, *, lost: Sequence[int], node_lost: bool) -> Options:
-        """Replace the token, and return the extra WELCOME.Details. The caller then attaches the new connection.
+        """Stop the session's grace period, issue a new token, and return the WELCOME.Details for resuming.
+
+        The caller then attaches the new connection. `used` is the token that the client presented.
 
         `lost` has the registrations that the session lost in a migration. `node_lost` means that its node died, and
         that it lost all subscriptions, registrations and messages.
@@ -185,18 +190,25 @@ class Resumptions:
         resumption.session.moving = True
 
     def unfreeze(self, resumption: Resumption) -> None:
-        """Cancel the session's migration, and restart its grace period."""
+        """Cancel the session's migration to another node. It stays detached here, with a new grace period."""
         resumption.session.moving = False
         self._start_grace(resumption)
 
     def handed_over(self, resumption: Resumption) -> None:
-        """Forget a migrated session. Its outbox keeps the queued messages for the new node, except invocations."""
+        """Forget a session that has migrated to another node.
+
+        Its outbox keeps the queued messages until that node fetches them, but drops INVOCATIONs and INTERRUPTs.
+        """
         self._forget(resumption)
         del self.by_session[resumption.session]
         resumption.session_outbox.discard_invocations()
 
     def arrive(self, rules: ResumptionRules, policy: SlowPolicy, digest: bytes, sent: int) -> Resumption:
-        """Create the state of a session from another node. `sent` counts messages since its token (`digest`)."""
+        """Create the resume state for a session that comes from another node.
+
+        `digest` is the hash of the token that the client presented. `sent` is the number of messages that the old node
+        sent to the client after issuing that token.
+        """
         resumption = Resumption(self, rules)
         resumption.session_outbox = SessionOutbox(client=None, policy=policy, owner=resumption, clock=self._clock)
         resumption.former = Key(digest, -sent, 0)
@@ -240,7 +252,10 @@ class Resumptions:
     # ---- memory
 
     def held(self, resumption: Resumption) -> None:
-        """Update the totals after a queue has changed. If they exceed the node's limit, halve the largest queues."""
+        """Update the node's total of queued bytes after this session's queue has changed.
+
+        If the total exceeds `detached_bytes_max`, halve the largest queues. That drops events or ends their sessions.
+        """
         session_outbox = resumption.session_outbox
         self._counters.add("resumable_events_dropped", session_outbox.dropped - resumption.dropped)
         resumption.dropped = session_outbox.dropped
@@ -269,7 +284,11 @@ class Resumptions:
 
 
 def _gap(resumption: Resumption, used: Key, lost: Sequence[int]) -> Options:
-    """Build `x_gap`: counts of sent, dropped and queued messages; open calls and invocations; lost registrations."""
+    """Build `x_gap` for WELCOME, from which a resuming client learns what it may have missed.
+
+    It counts the messages sent and dropped since the client's token was issued, and those still queued. It also lists
+    the ids of pending calls, unanswered invocations and lost registrations.
+    """
     session, session_outbox = resumption.session, resumption.session_outbox
     waiting = session_outbox.unsent_invocations()
     return {

@@ -113,7 +113,7 @@ _OF_CALLEE: Final = (Invocation, Interrupt)
 
 
 class _Unframed:
-    """The `Client.group` of an outbox that queues: events stay message objects instead of becoming frames."""
+    """A stand-in for a connection's wire format that leaves events unserialized, so that an outbox can queue them."""
 
     def frame(self, message: Any) -> Any:
         return message
@@ -185,7 +185,7 @@ class SessionOutbox:
 
     @property
     def group(self) -> Any:
-        """The connection's `Client.group`, or `_UNFRAMED` if new events must be queued as message objects."""
+        """The connection's wire format (`Client.group`), or `_UNFRAMED` while events must be queued unserialized."""
         client = self._client
         if client is None or self._waiting_messages or self.ended or (self.queue and type(self.queue[-1]) is not bytes):
             return _UNFRAMED
@@ -281,7 +281,10 @@ class SessionOutbox:
         return None if self._client is None else self._client.cookie()
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Probe the connection. A detached session counts as alive, because its grace period applies instead."""
+        """Check that the client's host is reachable, and pass the result to `callback`.
+
+        Without a connection the result is True, because only the grace period may end a detached session.
+        """
         if self._client is None:
             callback(True)
         else:
@@ -317,7 +320,11 @@ class SessionOutbox:
         return {message.request for message in messages if type(message) is Invocation}
 
     def postpone_invocations(self, *, after: int) -> None:
-        """Keep the INVOCATIONs with ids above `after` until `detach`, or until they exceed the queue's limit."""
+        """Withhold INVOCATIONs with request ids above `after`, and their INTERRUPTs, from the current connection.
+
+        `detach` queues them for the next connection. If they exceed the queue's limit before that, they are sent after
+        all.
+        """
         if self._client is not None:
             self._postponed, self._last_invocation = WaitingMessages(SlowPolicy.DISCONNECT), after
 
@@ -328,7 +335,10 @@ class SessionOutbox:
             self._put(postponed.take())
 
     def mute(self) -> bool:
-        """Queue all further messages although the connection stays open. Return False if they are queued already."""
+        """Stop sending to the connection without closing it, and queue further messages for the next one.
+
+        Return False if the outbox is already detached or muted.
+        """
         client = self._client
         if client is not None:
             self.detach()
@@ -348,7 +358,10 @@ class SessionOutbox:
         self._owner.held()
 
     def prepend(self, messages: Iterable[Any]) -> None:
-        """Put the old node's messages before the queued ones. Keep only the first copy of an event that both have."""
+        """Put the messages from a migrated session's old node before those queued here.
+
+        If both nodes queued the same event, keep only the old node's copy.
+        """
         self.flush()
         own = [self._waiting_messages.take() for _ in range(len(self._waiting_messages))]
         before = set()
@@ -361,7 +374,10 @@ class SessionOutbox:
                 self._put(message)
 
     def detach(self) -> None:
-        """Queue all further messages. Messages that the old connection already got are not sent again."""
+        """Stop using the connection, and queue all further messages until `attach`.
+
+        Messages that were already passed to the old connection are not sent again.
+        """
         self.flush()
         self._client = self._muted = None
         self._stop()

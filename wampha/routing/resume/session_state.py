@@ -37,7 +37,7 @@ from wampha.state.session_updates import Evidence
 
 
 class TakeSession(Question, frozen=True, tag="TakeSession"):
-    """Ask a node to freeze and describe a session that a client wants to resume at node `taker`."""
+    """Ask a session's node to disconnect the session and return its state, so that it can migrate to node `taker`."""
 
     realm: str
     session: int
@@ -52,7 +52,10 @@ class CutSession(Question, frozen=True, tag="CutSession"):
 
 
 class RestOfSession(Question, frozen=True, tag="RestOfSession"):
-    """Ask for the session's encoded messages from byte `start` on, and acknowledge all earlier bytes."""
+    """Ask a migrating session's old node for the next piece of its queued messages, from byte `start` on.
+
+    The request also acknowledges all earlier bytes.
+    """
 
     session: int
     start: int

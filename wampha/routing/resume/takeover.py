@@ -100,7 +100,7 @@ class Takeovers:
     def begin(self, connection: Connection, hello: Any, realm: Realm, moved_to: Owner | None) -> None:
         """Start to fetch the session from its node. Raise SessionRefused now, or resume or refuse the client later."""
         owner = self._find_node(home_of(hello.resume_token))
-        if owner in (None, self._ledger.owner):  # otherwise the token is newer than this node's own record
+        if owner in (None, self._ledger.owner):  # prefer the token's node: it is newer than `moved_to`
             owner, moved_to = moved_to, None
         if owner is None:
             self._counters.add("resumptions_refused")
@@ -116,7 +116,7 @@ class Takeovers:
             raise SessionUnavailable(error.uri, error.message) from None
 
     def clear(self) -> None:
-        """Abort all takeovers and refuse their clients, because this incarnation ends."""
+        """Abort all migrations to this node and refuse their clients, because it stops or was declared dead."""
         for takeover in list(self._takeovers.values()):
             self._drop(takeover)
 
@@ -148,7 +148,11 @@ class Takeovers:
             self._follow(takeover, answer.elsewhere)
 
     def _follow(self, takeover: Takeover, owner: Owner | None) -> None:
-        """Ask the next node, because the last one said that the session has migrated to `owner`, or is unknown."""
+        """Ask another node for the session, because the node asked last does not have it.
+
+        `owner` is the node to which it says the session has migrated. Without one, ask the node to which the session
+        once migrated from here. Refuse the client if no node is left, or after `_HOPS_MAX` nodes.
+        """
         if owner in (None, self._ledger.owner):
             owner, takeover.moved_to = takeover.moved_to, None
         if owner is None or takeover.hops >= _HOPS_MAX:

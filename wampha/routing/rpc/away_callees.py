@@ -23,7 +23,10 @@ _VALID_S: Final = 3 * _REPEAT_S
 
 
 class CalleesAway(Question, frozen=True, tag="CalleesAway"):
-    """Report all callees of node `owner` that are away. The answer arrives after the calls that were sent to them."""
+    """Sends another node the full list of callees on node `owner` that are disconnected or being drained.
+
+    The receiver then prefers other callees. Its answer arrives after all calls that it had already sent to these.
+    """
 
     owner: Owner
     sessions: tuple[int, ...]
@@ -34,7 +37,7 @@ class CallReturner(Protocol):
 
 
 class AwayCallees:
-    """The callees that are away, on all nodes and in all realms."""
+    """Tracks which callees of shared procedures are disconnected or being drained, on all nodes and in all realms."""
 
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
         self._local: Final[dict[int, tuple[Session, CallReturner]]] = {}  # by session id
@@ -47,7 +50,10 @@ class AwayCallees:
         cluster_queries.answer(CalleesAway, self._reported, answers=bool)
 
     def present(self, callees: Sequence[Callee]) -> Sequence[Callee]:
-        """Return the callees that are not away, and not so new that they still wait for their REGISTERED."""
+        """Return the callees that can take a call now.
+
+        Omit those that are disconnected or being drained, and those that still wait for their REGISTERED.
+        """
         safe = self._ledger.safe
         if callees[-1].index > safe:
             callees = [callee for callee in callees if callee.index <= safe]
@@ -61,7 +67,10 @@ class AwayCallees:
         return callee.owner in self._remote and callee.session in self._remote[callee.owner][0]
 
     def add(self, session: Session, returner: CallReturner) -> None:
-        """Mark a local callee as away. Once all nodes know that, `returner` reroutes the calls that wait for it."""
+        """Mark a local callee as disconnected or being drained, so that all nodes prefer other callees.
+
+        Once the other nodes know that, `returner` reroutes the calls that are queued for this callee.
+        """
         self._local[session.id] = (session, returner)
         self._report_soon()
 
@@ -70,7 +79,7 @@ class AwayCallees:
             self._report_soon()
 
     def on_tick(self) -> None:
-        """Repeat this node's list when it is due, and forget the expired lists of other nodes."""
+        """Resend this node's list of unavailable callees every `_REPEAT_S`, and forget other nodes' expired lists."""
         now = self._clock.now()
         if self._local and now >= self._repeat_at:
             self._report_soon()

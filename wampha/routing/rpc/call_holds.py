@@ -1,8 +1,10 @@
 """Keep a caller's calls in order while their callee is replaced or migrates (protocol promise P3).
 
-The callee's old node returns the calls that it has queued. If the caller's next call reached the new callee first, the
-returned calls could not follow it. So the caller's node holds both kinds until the old node has returned everything,
-and then routes them in their original order. Calls to other callees continue meanwhile.
+The callee's old node *returns* the calls that it has queued: it reports them to the caller's node as not delivered. If
+the caller's next call reached the new callee first, the returned calls would arrive out of order.
+
+So the caller's node *holds* (delays) both new and returned calls until the old node has returned everything. It then
+routes them in their original order. Calls to other callees continue meanwhile.
 """
 
 from __future__ import annotations
@@ -27,7 +29,10 @@ _HOLD_S: Final = 2.0  # the longest wait for a node that lags behind; its lease 
 
 
 class AppliedIndex(Question, frozen=True, tag="AppliedIndex"):
-    """Ask a node for its applied log index. The answer arrives after the calls that the node has returned so far."""
+    """Ask a node for the index of the last log entry that it has applied.
+
+    The answer arrives after all calls that the node has sent back as undelivered so far.
+    """
 
 
 class HeldCallRouter(Protocol):
@@ -36,13 +41,13 @@ class HeldCallRouter(Protocol):
 
 @attrs.define(eq=False, repr=False)
 class _Hold:
-    """The held calls of one caller."""
+    """One caller's calls that are delayed to keep their order, and the conditions for routing them."""
 
     deadline: float
     procedures: set[tuple[str, str]] = attrs.Factory(set)  # (match, URI) of registrations whose calls are held
-    callees: set[int] = attrs.Factory(set)  # ids of sessions whose calls are held
+    callees: set[int] = attrs.Factory(set)  # session ids of callees; calls to them are held
     awaited: dict[Owner, int] = attrs.Factory(dict)  # node that may return calls -> log index that it must reach
-    calls: dict[PendingCall, Callee | None] = attrs.Factory(dict)  # -> the callee that returned the call
+    calls: dict[PendingCall, Callee | None] = attrs.Factory(dict)  # call -> the callee that returned it
     router: HeldCallRouter | None = None
     index: int = 0  # the log index that those nodes have reached, and this node must reach too
     until_tick: bool = False  # this node's table is outdated, so an immediate retry is useless
@@ -52,7 +57,10 @@ class _Hold:
 
 
 class CallHolds:
-    """Holds the calls of this node's sessions that must wait for returned calls. Serves all realms."""
+    """Delays a local caller's calls while its earlier calls may come back undelivered from a replaced callee.
+
+    This keeps the calls in order. One instance serves all realms.
+    """
 
     def __init__(self, ports: Ports, *, calls: Calls, cluster_queries: ClusterQueries) -> None:
         self.by_caller: Final[dict[Session, _Hold]] = {}
@@ -66,7 +74,11 @@ class CallHolds:
 
     @contextmanager
     def applying(self, changes: Sequence[Any]) -> Iterator[None]:
-        """Start a hold for each caller whose callee these log changes revoke. Revoke local callees inside the block."""
+        """Keep calls in order while the `with` block applies log changes that revoke registrations.
+
+        Each local caller with a call forwarded to a revoked callee has its further calls to that procedure or callee
+        delayed. The block must revoke this node's own callees; the calls that they give back are delayed too.
+        """
         revoked = [change for change in changes if type(change) is RegistrationRemoved and change.reason]
         if not revoked:
             yield
@@ -89,7 +101,7 @@ class CallHolds:
         self._release()
 
     def applies(self, pending: PendingCall, registration: Registration) -> bool:
-        """Return True if the call must wait, because earlier calls of its caller may still be returned."""
+        """Return True if the call must be delayed, because earlier calls of its caller may come back undelivered."""
         hold = self.by_caller.get(pending.caller)
         if hold is None:
             return self._replacing
@@ -100,7 +112,10 @@ class CallHolds:
         )
 
     def add(self, pending: PendingCall, registration: Registration, router: HeldCallRouter) -> None:
-        """Hold a call that no callee has, and later pass it to `router`, unless it has ended."""
+        """Delay a call that is not at any callee, until its caller's earlier calls can no longer come back.
+
+        The caller's delayed calls then go to `router` in their original order, except those that have ended.
+        """
         hold = self._hold_of(pending.caller)
         hold.procedures.add((registration.match, registration.procedure))
         hold.callees.update(callee.session for callee in registration.callees)
@@ -108,7 +123,10 @@ class CallHolds:
         hold.router = router
 
     def add_until_tick(self, pending: PendingCall, registration: Registration, router: HeldCallRouter) -> None:
-        """Hold a call at least until the next tick, because the table lists a callee that its node reported absent."""
+        """Delay a call like `add`, but at least until the next tick, so that this node's table can catch up.
+
+        The table still lists a callee whose node has answered that it lacks the registration.
+        """
         self.add(pending, registration, router)
         hold, owner = self.by_caller[pending.caller], self._ledger.owner
         hold.until_tick = True
@@ -117,7 +135,10 @@ class CallHolds:
             self._ask()
 
     def on_tick(self) -> None:
-        """Route the calls whose wait is over, and ask again the nodes that lag behind."""
+        """Route the delayed calls that need not wait any longer. Ask the nodes that others wait for again.
+
+        The wait for a node that lags behind the log ends after `_HOLD_S`.
+        """
         if not self.by_caller:
             return
         now = self._clock.now()
@@ -130,7 +151,7 @@ class CallHolds:
         self._ask()
 
     def clear(self) -> None:
-        """Forget all holds, because this incarnation has ended."""
+        """Forget all delayed calls without routing them. Called when the cluster has declared this node dead."""
         self.by_caller.clear()
         self._asking = False
 
@@ -140,7 +161,10 @@ class CallHolds:
         return self.by_caller[caller]
 
     def _ask(self) -> None:
-        """Ask all awaited nodes in one request. Its answers count only for the holds that exist now."""
+        """Ask the nodes that may still send calls back how far they have applied the log.
+
+        Only one request runs at a time. Its answers count only for the callers that are waiting when it starts.
+        """
         if self._asking:
             return
         holds = [hold for hold in self.by_caller.values() if hold.awaited]
@@ -154,7 +178,10 @@ class CallHolds:
             self._asking = False
 
     def _answered(self, holds: list[_Hold], nodes: Iterable[Owner], result: QueryResult) -> None:
-        """Stop waiting for the nodes that have caught up, and for those that gave no answer."""
+        """Stop waiting for the nodes that have applied the log far enough or gave no answer.
+
+        Then route the delayed calls that wait for nothing else.
+        """
         self._asking = False
         for hold in holds:
             for owner in hold.awaited.keys() & nodes:

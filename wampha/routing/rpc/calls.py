@@ -63,9 +63,11 @@ class Calls:
         return pending
 
     def record_attempt(self, pending: PendingCall, callee: Callee) -> bool:
-        """Note that the call goes to `callee`. Return False if it would arrive after a later call of its caller (P3).
+        """Record that the call goes to `callee`, and return True, unless that would break the order of calls (P3).
 
-        A call can be rerouted only after it was sent to another node, or to a callee that may decline it
+        Return False if a later call of the same caller may already have reached that callee.
+
+        Only a rerouted call can be overtaken: one that was sent to another node, or to a callee that may decline it
         (`Offer.never_reroutes`). `Session.last_calls` stays None for a caller without such calls.
         """
         last_calls = pending.caller.last_calls
@@ -154,7 +156,10 @@ class Calls:
         return self._loads.get(callee.index, 0)
 
     def pop_outgoing(self, source: Owner, number: int) -> PendingCall | None:
-        """Remove and return a call forwarded to node `source`. If it has ended, count a late answer and return None."""
+        """Remove and return the call that was forwarded to node `source` under this number.
+
+        If the call has already ended, count a late answer in the metrics and return None.
+        """
         pending = self._outgoing.get(source, {}).pop(number, None)
         if pending is None:
             self._counters.add("late_yields")
@@ -171,7 +176,10 @@ class Calls:
             del self._loads[target.index]
 
     def find_outgoing(self, source: Owner, number: int) -> PendingCall | None:
-        """Return a call forwarded to `source`, still pending. If it has ended, count a late answer and return None."""
+        """Return the call that was forwarded to node `source` under this number, and keep it pending.
+
+        If the call has already ended, count a late answer in the metrics and return None.
+        """
         pending = self._outgoing.get(source, {}).get(number)
         if pending is None:
             self._counters.add("late_yields")
@@ -216,7 +224,10 @@ class Calls:
         return pending.interrupted
 
     def caller_dismissed(self, session: Session) -> None:
-        """End the calls that a session made with ERROR, and interrupt their callees. Call this before closing it."""
+        """Send the session an ERROR for each pending call that it made, and interrupt their callees.
+
+        Call this before the router closes the session.
+        """
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
             self.refuse(pending, _dismissed())
@@ -268,7 +279,7 @@ class Calls:
         return work
 
     def release(self, work: PendingCall | IncomingCall) -> None:
-        """Clear the call's callee, and forget the call if it came from another node. This sends nothing."""
+        """Detach a call from its local callee, and forget the call if it came from another node. Send nothing."""
         work.callee = None
         if isinstance(work, IncomingCall):
             self._incoming.get(work.source, {}).pop(work.number, None)
@@ -277,7 +288,11 @@ class Calls:
         return self._incoming.get(source, {}).get(number)
 
     def cancel_incoming(self, source: Owner, cancel: CancelInvoke) -> None:
-        """Cancel a call from node `source`. In mode `kill`, await an interruptible callee's answer, or reply ERROR."""
+        """Cancel a call that node `source` forwarded to a callee here.
+
+        In mode `kill`, interrupt the callee and let its answer end the call. If the callee cannot be interrupted or has
+        not got the call yet, send ERROR to `source` at once. The other modes send no reply.
+        """
         served = self.find_incoming(source, cancel.call)
         if served is None:
             if self.queued.discard(source, cancel.call) and cancel.mode == KILL:
@@ -330,7 +345,10 @@ class Calls:
     # ---- other nodes
 
     def cancel_outgoing(self, owner: Owner) -> None:
-        """Ask node `owner` to cancel all calls forwarded to it. After lost frames, some of them may still arrive."""
+        """Ask node `owner` to cancel all calls forwarded to it, because its link has lost messages.
+
+        Some of those calls may have reached that node, or may still reach it.
+        """
         for number in self._outgoing.get(owner, ()):
             self._outbox.forward(owner, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
 
@@ -349,9 +367,10 @@ class Calls:
         return [*self._outgoing, *self._incoming, *self.queued.source_nodes()]
 
     def clear(self, callers: Iterable[Session]) -> dict[Session, Callable[[], None]]:
-        """End all calls without sending anything, as this node's incarnation has ended. `callers` are its sessions.
+        """End all calls without sending anything, because the cluster has declared this node dead.
 
-        Return, for each session that had pending calls, a function that sends their ERROR messages.
+        `callers` are the node's sessions. Return, for each one that had pending calls, a function that sends their
+        ERRORs.
         """
         self._outgoing.clear()
         for calls in self._incoming.values():
@@ -372,7 +391,10 @@ class Calls:
 
 
 def forget_attempt(pending: PendingCall, callee: Callee | None) -> None:
-    """Undo `record_attempt` for a call that `callee` never got. Undo a caller's later calls first."""
+    """Undo `Calls.record_attempt` for a call that `callee` never got, so that it blocks no earlier call.
+
+    For several calls of one caller, call this for the newest first.
+    """
     last_calls = pending.caller.last_calls
     if callee is not None and last_calls is not None and last_calls.get(callee.session, _NEVER)[0] == pending.order:
         last_calls[callee.session] = pending.preceded_by or _NEVER

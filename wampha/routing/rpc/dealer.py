@@ -52,7 +52,9 @@ class Dealer:
         timeout_unit_s: float | None,
         queue_max: int = 0,
     ) -> None:
-        """`procedures` are the router's own. `queue_max` limits the calls that wait for one callee's slots.
+        """Create the realm's dealer. `procedures` are the router's own, such as the meta API.
+
+        `queue_max` limits the calls that wait for one callee at its concurrency limit.
 
         `timeout_unit_s` is the unit of a call's `timeout` option. With None, the caller's library determines the unit,
         which is a millisecond in the specification.
@@ -102,7 +104,9 @@ class Dealer:
                 f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later."
             )
         if caller.departure is not None and caller.departure.refuses_calls and not caller.invocations:
-            raise Unavailable("This node is being stopped; the call was not delivered. Repeat it after reconnecting.")
+            raise Unavailable(
+                "This node is being stopped or drained; the call was not delivered. Repeat it after reconnecting."
+            )
         pending = self._calls.open(caller, call, details)
         if options and (timeout := options.get("timeout", 0)):
             self._calls.set_timeout(pending, timeout * self._timeout_unit_s(caller))
@@ -114,7 +118,10 @@ class Dealer:
             self._route(pending)
 
     def _hold(self, pending: PendingCall) -> bool:
-        """Hold a call and return True if earlier calls of its caller may be returned to this node (`call_holds.py`)."""
+        """Delay the call and return True if earlier calls of its caller may still come back undelivered.
+
+        This keeps the caller's calls in order (`call_holds.py`). Return False if the call can be routed now.
+        """
         registration = self._registration(pending.call.procedure)
         if registration is None or not _may_wait(pending) or not self._holds.applies(pending, registration):
             return False
@@ -137,7 +144,11 @@ class Dealer:
         return 1.0 if caller.features.caller_counts_seconds else MILLISECOND_S
 
     def callee_nodes(self, caller: Session, call: Call) -> Iterable[Owner]:
-        """Return the node to check for backpressure. For a new call, none unless all callees' nodes are behind."""
+        """Return the node whose full send queue would make this CALL wait, or no node.
+
+        A later part of a progressive call depends on its callee's node. A new call waits only if the queues for all of
+        its callees' nodes are full.
+        """
         pending = caller.calls.get(call.request)
         if pending is not None:
             return () if pending.target is None else (pending.target.owner,)
@@ -149,7 +160,10 @@ class Dealer:
         return owners[:1] if all(owner in self._outbox.behind for owner in owners) else ()
 
     def _continue(self, caller: Session, call: Call) -> None:
-        """Forward a later part of a progressive call, or drop it if the call has ended. Only `progress` can change."""
+        """Forward a later part of a progressive call, or drop it if the call has ended.
+
+        The first part's options apply, except `progress`. Raises ProtocolViolation if the pending call expects no part.
+        """
         pending = caller.calls.get(call.request)
         more = call.options.get("progress") is True
         if pending is None or pending.call.procedure != call.procedure:
@@ -213,7 +227,10 @@ class Dealer:
         self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
 
     def _search(self, pending: PendingCall, registration: Registration) -> None:
-        """Try callees until one takes the call, else send ERROR. Needed with several callees, limits or a retry."""
+        """Try the registration's callees until one takes the call, or else send ERROR to the caller.
+
+        This is the slow path, for several callees, a concurrency limit or a retry.
+        """
         present, full = self._away.present(registration.callees), partial(self._full, registration.id)
         while pending.attempts < self._limits.call_attempts_max:
             usable = present if pending.refusals is None else pending.refusals.queueable(present)
@@ -234,9 +251,11 @@ class Dealer:
         self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
 
     def _retry_later(self, pending: PendingCall, *, returned: bool = False) -> bool:
-        """Hold the call and return True if the table is outdated: it lists a callee that its node reported absent.
+        """Delay the call for a retry and return True if this node's registration table is outdated.
 
-        A call that was just `returned` tries the other callees first, if this node serves.
+        The table is outdated if it lists a callee whose node has answered that it lacks the registration. `returned`
+        means that this answer has just arrived. If there are other callees and this node serves, then return False, so
+        that the call tries those first.
         """
         registration = self._registration(pending.call.procedure)
         if registration is None or not _may_wait(pending):
@@ -247,7 +266,7 @@ class Dealer:
         absent = pending.failed_attempts().forget_absent(listed)
         if not absent:
             return False
-        if pending.target not in absent:  # it may have got the call, so later calls must count as overtaking it
+        if pending.target not in absent:  # the target may have got the call, so keep that attempt on record
             pending.target = None
         self._holds.add_until_tick(pending, registration, self)
         return True
@@ -262,7 +281,7 @@ class Dealer:
         return (list(up).index(owner), len(up)) if owner in up else (0, 1)
 
     def _full(self, registration: int, callee: Callee) -> bool:
-        """Return True if the callee has no free slot. For a remote callee, only this node's calls are counted."""
+        """Return True if the callee is at its concurrency limit. For a remote callee, only this node's calls count."""
         if callee.owner != self._ledger.owner:
             return self._calls.load(callee) >= callee.concurrency
         offer = self._active.get((registration, callee.session))
@@ -271,7 +290,11 @@ class Dealer:
     def _try_callee(
         self, pending: PendingCall, registration: Registration, target: Callee, waits: bool
     ) -> NotTaken | None:
-        """Send the call to `target` or to its node. Return the reason to try another callee, or None if done."""
+        """Send the call to callee `target` or to its node. Return why it did not take the call, or else None.
+
+        None means that the call was sent, queued or ended with ERROR. With `waits`, a callee at its concurrency limit
+        may queue the call.
+        """
         if not self._calls.record_attempt(pending, target):
             return NotTaken.OVERTAKEN
         pending.target = target
@@ -374,7 +397,9 @@ class Dealer:
         elif serving or refusals.invoked:
             self._calls.refuse(pending, refusals.error(pending.call.procedure))
         else:
-            self._calls.refuse(pending, Unavailable("This node is not serving now; no callee got the call. Try again."))
+            self._calls.refuse(
+                pending, Unavailable("This node is temporarily unavailable; no callee got the call. Try again.")
+            )
 
     def cancel(self, caller: Session, cancel: Cancel) -> None:
         """Handle CANCEL. Ignore it if the call has ended, because CANCEL and the answer may cross."""
@@ -412,12 +437,18 @@ class Dealer:
 
 
 def _may_wait(pending: PendingCall) -> bool:
-    """Return False for a progressive call: its later parts would have to wait too, without a memory limit."""
+    """Return True if the call may be delayed or queued, which holds for all but progressive calls.
+
+    The later parts of a progressive call would have to wait too, without a memory limit.
+    """
     return not pending.more and pending.parts == 1
 
 
 def _not_delivered(reason: str, may_wait: bool) -> NotTaken:
-    """Convert a NOT_DELIVERED reply's error URI to `NotTaken`. `may_wait`: the call could queue at the callee."""
+    """Convert the error URI of another node's NOT_DELIVERED reply to a `NotTaken` reason.
+
+    `may_wait` is True if the callee was allowed to queue the call. A concurrency error then means a full queue.
+    """
     if reason == ConcurrencyReached.uri:
         return NotTaken.QUEUE_FULL if may_wait else NotTaken.FULL
     return NotTaken.SUSPENDED if reason == Unavailable.uri else NotTaken.ABSENT

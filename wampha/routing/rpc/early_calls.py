@@ -1,7 +1,7 @@
-"""Queue the calls that reach a callee before its REGISTERED does.
+"""Queue the calls for a new callee that has not been sent its REGISTERED yet.
 
-Nodes route to a new callee as soon as their table lists it, but REGISTERED waits for all nodes (protocol rule 22). A
-call that was declined in between could not be delivered after its caller's next call (P3), so it waits here.
+Nodes route to a new callee as soon as their table lists it, but REGISTERED waits for all nodes (protocol rule 22). If
+such an *early* call were declined, the caller's next call could overtake it (P3). So it waits here instead.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ class EarlyCall(NamedTuple):
 
 
 class EarlyCalls:
-    """One session's early calls, and the later calls for its other procedures, which must not overtake them."""
+    """The calls that wait until one callee has been sent its REGISTERED, oldest first.
+
+    Later calls to the same session's other procedures queue here too, so that they cannot overtake.
+    """
 
     def __init__(self) -> None:
         self.queue: Final[dict[PendingCall | IncomingCall, EarlyCall]] = {}  # oldest first

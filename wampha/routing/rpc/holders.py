@@ -105,7 +105,7 @@ class Holders:
                 found(pair in kept)
 
     def reset(self) -> None:
-        """Forget all pending and batched requests without calling their callbacks."""
+        """Forget all requested probes of callees without their callbacks. Called when this node is declared dead."""
         self._questions = 0
         self._batch = {}
 

@@ -36,7 +36,9 @@ def choose(policy: str, callees: Sequence[Callee], *, after: int, draw: Callable
 
 
 def cycle_start(callees: Sequence[Callee], position: int, nodes: int) -> int:
-    """Return the `after` index at which the node at `position` of `nodes` starts its round-robin cycle.
+    """Return the `after` value for `choose` with which this node starts its round-robin cycle.
+
+    `position` is this node's place, from 0, among the cluster's `nodes` nodes.
 
     Each node has its own cycle, so the numbers of calls that it sends to two callees differ by at most one. The
     starting points are spread out, so that the first calls from all nodes do not go to the same callee.

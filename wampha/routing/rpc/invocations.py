@@ -92,7 +92,11 @@ class Callees:
     # ---- INVOCATION
 
     def invoke(self, source: Owner, invoke: Invoke) -> None:
-        """Deliver another node's call, or queue or decline it: no lease, or callee gone or full (protocol rule 3)."""
+        """Deliver a call from another node to its local callee (protocol rule 3).
+
+        If this node has no lease or the callee is at its concurrency limit, queue the call where allowed. Otherwise,
+        and if the callee is gone, report the call to `source` as not delivered.
+        """
         if not self._ledger.serving():
             self._queue_or_decline(source, invoke)
             return
@@ -133,7 +137,10 @@ class Callees:
             self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri))
 
     def _owns(self, offer: Offer) -> bool:
-        """Return True if the replicated table lists this callee. Its entries are immutable, so a match is cached."""
+        """Return True if the replicated table still lists this local callee under its registration id.
+
+        Table rows are immutable, so the search among the callees is skipped while the row is the same object.
+        """
         row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
         if row is None or row.id != offer.id:
             return False
@@ -146,7 +153,11 @@ class Callees:
     def deliver(
         self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload, *, waits: bool
     ) -> bool:
-        """Send the INVOCATION. If no slot is free, queue it if `waits` is set and there is room, else return False."""
+        """Send the INVOCATION, or queue it. Return False if the callee can take the call neither now nor later.
+
+        The call is queued while the callee awaits its REGISTERED. At the callee's concurrency limit, it is queued only
+        if `waits` is set and the queue has room.
+        """
         if (self.early or not offer.id) and self._queue_early(offer, work, EarlyCall(offer, details, payload, waits)):
             return True
         return self._deliver_registered(offer, work, details, payload, waits)
@@ -189,7 +200,11 @@ class Callees:
             self.send(offer, work, details, payload)
 
     def _queue_early(self, offer: Offer, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
-        """Queue a call and return True if it or an earlier call waits for the callee's REGISTERED."""
+        """Queue the call and return True if it must wait until the callee has been sent a REGISTERED.
+
+        That is so if its own registration is pending, or if earlier calls to the same session are waiting. If the queue
+        is full or the call is progressive, the waiting calls are rerouted first.
+        """
         early = self.early.get(offer.session)
         if early is not None and (early.full or "progress" in call.details):  # it cannot wait behind the others
             del self.early[offer.session]
@@ -202,7 +217,10 @@ class Callees:
         return True
 
     def offer_decided(self, offer: Offer) -> None:
-        """Deliver or reroute the calls that waited for a REGISTER. Called when it is acknowledged or has ended."""
+        """Deliver the calls that waited for the callee's REGISTERED, or reroute them if the registration failed.
+
+        Called when the registration is acknowledged or has ended.
+        """
         session = offer.session
         while (early := self.early.get(session)) is not None:
             work = next(iter(early.queue), None)
@@ -219,7 +237,11 @@ class Callees:
                 self._reroute(work, NotTaken.FULL)
 
     def offer_ended(self, offer: Offer) -> None:
-        """Reroute the calls that wait for a registration that has ended. After UNREGISTER, INVOCATIONs stay queued."""
+        """Reroute the calls that are queued for a registration that has ended.
+
+        INVOCATIONs in a resumable session's outbox are rerouted only if the cluster gave the registration to another
+        session or node. After UNREGISTER, for example, the session still gets them.
+        """
         self._return_waiting(offer, NotTaken.ABSENT, recall=offer.replaced)
         self.offer_decided(offer)
 
@@ -241,7 +263,10 @@ class Callees:
                 self._return_waiting(offer, NotTaken.SUSPENDED, recall=True)
 
     def _return_waiting(self, offer: Offer, reason: NotTaken, *, recall: bool) -> None:
-        """Reroute a registration's calls that wait for a slot or, with `recall`, for a connection. Keep their order."""
+        """Reroute, in their original order, the calls that wait for a concurrency slot of this registration.
+
+        With `recall`, also reroute its INVOCATIONs that a resumable session's outbox has not sent yet.
+        """
         session, slots = offer.session, offer.slots
         queued = [] if slots is None else list(slots.queue)
         if slots is not None:
@@ -315,7 +340,7 @@ class Callees:
             callee.release_slot(result.request)
 
     def caller_nodes(self, callee: Session, answer: Yield | Error) -> Iterable[Owner]:
-        """Return the other node that the callee's answer goes to, if any, for backpressure."""
+        """Return the caller's node if this answer must be forwarded, so that its send queue can be checked first."""
         work = callee.invocations.get(answer.request)
         return (work.source,) if isinstance(work, IncomingCall) else ()
 
@@ -333,7 +358,10 @@ class Callees:
             self._calls.reply_error(work.source, work.number, error)
 
     def failed(self, callee: Session, error: Error) -> None:
-        """Pass the callee's ERROR to the caller. Reroute on `wamp.error.unavailable` if it has `call_reroute`."""
+        """Pass the callee's ERROR to the caller.
+
+        If the error is `wamp.error.unavailable` and the callee announced `call_reroute`, try another callee instead.
+        """
         if error.request_type != replies.INVOCATION:
             raise ProtocolViolation(f"ERROR answers message type {error.request_type}, but may only answer INVOCATION.")
         work = self._calls.pop_invocation(callee, error.request)

@@ -69,7 +69,7 @@ class QueuedCalls:
             self._resume_reading.append(self._outbox.pause_source())
 
     def queue_slots(self, slots: ConcurrencySlots) -> None:
-        """Postpone the delivery of the calls that wait for these concurrency slots until this node has a lease."""
+        """Remember a callee with free concurrency slots, and deliver its queued calls once this node has a lease."""
         self._free_slots[slots] = None
 
     def release(self) -> None:
@@ -112,7 +112,10 @@ class QueuedCalls:
             self._refuse(source, invoke)
 
     def clear(self) -> None:
-        """Forget all calls silently. The callers' nodes answer them when they see that this incarnation has ended."""
+        """Forget all queued calls without a reply, because the cluster has declared this node dead.
+
+        The callers' nodes end those calls when they learn of that.
+        """
         self._take_all()
         self._free_slots = {}
         self._deadline = None
@@ -135,5 +138,8 @@ def _size(invoke: Invoke) -> int:
 
 
 def not_delivered(call: int, reason: str = "") -> Reply:
-    """Build the reply that lets the caller's node try another callee, because this one got nothing (rule 3)."""
+    """Build the reply that reports a forwarded call as undelivered, so that the caller's node may reroute it.
+
+    `reason` is an error URI, or empty if this node lacks the registration (protocol rule 3).
+    """
     return Reply(call, CallEnd.NOT_DELIVERED, reason, NO_OPTIONS, NOTHING)

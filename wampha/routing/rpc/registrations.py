@@ -56,7 +56,7 @@ class Offer:
     pending_request: PendingRequest | None = attrs.field(init=False, default=None)
     examined: bool = attrs.field(init=False, default=False)  # True once the conflicting callees were probed
     replaced: bool = attrs.field(init=False, default=False)  # the cluster gave it to another session or node
-    retired: bool = attrs.field(init=False, default=False)  # a drain removes it, but it takes the calls under way
+    retired: bool = attrs.field(init=False, default=False)  # a drain removed it; calls under way still reach it
 
     def __attrs_post_init__(self) -> None:
         session = self.session
@@ -81,7 +81,7 @@ class Offer:
 
 
 class OfferListener(Protocol):
-    """The `Callees` methods that deliver or reroute the calls that wait for an offer."""
+    """The `Callees` methods that deliver or reroute queued calls when a local registration (offer) changes."""
 
     def fill_slots(self, offer: Offer) -> None: ...
 
@@ -120,7 +120,7 @@ class Offers:
         self._listener: OfferListener
 
     def attach(self, listener: OfferListener) -> None:
-        """Call this first, and once."""
+        """Set the listener that handles the registrations' queued calls. Call this once, before any REGISTER."""
         self._listener = listener
 
     def release(self) -> None:
@@ -128,16 +128,19 @@ class Offers:
         del self._listener
 
     def __iter__(self) -> Iterator[Offer]:
-        """Iterate over all offers, including pending ones."""
+        """Iterate over the registrations of this node's sessions, including pending ones."""
         for offers in self._offers.values():
             yield from offers.values()
 
     def has(self, offer: Offer) -> bool:
-        """Return True if the offer is pending, or active and not retired."""
+        """Return True if this registration is still pending or active, and no drain has begun to remove it."""
         return self._offers.get((offer.key.match, offer.key.uri), {}).get(offer.session.id) is offer
 
     def unacknowledged(self, procedure: str, session_id: int) -> Offer | None:
-        """Return the session's best match for a call, if it still waits for its REGISTERED."""
+        """Return the session's registration that best matches `procedure`, if it still awaits its REGISTERED.
+
+        Return None if the session has no match, or its best match is already acknowledged.
+        """
         rows = self._ledger.tables.registrations.get(self._realm)
         patterns = [] if rows is None else [(row.match, row.procedure) for row in rows.match(procedure)]
         for key in ((EXACT, procedure), *patterns):
@@ -152,7 +155,7 @@ class Offers:
         self._revoke_reserved(self if self._reserved.procedures else ())
 
     def reserve_for_components(self) -> None:
-        """Revoke clients' registrations of authenticators and authorizers that a component has newly registered."""
+        """Take an authenticator or authorizer away from ordinary clients once a component has registered it."""
         if self._reserved.learn():
             self._revoke_reserved(self)
 
@@ -198,9 +201,10 @@ class Offers:
         return offer
 
     def _local_conflict(self, match: str, procedure: str, session: Session, terms: RegistrationTerms) -> Outcome | None:
-        """Return the conflict with the registrations of this node's sessions, or None.
+        """Return how a REGISTER conflicts with the registrations of this node's sessions, or None if it does not.
 
-        Raises the WampError at once if probing the other callees cannot resolve the conflict.
+        The caller then checks if the conflicting callees are still connected. If that cannot help, this raises the
+        WampError at once: the session conflicts with itself, or with a REGISTER that is still pending.
         """
         others = self._offers.get((match, procedure))
         if not others:
@@ -257,7 +261,10 @@ class Offers:
         self._listener.offer_decided(offer)
 
     def refuse(self, offer: Offer, outcome: Outcome) -> None:
-        """Refuse a REGISTER that the cluster rejected (rule 34). On a conflict, first probe the other callees once."""
+        """Send ERROR for a REGISTER that the cluster rejected (protocol rule 34).
+
+        On the first conflict, check instead if the conflicting callees are still connected, and retry if they are gone.
+        """
         assert offer.pending_request is not None, "every offer has a request"
         if not (offer.examined or outcome is Outcome.FULL or isinstance(offer.pending_request, Adoption)):
             self._examine(offer, outcome)
@@ -320,15 +327,19 @@ class Offers:
         self._pending_requests.enter(pending_request)
 
     def retire(self, session: Session) -> None:
-        """Remove the registrations of a session that is being drained. `Session.removals` counts unfinished ones.
+        """Remove a draining session's registrations from the cluster, so that new calls go to other callees.
 
         Until `finish_retiring`, the session still gets the calls that are queued for it or on their way.
+        `Session.removals` counts the removals that the log has not applied yet.
         """
         session.removals += len(session.registrations)
         self._abandon(session, partial(_removed, session))
 
     def finish_retiring(self, of: Session | None = None) -> None:
-        """Stop delivering calls to the retired registrations of session `of`, or of all sessions."""
+        """Stop delivering calls to the registrations that `retire` removed for a drain, and reroute queued calls.
+
+        This applies to session `of`, or with None to all sessions.
+        """
         for session in list(self._retired) if of is None else (of,):
             for offer in self._retired.pop(session, ()):
                 self._deactivate(offer)
@@ -339,7 +350,11 @@ class Offers:
         self._abandon(session)
 
     def _abandon(self, session: Session, removed: Callable[[], None] | None = None) -> None:
-        """Remove the session's registrations in batches; with `removed`, retire them. Conflicting REGISTERs wait."""
+        """Remove all of the session's registrations from the cluster, in batches.
+
+        With `removed`, the session still gets the calls under way (see `retire`), and `removed` is called after each
+        removal. A conflicting REGISTER on this node waits for the removal instead of failing.
+        """
         if not session.registrations:
             return
         offers = self.of(session)

@@ -14,7 +14,7 @@ class NotTaken(enum.IntEnum):
     """The reason why a callee did not take a call. If none took it, the highest value selects the caller's ERROR."""
 
     ABSENT = 0  # its node no longer has the registration, or not yet (rule 3)
-    SUSPENDED = 1  # its node does not serve, or it has lost its connection
+    SUSPENDED = 1  # its node does not serve, or the callee has lost its connection
     UNREACHABLE = 2  # the link to its node is down
     BEHIND = 3  # too much data is queued for its node
     OVERTAKEN = 4  # it has already received later calls of the same caller (P3)
@@ -45,7 +45,7 @@ class FailedAttempts:
         return [callee for callee in callees if self._reasons.get(callee.index, NotTaken.FULL) is NotTaken.FULL]
 
     def forget_absent(self, callees: Iterable[Callee]) -> list[Callee]:
-        """Return those of the callees that were absent, and allow another attempt at them."""
+        """Allow another attempt at each of `callees` whose node lacked the registration, and return those callees."""
         absent = [callee for callee in callees if self._reasons.get(callee.index) is NotTaken.ABSENT]
         for callee in absent:
             del self._reasons[callee.index]
@@ -94,11 +94,13 @@ def candidates(
 _ERRORS: Final[dict[NotTaken, Callable[[str], WampError]]] = {
     NotTaken.ABSENT: not_registered,
     NotTaken.SUSPENDED: lambda _: Unavailable(
-        "The callee is disconnected, or its node is not serving now; the call was not delivered."
+        "The callee is disconnected, or its node is temporarily unavailable; the call was not delivered."
     ),
     NotTaken.UNREACHABLE: lambda _: Unavailable("The callee's node is unreachable; the call was not delivered."),
     NotTaken.BEHIND: lambda _: Unavailable("The callee's node is overloaded; the call was not delivered."),
-    NotTaken.OVERTAKEN: lambda _: Unavailable("The call was not delivered: it would arrive after your later calls."),
+    NotTaken.OVERTAKEN: lambda _: Unavailable(
+        "The call was not delivered: rerouting it would break the order of your calls."
+    ),
     NotTaken.FULL: lambda procedure: ConcurrencyReached(
         f"All callees of {procedure!r} are at their concurrency limit."
     ),

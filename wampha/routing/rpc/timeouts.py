@@ -55,7 +55,7 @@ class Timeouts(Generic[_Call]):
         return timeout
 
     def restart(self, timeout: Timeout[_Call]) -> None:
-        """Move the deadline to the call's full timeout from now, as after a progressive result."""
+        """Start the call's timeout again from now, for example after a progressive result."""
         timeout.deadline = self._clock.now() + timeout.seconds
 
     def end(self, timeout: Timeout[_Call]) -> None:

@@ -168,7 +168,7 @@ def _is_autobahn_python(announced: Mapping[str, frozenset[str]]) -> bool:
 
 
 def is_first_command_line(roles: Mapping[str, Any]) -> bool:
-    """Return True if the client is the command line of Wampha's first release.
+    """Return True if HELLO's features identify the `wampha` command-line client of the first release.
 
     That client uses the specification's method `wamp-scram`, but knows argon2id only by Autobahn's name.
     """

@@ -1,15 +1,9 @@
 """Handle one client's messages, and open and close its sessions (basic profile, "Sessions").
 
-    AWAITING_HELLO -- HELLO --> AUTHENTICATING -- granted --> OPEN -- GOODBYE, ours or theirs --> LEFT
-
-
-                         ^                         ^                                   |
-
-
-                         `------------- HELLO again, another session ------------------|
-          `--> RESUMING -- the session is here --> RESUMED -- any message                          |
-                                                                                                   v
-                 from any state: ABORT, violation, lost connection, temporary refusal ----------> CLOSED
+    AWAITING_HELLO -- HELLO --> AUTHENTICATING -- granted --> OPEN -- GOODBYE from either side --> LEFT
+    AWAITING_HELLO -- HELLO that resumes --> RESUMING -- the session is here --> RESUMED -- any message --> OPEN
+    LEFT -- HELLO for another session --> AUTHENTICATING or RESUMING
+    any state -- ABORT, protocol violation, lost connection or temporary refusal --> CLOSED
 
 A resumable session survives a lost connection, but no other end (`resume/resumption.py`). After GOODBYE the client may
 close the connection or send a new HELLO. Other messages are ignored then, as the specification requires.
@@ -155,7 +149,10 @@ class ClientHandler:
         return SlowPolicy.DISCONNECT if self._realm is None else self._realm.slow_clients
 
     def slow_announcer(self) -> Callable[[str, Mapping[str, Any]], None] | None:
-        """Return a function that announces this session as slow, even after its end. None without a session."""
+        """Return a function that publishes a meta event about this slow session, or None without a session.
+
+        The function takes the topic and the details, and still works after the session has ended.
+        """
         if self._realm is None or self._session is None:
             return None
         return partial(self._session_manager.announce_slow, self._realm.name, self._session.id)
@@ -163,7 +160,7 @@ class ClientHandler:
     # ---- called by the router
 
     def send_away(self, ending: Ending) -> None:
-        """Disconnect the client because this node stops. End its session, unless the session can migrate."""
+        """Disconnect the client because this node stops or is drained. End its session, unless it can migrate."""
         if not self._session_manager.resumes.may_move(self._session):
             self.dismiss(ending)
         elif self._may_end_cleanly():
@@ -174,11 +171,18 @@ class ClientHandler:
             self.client.close_for_reconnect(ending.message or "", clean=False)
 
     def dismiss(self, ending: Ending) -> None:
-        """End the session or login, and at once send GOODBYE or ABORT, or close so that the client reconnects."""
+        """End the session or login, and notify the client at once.
+
+        For a final reason the client gets GOODBYE or ABORT. For a temporary one, most clients only see the connection
+        close, so that they reconnect.
+        """
         self.expel(ending)()
 
     def expel(self, ending: Ending) -> Notify:
-        """End the session or login now. Return a function that sends GOODBYE or ABORT, or closes the connection."""
+        """End the session or login now, and return a function that notifies the client. The caller must call it.
+
+        That function sends GOODBYE or ABORT, or closes the connection so that the client reconnects.
+        """
         if self._state in (State.CLOSED, State.EXPELLED):
             return lambda: None
         welcomed, clean = self.established, self._may_end_cleanly()
@@ -203,7 +207,10 @@ class ClientHandler:
         self.client.finish()
 
     def _may_end_cleanly(self) -> bool:
-        """Return True if the client reconnects after a clean close. Before WELCOME, Autobahn|Python does not."""
+        """Return True if this client's library would reconnect after a clean close of the connection.
+
+        Autobahn|Python does not before WELCOME, and Autobahn|JS does not notice a clean close over RawSocket.
+        """
         session = self._session
         if session is None or not self.established:
             return False
@@ -271,10 +278,14 @@ class ClientHandler:
             self.refused(refused)
 
     def resume_later(self, hello: Any) -> None:
-        """Handle a resuming HELLO again in a moment, because its session must finish something first."""
+        """Retry a HELLO that resumes a session after `_RESUME_RETRY_S`, or refuse it after too many retries.
+
+        The session's old connection still has unhandled messages, or a drain waits for the session's calls.
+        """
         self._resume_retries += 1
         if self._resume_retries > _RESUME_RETRIES_MAX:
-            self.refused(SessionUnavailable(Unavailable.uri, "The session's earlier messages are still being handled."))
+            message = "Cannot resume yet: the session's earlier messages or calls are still being handled; try again."
+            self.refused(SessionUnavailable(Unavailable.uri, message))
         elif self._state is State.RESUMING:
             self._deadline = self._session_manager.resume_timer(_RESUME_RETRY_S, partial(self._resume, hello))
 
@@ -296,7 +307,10 @@ class ClientHandler:
         self.receive(message)
 
     def refused(self, refused: SessionRefused) -> None:
-        """Reject the client's HELLO and close the connection. Most clients get no ABORT if the cause is temporary."""
+        """Reject the client's HELLO with ABORT, and close the connection.
+
+        If the cause is temporary, most clients get no ABORT, because their libraries would then stop reconnecting.
+        """
         if self._state is State.CLOSED:
             return
         self._login = None

@@ -49,7 +49,10 @@ def added_details(grant: Grant, request: LoginRequest) -> dict[str, Any]:
 
 
 def connection_details(transport: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the HTTP headers without secret and handshake ones. With none left, the value None erases old ones."""
+    """Return the session detail with the client's HTTP headers, without secret and WebSocket handshake headers.
+
+    If no header is left, the detail's value is None, which erases the headers of an earlier connection.
+    """
     headers = {
         name: value
         for name, value in (transport.get(_HEADERS) or {}).items()

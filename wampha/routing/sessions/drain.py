@@ -1,6 +1,6 @@
 """Drain the sessions of a node at a steady rate, without ending their calls or losing their messages.
 
-A session is served as usual until it is next. It then passes two steps, each of which lasts at most `answer_s`:
+A session is served as usual until the drain reaches it. It then passes two steps of at most `answer_s` each:
 
 1. *Finishing.* New calls go to other callees. The session finishes the calls that it has made or that wait for it.
    The node handles the input that it has received, within the session's rate limit.
@@ -54,7 +54,10 @@ class SessionDrain:
     _timer: Cancellable | None = None
 
     def start(self, connections: Iterable[Connection], spread_s: float) -> None:
-        """Spread the drain over `spread_s`, but at `RATE_MIN` connections per second or more. Start at once."""
+        """Begin to disconnect the connections now, evenly spread over `spread_s` seconds.
+
+        The drain handles at least `RATE_MIN` connections per second, so it may finish sooner.
+        """
         self._waiting.extend(connections)
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
         self._per_step = min(_DRAINED_MAX, math.ceil(rate * BEAT_S))
@@ -65,7 +68,10 @@ class SessionDrain:
         self._step()
 
     def spare_waiting(self) -> None:
-        """Keep the connections whose turn has not come. The others have lost their registrations, so they close."""
+        """Cancel the drain for the connections that it has not reached yet, so that they stay open.
+
+        Connections whose drain has begun still close, because they may have lost their registrations.
+        """
         self._waiting.clear()
 
     def stop(self) -> None:
@@ -93,13 +99,16 @@ class SessionDrain:
     def _begin(self, session: Session) -> None:
         earlier, session.departure = session.departure, Departure(session, self._clock.now() + self._answer_s)
         if self._resumes.may_move(session):
-            if earlier is None:  # otherwise an operator's drain has done so
+            if earlier is None:  # otherwise an earlier drain has prepared the move
                 self._resumes.prepare_move(session)
             if session.connection is None and session.calls:
                 self._linger(self._answer_s)
 
     def _advance(self, connection: Connection) -> bool:
-        """Take a connection as far through the two steps as possible now. Return True if it has passed both."""
+        """Continue one connection's drain, and disconnect it once its calls and input are done or out of time.
+
+        Return True if its drain is complete. A drain of components leaves the connection open.
+        """
         session = connection.session
         if session is not None and session.departure is not None:
             if not (self._has_finished(session, session.departure) and self._may_close(session, session.departure)):
@@ -113,7 +122,11 @@ class SessionDrain:
         return True
 
     def _has_finished(self, session: Session, departure: Departure) -> bool:
-        """Return True if step 1 is over, and then begin step 2."""
+        """Return True once the session's calls and input from before its drain are done, or their time is up.
+
+        This is step 1 of the drain. It removes the registrations of a session that cannot migrate. When it ends, step 2
+        begins, and the session's rate limit is lifted.
+        """
         if departure.closing:
             return True
         realm, now = self._realms[session.realm], self._clock.now()
@@ -135,7 +148,10 @@ class SessionDrain:
         return True
 
     def _may_close(self, session: Session, departure: Departure) -> bool:
-        """Return True if step 2 is over."""
+        """Return True once the session's remaining input is handled, or the time for step 2 of its drain is up.
+
+        A session that cannot migrate must also finish the calls that began during its drain.
+        """
         busy = session.client.has_input()
         if not self._resumes.may_move(session):
             busy = busy or departure.has_later_invocations() or (self._closes and departure.has_later_calls())

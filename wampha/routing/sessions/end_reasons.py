@@ -70,7 +70,7 @@ ID_TAKEN: Final = Ending(EndReason.SENT_AWAY, Unavailable.uri, "Another session 
 # Only for resumable sessions:
 NOT_RESUMED: Final = Ending(EndReason.LOST, "wamp.error.timeout", "The session was not resumed in time.")
 OVERFLOWED: Final = Ending(
-    EndReason.SENT_AWAY, "wampha.close.buffer_full", "The session's queue exceeded its buffer limit."
+    EndReason.SENT_AWAY, "wampha.close.buffer_full", "Too many undelivered messages were queued for the session."
 )
 LOST_IN_MIGRATION: Final = Ending(
     EndReason.SENT_AWAY, Unavailable.uri, "The session was lost while moving to another node."
@@ -78,5 +78,5 @@ LOST_IN_MIGRATION: Final = Ending(
 
 
 def fenced(reason: str) -> Ending:
-    """Build the ending for sessions of a fenced node. `reason` says why the node was fenced."""
+    """Build the `Ending` for the sessions of a node that the cluster has declared dead. `reason` says why."""
     return Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, f"{reason[:1].upper()}{reason[1:]}; connect to another node.")

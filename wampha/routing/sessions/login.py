@@ -26,7 +26,7 @@ from wampha.routing.sessions.session_manager import SessionManager
 
 
 class AwaitLease:
-    """A login step: wait until this node holds a lease, before the session opens."""
+    """A login step: wait until this node may serve clients (it holds a lease), before the session opens."""
 
 
 class AwaitPlace(NamedTuple):
@@ -73,7 +73,10 @@ class Login:
         self._authentication.granted(self._request, grant, session)
 
     def _limited(self, method: Steps, request: LoginRequest) -> Generator[Step | AwaitPlace, Any, Grant]:
-        """Run the method's steps within the limits on failed logins, so that no method has to apply them itself."""
+        """Run an authentication method's steps, and return its grant. Raises SessionRefused.
+
+        This applies the rate limits on failed logins, so that no method has to apply them itself.
+        """
         self._limits.check(*self._authentication.origin(request))
         step = _next(method, None)
         if not isinstance(step, SendChallenge):
@@ -88,7 +91,10 @@ class Login:
     def _run_attempt(
         self, method: Steps, request: LoginRequest, step: _Next
     ) -> Generator[Step | AwaitPlace, Any, _Next]:
-        """Run the steps that check one client message. Return the next CHALLENGE, the grant or the refusal."""
+        """Check the credentials in one HELLO or AUTHENTICATE, as one attempt under the limits on failed logins.
+
+        Return the next CHALLENGE, the grant or the refusal.
+        """
         authenticator = f"{step.realm} {step.procedure}" if isinstance(step, CallProcedure) else ""
         attempt = Attempt(*self._authentication.origin(request), authenticator.encode(errors="replace"))
         self._limits.check(attempt.identity, attempt.address)
@@ -112,7 +118,10 @@ class Login:
             self._limits.end(attempt, failed=failed)
 
     def _on_admission(self, refused: SessionRefused | None) -> None:
-        """Continue a queued attempt, or reject it if `refused` is set. A delay could reveal the check's result."""
+        """Continue a login attempt that the failed-login limits had queued, or reject it if `refused` is set.
+
+        Reject at once, even if the credentials are still being checked: a delay could reveal that check's result.
+        """
         if refused is not None:
             self.stop()
             self._refuse(refused)
@@ -148,8 +157,8 @@ class Login:
     def stop(self) -> None:
         """Abort the login without opening a session.
 
-        An attempt that an authenticator is checking still counts. Otherwise a client could avoid the limit on failed
-        logins by leaving whenever the answer is slow.
+        If an authenticator is already checking the credentials, its denial still counts as a failed login. Otherwise a
+        client could avoid the limit on failed logins by leaving whenever the answer is slow.
         """
         self._finished = True
         question, attempt = self._question, self._attempt
@@ -208,7 +217,7 @@ class Login:
 
 
 def _next(method: Steps, answer: Any) -> _Next:
-    """Return the method's next step, or its result."""
+    """Send `answer` to an authentication method's generator. Return its next step, its grant or its refusal."""
     try:
         return method.send(answer)
     except StopIteration as end:

@@ -91,7 +91,7 @@ NULL_CONNECTION: Final = NullConnection()
 
 
 class Session:
-    """The state of one WAMP session on this node. It uses slots, because a node has many sessions."""
+    """The state of one WAMP session on this node. It has `__slots__` to save memory."""
 
     __slots__ = (
         "authid",
@@ -148,7 +148,7 @@ class Session:
         self.features = features
         self.resumable: Final = resumable  # may outlive its connection
         self.moving = False  # migrating to another node
-        self.departure: Departure | None = None  # set when a stopping node begins to drain it
+        self.departure: Departure | None = None  # set when a drain of the node reaches it
         self.bounds = _BOUNDS  # replaced by its role's limits when it enters its realm
         self.rate_limiter: RateLimiter | None = None  # None: no rate limit
         self.originator: Final = Originator(session_id, grant.authid, grant.authrole)
@@ -181,7 +181,10 @@ class Session:
 
 
 class Departure:
-    """A session's progress through a drain (`drain.py`). *Earlier* and *later* refer to the start of its turn."""
+    """The progress of one session that its node is draining (`drain.py`).
+
+    *Earlier* calls began before the drain reached this session, and *later* calls began after that.
+    """
 
     __slots__ = ("_calls", "_invocations", "_last_call", "_last_invocation", "closing", "deadline", "refuses_calls")
 
@@ -204,7 +207,7 @@ class Departure:
         return bool(self._invocations) and next(reversed(self._invocations)) > self._last_invocation
 
     def awaits_answers(self, now: float) -> bool:
-        """Return True if the session has made calls that still have time to finish."""
+        """Return True if a migration should wait: this draining session's own calls still have time to finish."""
         return now < self.deadline and (self.has_later_calls() if self.closing else bool(self._calls))
 
 
@@ -261,7 +264,7 @@ def no_cleanup(_: PendingRequest) -> None:
 
 
 class CallQueue(Protocol):
-    """A queue of calls that wait for their callee: for a concurrency slot, or for its REGISTERED."""
+    """A queue of calls whose callee is at its concurrency limit, or has not been sent its REGISTERED yet."""
 
     def dequeue(self, work: PendingCall | IncomingCall) -> object: ...
 

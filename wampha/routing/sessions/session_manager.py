@@ -99,7 +99,10 @@ class SessionManager:
         listener_auths: Sequence[ListenerAuth],
         agent: str,
     ) -> None:
-        """`listener_auths` has the authentication settings of all listeners. `agent` names the router in WELCOME."""
+        """Create the manager. `agent` names the router in WELCOME.
+
+        `listener_auths` has the authentication settings of all listeners.
+        """
         self.counters: Final = ports.counters
         self._audit: Final = ports.audit
         self._limits: Final = ports.limits
@@ -116,7 +119,7 @@ class SessionManager:
         self.sessions: Final[dict[int, Session]] = {}  # by session id
         self._session_drain: SessionDrain | None = None  # set when the node stops
         self._client_drain: SessionDrain | None = None  # the last drain that an operator started
-        self.drained = False  # True while an operator keeps the listeners' clients away
+        self.drained = False  # True while an operator's drain refuses ordinary clients
         self._listener_auths: Final = listener_auths
         self._component_drain: SessionDrain | None = None
         self._session_killer: Final = SessionKiller(ports.clock, self)
@@ -281,7 +284,7 @@ class SessionManager:
         return self._realms.by_name[session.realm]
 
     def knows_cookie(self, cookie: str) -> bool:
-        """Return True if a client has logged in with this cookie."""
+        """Return True if a client has logged in with this cookie, and it is neither expired nor logged out."""
         return self._cookies.is_logged_in(cookie)
 
     def announce_slow(self, realm: str, session: int, topic: str, details: Mapping[str, Any]) -> None:
@@ -307,7 +310,7 @@ class SessionManager:
     # ---- ending sessions
 
     def caller_dismissed(self, session: Session) -> None:
-        """End the pending calls that the session made with ERROR. Call this before sending GOODBYE."""
+        """Send the session an ERROR for each pending call that it made. Call this before sending GOODBYE."""
         self._calls.caller_dismissed(session)
 
     def log_out(self, session: Session) -> None:
@@ -330,12 +333,15 @@ class SessionManager:
     # ---- an operator drains the node
 
     def listener_clients(self) -> list[Connection]:
-        """Return the connections from the listeners, without components, HTTP bridges and the dashboard."""
+        """Return the connections of ordinary clients, without those of components, HTTP bridges and the dashboard."""
         public = set(self._listener_auths)
         return [each for each in self._connections if each.listener_auth in public]
 
     def drain_clients(self, *, spread_s: float, answer_s: float) -> None:
-        """Disconnect the listeners' clients gradually, and refuse new ones until `take_back`."""
+        """Disconnect ordinary clients gradually, and refuse new ones until `take_back`. The node keeps running.
+
+        This is an operator's drain. Components, HTTP bridges and the dashboard stay connected.
+        """
         self.drained = True
         if self._client_drain:
             self._client_drain.stop()
@@ -343,7 +349,7 @@ class SessionManager:
         self._client_drain.start(self.listener_clients(), spread_s)
 
     def take_back(self) -> None:
-        """Admit clients again, and keep those that the drain has not reached."""
+        """End an operator's drain: admit clients again, and keep those that the drain has not reached yet."""
         self.drained = False
         if self._client_drain:
             self._client_drain.spare_waiting()
@@ -410,7 +416,10 @@ class SessionManager:
         self.resumes.node_gone(owner)
 
     def installed(self) -> None:
-        """After a snapshot, catch up on what it skipped: end logged-out sessions, start dead nodes' grace periods."""
+        """Catch up on log entries that this node skipped by installing a snapshot.
+
+        End the local sessions whose cookie was logged out. Start the grace period for resuming dead nodes' sessions.
+        """
         for digest in self._cookies.logged_out():
             self.logged_out(digest)
         for owner in dict.fromkeys(lost.owner for lost in self._ledger.tables.session_table.locks):
@@ -425,7 +434,7 @@ class SessionManager:
                 self.end_session(session, LOGGED_OUT)
 
     def fenced(self, answers: Mapping[Session, Notify], reason: str) -> None:
-        """End all sessions, because this node's incarnation is dead.
+        """End all sessions and make their clients reconnect, because the cluster has declared this node dead.
 
         `answers` has, for each session, a function that sends ERROR for the pending calls that the session made.
         """

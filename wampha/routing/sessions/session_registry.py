@@ -63,7 +63,10 @@ class SessionRegistry:
     def joined(
         self, session: Session, join: Join, key: Key | None = None, more: Mapping[str, Any] = MappingProxyType({})
     ) -> None:
-        """Report a new session. `key` lets its client resume it if this node dies; `more` has extra public details."""
+        """Report a new session to the cluster. `more` has extra details for the session meta API.
+
+        `key` has the hash of its resume token, with which the client can resume the session if this node dies.
+        """
         self._begin(session)
         facts: list[AnyFact] = [join]
         if more:
@@ -73,7 +76,7 @@ class SessionRegistry:
         self.session_updates.report(*facts)
 
     def came(self, session: Session, join: Join) -> None:
-        """Report that a session continues here with a new connection; it may come from another node."""
+        """Report to the cluster that a session was resumed on this node. It may come from another node."""
         if session.id not in self._sessions:
             self._begin(session)
         self.session_updates.report(Come(*msgspec.structs.astuple(join)))
@@ -118,7 +121,7 @@ class SessionRegistry:
     # ---- called by the ledger
 
     def applied(self, changes: Iterable[Any]) -> None:
-        """End the local sessions that these changes killed, or refused for a duplicate id."""
+        """End the local sessions that these log changes have killed, or have rejected for a duplicate session id."""
         self.session_updates.settle()
         relevant = [change for change in changes if type(change) in _ENDING_CHANGES]
         if relevant:
@@ -155,12 +158,18 @@ class SessionRegistry:
         return dict.fromkeys((each for each in sessions if each in self._sessions), _killed(kill))
 
     def _kill_again(self, member: SessionRow) -> None:
-        """Kill a session again that another node resumed after its kill: that node is older, or missed the kill."""
+        """Repeat the kill of a session that has reappeared in the cluster's table.
+
+        Another node resumed it after the kill, because that node runs an older release or missed the kill.
+        """
         if member.transport != DISCARDED:
             self.session_updates.report(msgspec.structs.replace(self._kills[member.id], value=member.id))
 
     def _dead(self) -> bool:
-        """Return True if this incarnation was declared dead. Its sessions then end by fencing, not by a kill."""
+        """Return True if the cluster has declared this node dead.
+
+        Its sessions have then left the tables, but must not be treated as killed: their clients should reconnect.
+        """
         return self._ledger.owner.incarnation in self._ledger.tables.dead
 
     def _end_expelled(self, expelled: dict[int, Ending]) -> None:
@@ -169,7 +178,10 @@ class SessionRegistry:
             self._session_killer.expel(present)
 
     def installed(self) -> None:
-        """End as killed the local sessions that a new snapshot lacks, except those whose join is not in the log yet."""
+        """End the local sessions that are missing from a newly installed snapshot, since they must have been killed.
+
+        Keep those that are missing only because their join has not reached the log yet.
+        """
         self.session_updates.installed()
         if not self._dead():
             table = self._ledger.tables.session_table
@@ -180,17 +192,23 @@ class SessionRegistry:
         self.session_updates.notify_safe()
 
     def reset(self) -> None:
-        """Forget all sessions and pending reports, because the incarnation is dead (protocol rules 4, 28)."""
+        """Forget all sessions and unwritten updates, as the cluster has declared this node dead (rules 4, 28)."""
         self._sessions.clear()
         self.session_updates.reset()
 
     def stop(self) -> None:
-        """Stop reporting, because the incarnation leaves and takes its sessions with it (protocol rules 5, 28)."""
+        """Stop reporting sessions, because this node shuts down.
+
+        The cluster removes all its sessions from the table when it leaves (protocol rules 5, 28).
+        """
         self._sessions.clear()
         self.session_updates.stop()
 
     def _kill_unreported(self, kill: Kill) -> dict[int, Ending]:
-        """Return the local sessions that match a kill, which missed them because their joins are not in the log yet."""
+        """Return the local sessions that a kill must also end, as session id -> `Ending`.
+
+        They match the kill, but the cluster missed them because their joins are not in the log yet.
+        """
         members = (SessionRow.of(join, self._ledger.owner) for join in self.session_updates.joining())
         return {
             member.id: _killed(kill)
@@ -204,7 +222,10 @@ def _killed(kill: Kill) -> Ending:
 
 
 def discarding(lost: LostSession) -> tuple[AnyFact, ...]:
-    """Return the updates that remove a dead node's session in every release: revive it, then end it."""
+    """Return the log updates that delete the record of a dead node's resumable session.
+
+    They revive the session and end it at once, because nodes of older releases know no direct way to delete it.
+    """
     names = (lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
     return Revive(lost.id, lost.realm, *names, DISCARDED, lost.digest), End(lost.id)
 

@@ -86,9 +86,10 @@ class SessionUpdates(LogWriter[_Entry]):
         self._report()
 
     def after(self, action: Callable[[], None], *, soon: bool = False) -> None:
-        """Call `action` once this node has applied all updates queued so far, but never if this incarnation ends.
+        """Call `action` once this node has applied all session updates queued so far.
 
-        With `soon`, updates that do not fit into the current log entry do not wait for the next tick.
+        It is never called if this node stops or is declared dead first. With `soon`, updates that do not fit into the
+        current log entry are proposed right after it, not at the next tick.
         """
         self._actions.append((self._facts_queued, action))
         if soon:
@@ -102,7 +103,10 @@ class SessionUpdates(LogWriter[_Entry]):
 
     @contextmanager
     def withheld(self) -> Iterator[None]:
-        """Propose no updates inside this block, so that a log batch's meta events precede those of its effects."""
+        """Queue session updates inside this `with` block, but do not propose them to the log yet.
+
+        The meta events of the log batch being applied then precede those of the updates that it causes.
+        """
         self._withheld = True
         try:
             yield
@@ -130,7 +134,10 @@ class SessionUpdates(LogWriter[_Entry]):
                 self.kill_lost(change, callback or (lambda met: None))
 
     def installed(self) -> None:
-        """After a snapshot, finish the updates that it contains. A Kill, Modify or Revive gets None: result unknown."""
+        """Finish the pending session updates that a newly installed snapshot already contains.
+
+        The callback of a Kill, Modify or Revive gets None, because the snapshot does not say which sessions it matched.
+        """
         self.settle()
         for entry in self._applied_entries:
             if entry.met is None:
@@ -148,7 +155,10 @@ class SessionUpdates(LogWriter[_Entry]):
             entry.finish(entry.met)
 
     def on_tick(self) -> None:
-        """Propose queued and undecided updates, time out overdue callbacks, and call those that are due."""
+        """Propose queued session updates, and repeat a batch that may be lost.
+
+        Then run the callbacks of confirmed updates. Callbacks that have waited too long get None.
+        """
         if self._batch or self._waiting:
             self._report()
         while self._awaited and (self._awaited[0].callback is None or self._awaited[0].deadline <= self._clock.now()):
@@ -162,7 +172,10 @@ class SessionUpdates(LogWriter[_Entry]):
             self._run_actions()
 
     def reset(self) -> None:
-        """Drop all updates, as the incarnation is dead (protocol rules 4, 28). Their callbacks get None."""
+        """Drop all pending session updates, and pass None to their callbacks.
+
+        Called when this node stops or the cluster has declared it dead (protocol rules 4, 28).
+        """
         waiting = [*self._applied_entries, *self._batch, *self._waiting]
         super().reset()
         self._last = None
@@ -203,7 +216,10 @@ class SessionUpdates(LogWriter[_Entry]):
         return Report(self._ledger.owner, self._number, tuple(entry.fact for entry in batch))
 
     def _mark(self, number: int) -> None:
-        """Send other nodes a marker behind the events forwarded so far. This batch's `on_leave` events wait for it."""
+        """Send each other node a marker that follows all events forwarded to it so far.
+
+        The receiver publishes the `on_leave` events and testaments of batch `number` only after the marker has arrived.
+        """
         for owner in self._ledger.tables.up:
             if owner != self._ledger.owner:
                 self._outbox.forward(owner, SessionsReported(number))

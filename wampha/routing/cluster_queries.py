@@ -27,7 +27,7 @@ from wampha.state.commands import Owner
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True, tag="Question"):
-    """The base class of all questions.
+    """The base class of the requests that one node sends to other nodes with `ClusterQueries.ask`.
 
     Nodes identify a question by its tag, so never change a tag. Later releases may only append fields.
     """
@@ -43,7 +43,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class QueryResult(NamedTuple):
-    """The outcome of a query: each node's answer, in the order in which the nodes were asked, and who is missing."""
+    """The result of a request to several nodes: their answers in the order asked, and the nodes that gave none."""
 
     answers: Mapping[Owner, Any]
     missing: tuple[str, ...]  # names of live nodes that gave no answer in time
@@ -121,10 +121,10 @@ class ClusterQueries:
     def ask(
         self, question: Question, done: Callable[[QueryResult], None], *, nodes: Iterable[Owner] | None = None
     ) -> None:
-        """Ask `nodes`, or by default all live nodes including this one. Call `done` within `gather_timeout_s`.
+        """Send a request to `nodes`, or by default to all live nodes including this one.
 
-        `done` may run before this returns. It never runs if this node is fenced or stops. Raises Unavailable if too
-        many queries are pending.
+        `done` gets their answers within `gather_timeout_s`, possibly before this returns. It never runs if this node
+        stops or is declared dead first. Raises Unavailable if too many queries are pending.
         """
         if len(self._pending) >= self._limits.gathers_max:
             self._counters.add("gathers_refused")
@@ -183,7 +183,10 @@ class ClusterQueries:
         self._finish(pending)
 
     def node_lost(self, owner: Owner) -> None:
-        """Stop waiting for an incarnation's answers. Report it as missing if the cluster still lists it as up."""
+        """Stop waiting for the answers of node `owner`, which died or whose link lost messages.
+
+        The results list the node as `missing` only if the cluster still considers it up.
+        """
         for pending in list(self._pending.values()):
             if owner in pending.waiting:
                 if owner in self._ledger.tables.up:
@@ -193,7 +196,7 @@ class ClusterQueries:
                 self._finish(pending)
 
     def nodes(self) -> list[Owner]:
-        """Return the incarnations whose answers are pending."""
+        """Return the nodes that still owe an answer to one of this node's queries."""
         return list(dict.fromkeys(owner for pending in self._pending.values() for owner in pending.waiting))
 
     def clear(self) -> None:

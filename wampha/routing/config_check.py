@@ -31,7 +31,7 @@ _SHOWN_BYTES: Final = 8
 
 
 class ConfigurationOf(Question, frozen=True, tag="ConfigurationOf"):
-    """Asks a node for its configuration fingerprint, and carries the sender's."""
+    """Asks a node for the hashes of its configuration (its fingerprint), and carries the sender's own."""
 
     asker: Owner
     mine: dict[str, str]  # the legacy fingerprint
@@ -39,7 +39,7 @@ class ConfigurationOf(Question, frozen=True, tag="ConfigurationOf"):
 
 
 class ConfigurationCheck:
-    """Tracks the fingerprints of all nodes, and reports differences that last for `DIFFERS_S`."""
+    """Compares the configuration hashes of all nodes, and reports differences that last for `DIFFERS_S`."""
 
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
         self._ledger: Final = ports.ledger
@@ -57,13 +57,19 @@ class ConfigurationCheck:
         cluster_queries.answer(ConfigurationOf, self._asked, answers=dict[str, str])
 
     def set_fingerprint(self, fingerprint: Mapping[str, str], first: Mapping[str, str]) -> None:
-        """Store this node's configuration hashes and compare anew. `first` has them in the first release's format."""
+        """Store this node's configuration hashes, and ask all other nodes for theirs again.
+
+        `first` has the hashes as Wampha's first release computes them, for comparing with nodes that run that release.
+        """
         self._own, self._legacy = dict(fingerprint), dict(first)
         self._retries.clear()
         self._retries.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
 
     def fingerprint_of(self, owner: Owner) -> Mapping[str, str]:
-        """Return a node's configuration hashes by part, or {} if unknown. For an equal configuration, return ours."""
+        """Return a node's hash for each part of its configuration, or {} if they are unknown.
+
+        If its configuration equals this node's, return this node's hashes, because releases compute them differently.
+        """
         theirs = self._own if owner == self._ledger.owner else self._others.get(owner, {})
         return self._own if theirs and not self._parts_that_differ(theirs) else theirs
 
@@ -87,7 +93,7 @@ class ConfigurationCheck:
         ]
 
     def ticked(self) -> None:
-        """Ask connected nodes for fingerprints that are missing or due again, and report differences that last."""
+        """Ask other nodes for their configuration hashes where needed, and report lasting differences."""
         now = self._clock.now()
         if not self._own or now < self._check_at:
             return
@@ -103,7 +109,7 @@ class ConfigurationCheck:
         return [owner for owner in self._ledger.tables.up if owner != self._ledger.owner]
 
     def _sync_nodes(self, now: float) -> None:
-        """Forget nodes that are gone, and schedule a question for new ones."""
+        """Forget the configuration hashes of nodes that are gone, and schedule a request for those of new nodes."""
         others = self._other_nodes()
         for table in (self._others, self._retries):
             for owner in [owner for owner in table if owner not in others]:

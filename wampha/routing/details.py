@@ -57,7 +57,10 @@ def call_details(caller: Session, options: Options, verdict: Verdict) -> Options
 
 
 def details_for_callee(details: Options, offer: Offer, caller: Originator, procedure: str) -> Options:
-    """Add the caller and called procedure if this callee needs them. Drop `receive_progress` if it lacks support.
+    """Return the INVOCATION details for one callee, based on the call's `details`.
+
+    Add the caller's identity if the callee asked for it, and the called URI if it registered a pattern. Remove
+    `receive_progress` if the callee does not support progressive results.
 
     Raises FeatureNotSupported if that callee lacks a feature that the call needs.
     """

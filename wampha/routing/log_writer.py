@@ -27,7 +27,10 @@ class LogWriter(ABC, Generic[_Fact]):
     """The base class for batched log writes. Each subclass writes one kind of item (*fact*) for this node."""
 
     def __init__(self, ports: Ports, *, repeats: str, bytes_max: int, facts_max: float = math.inf) -> None:
-        """`repeats` names the metric for repeated proposals. An item above `bytes_max` gets its own batch."""
+        """Create a writer whose batches hold at most `facts_max` items and `bytes_max` bytes.
+
+        A larger item gets its own batch. `repeats` names the metric that counts repeated proposals.
+        """
         self._repeats: Final = repeats
         self._bytes_max: Final = bytes_max
         self._facts_max: Final = facts_max
@@ -64,7 +67,10 @@ class LogWriter(ABC, Generic[_Fact]):
         """Run when the outcome of a proposal arrives, even an unknown one. A subclass may propose again here."""
 
     def _write(self) -> bool:
-        """Propose the next batch, or repeat an unapplied one. Return False if idle, stopped or awaiting an outcome."""
+        """Propose the next batch to the log, or repeat one that was not applied. Return True if this proposed one.
+
+        Nothing is proposed if there are no items, the writer is stopped, or a proposal still awaits its outcome.
+        """
         self.settle()
         command = self._command
         if self._stopped or self._proposed:
@@ -105,10 +111,13 @@ class LogWriter(ABC, Generic[_Fact]):
         self._answered()
 
     def reset(self) -> None:
-        """Drop all items and restart the batch numbers, since the incarnation is dead (protocol rules 4, 28)."""
+        """Drop all unwritten items and restart the batch numbers.
+
+        Called when the cluster has declared this node dead (protocol rules 4, 28).
+        """
         self._waiting.clear()
         self._batch, self._command, self._proposed, self._number = (), None, False, 0
 
     def stop(self) -> None:
-        """Propose nothing from now on, since this node is leaving the cluster (protocol rules 5, 28)."""
+        """Make this writer propose no more batches, since this node is leaving the cluster (protocol rules 5, 28)."""
         self._stopped = True

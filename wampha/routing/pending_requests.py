@@ -20,12 +20,15 @@ class Adoption(PendingRequest):
     moves = True  # publish no meta events: the subscription is not new
 
     def __init__(self, session: Session, decided: Callable[[bool], None]) -> None:
-        """`decided` gets True once the cluster confirms the request, else False; nothing if the session ends first."""
+        """Create a request whose outcome goes to `decided`: True if the cluster confirms it, False if it is refused.
+
+        `decided` is never called if the session ends first.
+        """
         super().__init__(session, 0, 0, no_cleanup)
         self._decided: Final = decided
 
     def begin(self, withdraw: Callable[[PendingRequest], None]) -> None:
-        """Add this to the session's pending requests. `withdraw` is called if the request is given up."""
+        """Add this request to its session's pending ones. `withdraw` is called to undo it if it is abandoned."""
         self._withdraw = withdraw
         self.session.pending_requests[self] = None
 

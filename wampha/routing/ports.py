@@ -23,7 +23,10 @@ class Client(Protocol):
 
     @property
     def group(self) -> Any:
-        """Return a key shared by connections with the same serializer, framing and size limit. None once closing."""
+        """Return a key shared by connections with the same serializer, framing and size limit.
+
+        An event is serialized once for each key. The key is None once the connection is closing.
+        """
 
     def send_frames(self, frames: list[bytes]) -> None:
         """Queue EVENTs that are already serialized and framed for this client's `group`, in order."""
@@ -57,7 +60,10 @@ class Client(Protocol):
         """
 
     def stop_sending(self, message: str) -> None:
-        """Close like a clean `close_for_reconnect`, but handle the client's messages until it closes too."""
+        """Start a clean close that makes the client reconnect, as `close_for_reconnect` does, but keep reading.
+
+        The router sends nothing more, and still handles the client's messages until the client closes its side.
+        """
 
     def has_input(self) -> bool:
         """Return True if the node has received messages from the client that it has not handled yet."""
@@ -121,7 +127,10 @@ class Outbox(Protocol):
         """Queue an EVENT for each receiver. It is encoded once for all that share a serializer and framing."""
 
     def unblock(self, awaited: Any) -> None:
-        """Retry the client messages that were put on hold until `awaited` (see `RetryLater`), such as a full queue."""
+        """Resume the clients whose message raised `RetryLater(awaited)`, and handle that message again.
+
+        `awaited` identifies the cause of the wait, such as a rate limiter or a node whose queue was full.
+        """
 
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
         """Queue a message for another node. Return False, dropping it, if it is too large or the node unreachable.
@@ -134,7 +143,10 @@ class Outbox(Protocol):
 
     @property
     def behind(self) -> Collection[Owner]:
-        """The nodes whose send queue here is so full that clients who send to them must wait. Always current."""
+        """The nodes for which this node has queued too much data. Clients that send to them must wait.
+
+        The collection is updated in place, so callers may keep it.
+        """
 
 
 class Cancellable(Protocol):
@@ -183,7 +195,7 @@ class Ledger(Protocol):
 
     @property
     def owner(self) -> Owner:
-        """This node's current incarnation."""
+        """This node's name and incarnation. The incarnation changes whenever the node restarts or rejoins."""
 
     @property
     def tables(self) -> Tables:
@@ -191,24 +203,33 @@ class Ledger(Protocol):
 
     @property
     def safe(self) -> int:
-        """The highest log index that every node that may be serving has applied (protocol rule 21)."""
+        """The highest log index that all nodes have applied that may still be serving clients (protocol rule 21)."""
 
     @property
     def applied(self) -> int:
         """The log index up to which this node's `tables` are current."""
 
     def serving(self) -> bool:
-        """Return True if this incarnation is up and holds a lease right now. Reads the clock (protocol rule 1)."""
+        """Return True if this node may serve clients right now: it is up and its lease has not expired.
+
+        Each call reads the clock (protocol rule 1).
+        """
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
         """Propose a log command. `outcome` is called once: with the result, or with UNKNOWN if none comes in time."""
 
     def flush(self) -> None:
-        """Pass postponed changes to `LedgerEvents.applied` now. Only a standalone node postpones any."""
+        """Report to `LedgerEvents.applied` now the table changes that are applied but not yet reported.
+
+        Only a standalone node delays such reports.
+        """
 
 
 class LedgerEvents(Protocol):
-    """The ledger's callbacks into routing. A standalone node may call them inside `propose`; Raft never does."""
+    """The callbacks through which the replicated log notifies routing.
+
+    A standalone node may call them before `Ledger.propose` returns. A cluster member never does.
+    """
 
     def applied(self, changes: Sequence[Any]) -> None:
         """React to the changes that a batch of log entries has just made to the tables. They are in log order."""
@@ -220,13 +241,19 @@ class LedgerEvents(Protocol):
         """Send the acknowledgements for changes that all serving nodes have now applied (protocol rule 22)."""
 
     def serving_changed(self, serving: bool) -> None:
-        """React to a gained or lost lease. Expiry is reported late, so still check `serving()` after each read."""
+        """React to this node gaining or losing its lease, the time-limited right to serve clients.
+
+        A loss is reported late, so still check `Ledger.serving()` after each read.
+        """
 
     def fenced(self, reason: str) -> None:
-        """Drop all sessions and local state, since the incarnation is dead (rule 4). `owner` is already the new one."""
+        """Drop all sessions and local state, because the cluster has declared this node dead (protocol rule 4).
+
+        The node rejoins as a new incarnation, which `Ledger.owner` already returns.
+        """
 
     def ticked(self) -> None:
-        """Do periodic work (rule 33). Called last in each ledger tick: every 50 ms, or every 100 ms when idle."""
+        """Do periodic work (protocol rule 33). Called every 50-100 ms, or every 0.8 s on an idle node."""
 
 
 class LocalNode(Protocol):

@@ -1,6 +1,7 @@
-"""Limit a node's proposals in flight, so that a crowd of clients waits in its nodes and not in the log (rule 31).
+"""Limit how many proposals a node has in flight to the replicated log (protocol rule 31).
 
-Every node applies every entry. A long log queue would delay pings and other commands until all nodes lose their leases.
+When many clients subscribe or register at once, their requests then wait in their own nodes. Every node applies every
+entry, so a long queue in the log would delay pings and other commands until all nodes lose their leases.
 """
 
 from __future__ import annotations
@@ -15,18 +16,22 @@ _GROWTH_STEPS: Final = 8  # adjustments until the smallest window has its full s
 
 
 class ProposalWindow:
-    """The number of route and registration proposals that this node may have in flight.
+    """The limit on this node's undecided log proposals for subscriptions and registrations.
 
-    Each member gets an equal share of the cluster's limit. The window halves while the log is slow, and then grows.
+    Each node gets an equal share of the cluster's limit. The limit halves while the log is slow, and then grows again.
     """
 
     def __init__(self) -> None:
         self.size = _FLIGHTS_MAX
         self._adjusted_at = -math.inf
-        self._proposed = 0  # the number of proposals made until then
+        self._proposed = 0  # the number of proposals made before the last adjustment
 
     def adjust(self, now: float, members: int, proposed: int, in_flight: int) -> None:
-        """Update `size`. Call this on every tick. `proposed` counts all proposals, including those `in_flight`."""
+        """Halve `size` if proposals take too long, or else raise it toward this node's share. Call this on every tick.
+
+        `members` is the number of nodes. `proposed` counts all of this node's proposals so far, and `in_flight` the
+        undecided ones among them.
+        """
         if now - self._adjusted_at < _SLOW_S:
             return
         share = _FLIGHTS_MAX // max(1, members)

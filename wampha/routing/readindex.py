@@ -43,7 +43,10 @@ class _Round:
 
 
 class ReadIndex:
-    """Runs linearizable reads for all realms of a node, and answers the read-index questions of other nodes."""
+    """Delays reads of the replicated tables until they show all that any node has acknowledged to a client.
+
+    One instance serves all realms of a node. It also answers the `StandsAt` requests of other nodes.
+    """
 
     def __init__(
         self, ports: Ports, *, cluster_queries: ClusterQueries, rows: Rows, session_updates: SessionUpdates
@@ -60,10 +63,11 @@ class ReadIndex:
         cluster_queries.answer_later(StandsAt, self._asked, answers=int)
 
     def read(self, reader: Read) -> None:
-        """Call `reader` once the tables show everything acknowledged to clients so far, possibly at once.
+        """Call `reader` once this node's tables show everything acknowledged to clients so far, possibly at once.
 
-        After twice `gather_timeout_s` at most, it runs anyway and gets the missing nodes' names. It never runs if this
-        incarnation ends. Nodes of the first release are skipped, so their last 70 ms of changes may be missing.
+        After twice `gather_timeout_s` at most, `reader` runs anyway, and gets the names of the nodes whose changes may
+        be missing. It never runs if this node stops or is declared dead first. Nodes that run Wampha's first release
+        are not asked, so their last 70 ms of changes may be missing.
         """
         self._next_round.readers.append(reader)
         if self._round is None:
@@ -75,7 +79,7 @@ class ReadIndex:
             self._advance(self._round)
 
     def reset(self) -> None:
-        """Drop all waiting readers, since the incarnation has ended."""
+        """Drop all waiting readers without calling them. Called when this node stops or is declared dead."""
         if self._round is not None and self._round.timer is not None:
             self._round.timer.cancel()
         self._round = None

@@ -220,7 +220,7 @@ class Realm:
             self._apply_limits(session)
         self.uris.adapt(strict=rules.strict_uris)
         self.subscriptions.adapt(filtered=rules.filtered)
-        self.offers.finish_retiring()  # nothing checks their permissions again
+        self.offers.finish_retiring()  # a reload does not recheck a draining session's retired registrations
         self.offers.reserve(rules.auth_procedures)
         self.retention.adapt(rules.histories)
         self.broker.has_histories = self.retention.has_histories
@@ -272,7 +272,7 @@ class Realm:
         self.restart_rate_limit(session)
 
     def restart_rate_limit(self, session: Session) -> None:
-        """Give the session a new rate limiter, if its limits ask for one."""
+        """Replace the session's rate limiter with a fresh one, or with none if its role has no message rate limit."""
         bounds = session.bounds
         self.lift_rate_limit(session)
         if bounds.messages_per_s:
@@ -323,7 +323,7 @@ class Realm:
             self._refuse(session, message, error)
 
     def _counted(self, kind: type, handle: Callable[[Session, Any], None]) -> Callable[[Session, Any], None]:
-        """Wrap a handler so that it counts its messages. This costs a call, so use it only for rare message types."""
+        """Wrap a handler so that it counts its messages. The extra function call is too slow for frequent types."""
         self._message_counts[kind] = 0
 
         def handler(session: Session, message: Any) -> None:
@@ -333,7 +333,10 @@ class Realm:
         return handler
 
     def received(self) -> dict[str, int]:
-        """Return the number of received messages by type. It omits YIELD, and accepted PUBLISH and CALL messages."""
+        """Return how many messages of each type this node's clients have sent in this realm.
+
+        The counts omit YIELD and the accepted PUBLISH and CALL messages, which node-wide counters cover.
+        """
         return {kind.__name__.upper(): count for kind, count in self._message_counts.items()}
 
     def _check_destinations(self, session: Session, message: Any) -> None:
@@ -369,7 +372,10 @@ class Realm:
             yield
 
     def migrate_out(self, session: Session, unsent: Iterable[int]) -> None:
-        """Remove a session that migrates to another node. Reroute the INVOCATIONs `unsent`, which it never got."""
+        """Remove a session that migrates to another node, and reroute the calls that it never received.
+
+        `unsent` has the request ids of their INVOCATIONs.
+        """
         self.dealer.callees.reroute_unsent(session, unsent)
         self.leave(session, moves=True)
 

@@ -94,7 +94,8 @@ class Realms:
     def get_or_open(self, name: str, role: str) -> Realm:
         """Return the named realm, and open it from a template if needed.
 
-        Raises SessionRefused if it is unknown or, only when opening it, if `role` is unknown or the limit is reached.
+        Raises SessionRefused if the realm is unknown. Opening a realm also raises it if the template lacks `role`, or
+        if `dynamic_realms_max` is reached.
         """
         realm = self.by_name.get(name)
         if realm is not None and realm.open:
@@ -113,7 +114,10 @@ class Realms:
         return self._open(template.named(name))
 
     def find(self, name: str) -> Realm | None:
-        """Return the named realm, or None if closed or unknown. Open a dynamic one only if it exists in the cluster."""
+        """Return the named realm, or None if it is closed or unknown.
+
+        A realm from a template is opened on this node only if the cluster already has sessions or data in it.
+        """
         realm = self.by_name.get(name)
         if realm is not None:
             return realm if realm.open else None
@@ -224,7 +228,10 @@ class Realms:
             self._empty[realm] = self._clock.now()
 
     def ticked(self) -> None:
-        """Once a second: drop realms that stayed empty, and revoke clients' copies of components' auth procedures."""
+        """Drop the dynamic and closed realms that have stayed empty. Acts at most once a second.
+
+        Also revoke ordinary clients' registrations of any authenticator or authorizer that a component now provides.
+        """
         if (now := self._clock.now()) < self._check_at:
             return
         self._check_at = now + _CHECK_INTERVAL_S

@@ -35,7 +35,7 @@ SUBSCRIBERS: Final = 1  # the value of every present route
 
 @dataclass(frozen=True, slots=True)
 class RegistrationTerms:
-    """The options with which a session registers a procedure."""
+    """The options with which a session registers a procedure, such as invocation policy and concurrency."""
 
     policy: str = SINGLE
     concurrency: int = 0
@@ -49,7 +49,7 @@ Want = int | RegistrationTerms  # NOTHING, SUBSCRIBERS, or the terms of a regist
 
 
 class TableRow(msgspec.Struct, frozen=True, gc=False):
-    """A route or callee of this node, as the replicated table shows it."""
+    """One of this node's subscribed topics (routes) or callees, as the replicated table shows it."""
 
     value: Want
     id: int  # the subscription or registration id
@@ -57,7 +57,10 @@ class TableRow(msgspec.Struct, frozen=True, gc=False):
 
 
 class RowKey(msgspec.Struct, frozen=True, gc=False, cache_hash=True):
-    """Identifies one of this node's routes or callees. `table` says which of the two, as a key of `TABLES`."""
+    """Identifies one of this node's subscribed topics (routes) or callees in the replicated tables.
+
+    `table` is `ROUTES` or `REGISTRATIONS`.
+    """
 
     table: str
     realm: str
@@ -155,10 +158,16 @@ class Watcher(Protocol):
         """Acknowledge the requests that wait for the route or callee, which all serving nodes now know."""
 
     def refused(self, outcome: Outcome) -> None:
-        """Handle a refusal: other callees conflict, or the table is full. The request is already withdrawn."""
+        """Handle the cluster's refusal of a registration: other callees conflict, or it has too many callees.
+
+        `Rows` has already given up the row, so the watcher need not call `withdraw`.
+        """
 
     def revoked(self, reason: str) -> None:
-        """Handle the loss of a confirmed callee that the cluster removed, as by `force_reregister`. It is final."""
+        """Handle the cluster's removal of a confirmed callee, as by another session's `force_reregister`.
+
+        `Rows` does not add the callee again.
+        """
 
 
 @attrs.define(eq=False, repr=False)
@@ -195,7 +204,7 @@ class Rows:
         self._unclaimed: list[tuple[int, int, _Row]] = []  # heap of (index, tie-break, row) that wait for `safe`
         self._number = 0  # this incarnation's last proposal number (rule 30)
         self._flights = 0  # proposals in flight
-        self._window = ProposalWindow()  # limits them
+        self._window = ProposalWindow()  # limits `_flights`
         self._tie_break = 0
         # Pending removals: keys that the table may still show, and other tokens from `expect_removal`.
         self._removals: Final[dict[Hashable, None]] = {}
@@ -206,7 +215,10 @@ class Rows:
     # ---- requests from the broker and dealer
 
     def ignore_routes(self, ignore: bool = True) -> None:
-        """Keep the routes that `LocalRoutes` adds. Otherwise `applied` would remove them as unwanted."""
+        """Make `applied` skip changes of the route table, or with `ignore=False` check them again.
+
+        A standalone node adds its routes through `LocalRoutes`, so `applied` would remove them as unwanted.
+        """
         self._kinds = _OF_REGISTRATIONS if ignore else _OF_ROWS
 
     def want(self, key: RowKey, value: Want, watcher: Watcher, session: int = 0) -> None:
@@ -239,9 +251,10 @@ class Rows:
         self._reconcile(row)
 
     def abandon(self, key: RowKey, removed: Callable[[], None] | None = None) -> None:
-        """Mark a route or callee as unwanted, but propose no removal yet. Conflicting requests wait for the removal.
+        """Mark a route or callee as unwanted, but propose no removal yet.
 
-        The caller must call `withdraw` later, without `removed`.
+        A local REGISTER that conflicts with the callee waits for the removal instead of failing. The caller must call
+        `withdraw` later, without `removed`.
         """
         row = self._rows.get(key)
         if row is not None:
@@ -250,7 +263,10 @@ class Rows:
             self._clear_want(row)
 
     def expect_removal(self, token: Hashable) -> None:
-        """Make `after_removals` wait for a coming `withdraw`. `token` is its key, or any value for several keys."""
+        """Announce a later `withdraw`, so that `after_removals` waits for it until `removal_done(token)`.
+
+        `token` is the key of the row, or any other value that stands for several rows.
+        """
         self._removals[token] = None
 
     def removal_done(self, token: Hashable) -> None:
@@ -281,7 +297,10 @@ class Rows:
     # ---- events from the ledger (rule 33)
 
     def applied(self, changes: Sequence[Any]) -> None:
-        """After a log batch changed this node's routes or callees, remove unwanted ones and report revoked ones."""
+        """Check the routes and callees of this node that a batch of log entries has just changed.
+
+        Propose to remove those that no session wants, and notify the watcher of a callee that the cluster removed.
+        """
         owner, kinds = self._ledger.owner, self._kinds
         for change in [change for change in changes if type(change) in kinds and change.owner == owner]:
             kind = type(change)
@@ -315,7 +334,10 @@ class Rows:
     def _strays(
         self, owner: Owner, routes: list[Route], offers: list[tuple[str, Registration]], generation: int
     ) -> Iterator[RowKey]:
-        """Start tracking this incarnation's routes and callees that no session wants, and yield their keys."""
+        """Find this node's routes and callees that the tables list but no session wants, and yield their keys.
+
+        They are tracked from now on, so that they get removed.
+        """
         keys = chain(
             (RowKey(ROUTES, route.realm, route.match, route.topic) for route in routes),
             (offer_key(realm, row, one.session) for realm, row in offers for one in row.callees if one.owner == owner),
@@ -335,7 +357,10 @@ class Rows:
         self.notify_confirmed()
 
     def _reconcile_due(self) -> None:
-        """Check a limited number of postponed rows, oldest first, until no further proposal may be in flight."""
+        """Propose the changes of rows that had to wait, oldest first.
+
+        Stop after `_RETRIES_PER_TICK` rows, or when the limit on proposals in flight is reached.
+        """
         for _ in range(min(_RETRIES_PER_TICK, len(self._due))):
             if not self._due or self._flights >= self._window.size:
                 return
@@ -345,7 +370,10 @@ class Rows:
                 self._reconcile(row)
 
     def notify_confirmed(self) -> None:
-        """Confirm the routes and callees that all serving nodes know. Call on a higher `Ledger.safe` or a new lease."""
+        """Call `confirmed` on the watchers of the routes and callees that all serving nodes now know.
+
+        Call this when `Ledger.safe` advances or this node regains its lease.
+        """
         safe = self._ledger.safe
         if not self._unclaimed or self._unclaimed[0][0] > safe or not self._ledger.serving():
             return
@@ -359,7 +387,10 @@ class Rows:
                 self._confirm(row, row.watcher, table_row)
 
     def reset(self) -> None:
-        """Forget all rows and restart the proposal numbers, since the incarnation is dead (rules 4, 28, 30)."""
+        """Forget all routes and callees, and restart the proposal numbers.
+
+        Called when the cluster has declared this node dead (protocol rules 4, 28, 30).
+        """
         for row in self._rows.values():
             row.flight = 0  # makes `_decided` ignore the outcome
         self._rows = {}
@@ -374,7 +405,10 @@ class Rows:
         self._awaiting = []
 
     def stop(self) -> None:
-        """Stop proposing and forget all rows. The log removes them when the incarnation leaves (rules 5, 28)."""
+        """Stop proposing, and forget all routes and callees. Called when this node shuts down.
+
+        The cluster removes them from the tables when the node leaves (protocol rules 5, 28).
+        """
         self._stopped = True
         self.reset()
 
@@ -488,10 +522,11 @@ class Rows:
         )
 
     def _blocking_suspect(self, key: RowKey) -> Owner | None:
-        """Return a node with a conflicting callee if this node has lost its links to all such nodes, else None.
+        """Return a possibly dead node whose callee blocks this registration, or None.
 
-        Those callees fail over and register again, and must not conflict with their old registrations. The cluster soon
-        decides whether the node is dead.
+        Return one only if this node has lost its links to the nodes of all blocking callees. The REGISTER then waits
+        until the link is back or that node is declared dead. So a callee that fails over does not conflict with its own
+        old registration.
         """
         registration = self._ledger.tables.registration(key.realm, key.match, key.uri)
         owners = [] if registration is None else [callee.owner for callee in registration.callees]

@@ -55,7 +55,10 @@ class Relay:
         }
 
     def relayed(self, source: Owner, relayed: Relayed) -> None:
-        """Dispatch a message that another node sent to this node's current incarnation (protocol rule 29)."""
+        """Pass a message from another node to the broker, dealer or query that it belongs to (protocol rule 29).
+
+        Drop the message if the cluster has declared its sender dead.
+        """
         if source.incarnation in self._ledger.tables.dead:
             # Invariant 3. The sender was paused, does not know that it was declared dead, and resends old messages.
             self._counters.add("forwards_of_the_dead")
@@ -68,7 +71,10 @@ class Relay:
         self._handlers[type(relayed)](source, relayed)
 
     def lost(self, owner: Owner) -> None:
-        """End the calls and queries that wait for an incarnation, because it died or its link lost frames."""
+        """Fail or reroute the calls to node `owner`, cancel the calls from it, and stop awaiting its query answers.
+
+        Called when that node has died, or its link has lost messages.
+        """
         for pending in self._calls.node_lost(owner):
             self._realms[pending.caller.realm].dealer.declined(pending, NotTaken.LOST)
         self._cluster_queries.node_lost(owner)

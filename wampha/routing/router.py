@@ -158,7 +158,7 @@ class Router:
         return self._all_realms.needs_connection_details
 
     def refuse_new_clients(self) -> None:
-        """Refuse the connected clients without a session, so that they fail over while this node is suspended."""
+        """Disconnect the clients without a session, so that they try another node while this one cannot serve."""
         self.session_manager.refuse_newcomers(SUSPENDED)
 
     def sessions(self) -> int:
@@ -189,7 +189,10 @@ class Router:
         return () if found is None else found.subscriptions.subscribers(subscription)
 
     def drain(self, *, spread_s: float, answer_s: float, done: Callable[[], None]) -> None:
-        """Disconnect the sessions over `spread_s`, give pending calls `answer_s` to finish, then call `done`."""
+        """Disconnect all sessions gradually over `spread_s` seconds, because the node stops. Then call `done`.
+
+        Each session's pending calls get `answer_s` seconds to finish.
+        """
         self.session_manager.drain(spread_s=spread_s, answer_s=answer_s, done=done)
 
     def close(self) -> None:
@@ -221,7 +224,10 @@ class Router:
     # ---- the ledger
 
     def on_clustered(self) -> None:
-        """Drop the shortcuts of a standalone node, whose ledger has just handed over to a cluster's."""
+        """Switch off the standalone optimizations, because this running node has just become a cluster member.
+
+        From now on, subscriptions go through the replicated log, and the cluster's size limit applies to stored events.
+        """
         self._ports = replace(self._ports, standalone=False)
         self._rows.ignore_routes(False)
         for realm in self._realms.values():
@@ -293,7 +299,7 @@ class Router:
         self.session_manager.fenced(answers, reason)
 
     def ticked(self) -> None:
-        """Run the retries and timeouts of all routing parts: every 50-100 ms, or 0.8 s if idle (rule 33)."""
+        """Run the retries and timeouts of all routing parts. Called every 50-100 ms, or 0.8 s if idle (rule 33)."""
         self._rows.ticked()
         self.singletons.ticked()
         self._session_updates.on_tick()

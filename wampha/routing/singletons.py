@@ -19,13 +19,13 @@ _SINGLE: Final = RegistrationTerms()
 
 
 class Candidate(Protocol):
-    """The object on this node that competes for a name."""
+    """The object on this node that competes for a cluster-wide lock, and works only while it holds the lock."""
 
     def won(self) -> None:
-        """Start the work: this node now holds the name."""
+        """Start the work that the cluster-wide lock guards: this node now holds the lock."""
 
     def lost(self) -> None:
-        """Stop the work: this node no longer holds the name. It may win the name again later."""
+        """Stop the work: this node no longer holds the cluster-wide lock. It may win the lock again later."""
 
 
 class Singleton:
@@ -41,12 +41,12 @@ class Singleton:
         return not self.held
 
     def confirmed(self, row_id: int) -> None:
-        """Mark the name as held and notify the candidate. All serving nodes now know the holder."""
+        """Mark the lock as held by this node, and call `candidate.won`. All serving nodes now know the holder."""
         self.held = True
         self._candidate.won()
 
     def refused(self, outcome: Outcome) -> None:
-        """Let a later tick try again, since another node got the name first."""
+        """Record that another node got the lock first. This node competes again once the lock is free."""
         self.key = None
 
     def revoked(self, reason: str) -> None:
@@ -54,7 +54,7 @@ class Singleton:
         self.lose()
 
     def lose(self) -> None:
-        """Mark the name as not held, and notify the candidate if it was held. A later tick competes again."""
+        """Mark the lock as not held, and call `candidate.lost` if it was held. A later tick competes for it again."""
         self.key = None
         if self.held:
             self.held = False
@@ -73,13 +73,14 @@ class Singletons:
     def want(self, name: str, candidate: Candidate) -> None:
         """Compete for a cluster-wide lock until `give_up`.
 
-        Calls `candidate.won` when this node gets it, and `candidate.lost` if it is revoked or the incarnation ends.
+        Calls `candidate.won` when this node gets the lock, and `candidate.lost` if the lock is revoked or this node is
+        declared dead.
         """
         assert name not in self._wanted, f"{name!r} is wanted already"
         self._wanted[name] = Singleton(name, candidate)
 
     def give_up(self, name: str) -> None:
-        """Release the name at once and stop competing. The candidate gets no further calls."""
+        """Release the lock `name` if this node holds it, and stop competing. The candidate gets no further calls."""
         singleton = self._wanted.pop(name)
         if singleton.key is not None:
             self._rows.withdraw(singleton.key)
@@ -107,6 +108,9 @@ class Singletons:
                 self._rows.want(singleton.key, _SINGLE, singleton)
 
     def reset(self) -> None:
-        """Mark all locks as lost and notify their holders, since this incarnation is dead. `ticked` competes again."""
+        """Mark all locks as lost and notify their holders, because the cluster has declared this node dead.
+
+        `ticked` competes for them again once the node has rejoined.
+        """
         for singleton in list(self._wanted.values()):
             singleton.lose()

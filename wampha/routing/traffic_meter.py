@@ -40,7 +40,7 @@ def _no_counts() -> _Counts:
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class TrafficMeter:
-    """This node's message rates over the last ten seconds."""
+    """Measures how often this node's clients publish and call, averaged over the last ten seconds."""
 
     _realms: Mapping[str, Realm]
     _ledger: Ledger
@@ -54,19 +54,26 @@ class TrafficMeter:
     _totals: _Counts = attrs.field(factory=_no_counts, init=False)  # the sum of `_windows`
 
     def measure(self) -> bool:
-        """Start or continue measuring for `IDLE_S`. Return True if rates are available, which takes one window."""
+        """Start measuring, or keep measuring for another `IDLE_S` seconds.
+
+        Return True if rates are available. The first ones are ready `WINDOW_S` after the start.
+        """
         was_idle, self._asked_at = self._asked_at is None, self._clock.now()
         if was_idle:
             self._start_window()
         return bool(self._windows)
 
     def rate(self, kind: str, row_id: int) -> float:
-        """Return the messages per second of one session, subscription or registration."""
+        """Return the publications or calls per second of one session, subscription or registration.
+
+        `row_id` is a session id for the kinds `PUBLICATIONS` and `CALLS`, a subscription id for `TOPICS`, and a
+        registration id for `PROCEDURES`.
+        """
         count = self._totals[kind][row_id]
         return round(count / (self._began - self._windows[0][0]), 2) if count else 0.0
 
     def busiest(self, kind: str, limit: int) -> dict[int, float]:
-        """Return the highest rates of one kind, by id."""
+        """Return the `limit` busiest sessions, subscriptions or registrations, as id -> messages per second."""
         return {row_id: self.rate(kind, row_id) for row_id, _ in self._totals[kind].most_common(limit)}
 
     def _start_window(self) -> None:

@@ -264,6 +264,33 @@ def test_a_node_with_workers_is_drained_and_taken_back(nodes: Watched, alice: Pa
     nodes.cluster["a"].wait_for_log("operator_action operator='alice' .* action='drain-clients' node='c'")
 
 
+def test_a_dead_node_stays_until_an_operator_removes_it(nodes: Watched, alice: Page, bob: Page, tmp_path: Path) -> None:
+    observers = [nodes.cluster.observer(name) for name in "de"]
+    for node in observers:
+        node.settings["realms"] = nodes.cluster["a"].settings["realms"]
+        node.launch()
+    for node in observers:
+        alice.wait_for(f"document.querySelector('[data-node={node.name}] h3')?.innerText.includes('serving')")
+    for node in observers:
+        node.kill()
+        del nodes.cluster.nodes[node.name]
+    for page in (alice, bob):
+        shows(page, "[data-node=d]", "was declared dead at")
+    choose(alice, "range", "1440")
+    shows(alice, "#past", "was declared dead")
+    assert bob.value("document.querySelectorAll('.node button').length") == 0
+    assert forced(bob, "forget?node=d") == 403
+    activate(alice, "[data-node=d] [data-action=Remove]")
+    activate(alice, "#confirm-yes")
+    bob.wait_for("document.querySelector('[data-node=d]') === null")
+    login = ("--url", f"http://127.0.0.1:{nodes.ports['b']}", "--authid", "alice", "--ticket", "alice's")
+    with commands(tmp_path) as wampha:
+        assert "was declared dead" in wampha("problems", *login).out
+        assert wampha("forget", "e", *login).code == 0
+    bob.wait_for("document.querySelector('[data-node=e]') === null")
+    choose(alice, "range", "10")
+
+
 @pytest.mark.parametrize("dark", [False, True])
 def test_every_view_is_readable_on_a_phone(nodes: Watched, alice: Page, dark: bool) -> None:
     with nodes.cluster["b"].session() as client:

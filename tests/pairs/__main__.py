@@ -34,7 +34,6 @@ FEATURES: Final = (
     *("shared procedures", "pattern registrations", "call queues", "force_reregister"),
     *("history", "retained events", "testaments", "payload transparency"),
 )
-IMPOSSIBLE: Final = {frozenset(("workers", "data_dir"))}  # `wampha check` refuses it
 _COUNTERS: Final = {"role limits": "sessions_throttled", "call queues": "calls_queued"}
 _REFUSALS: Final = ("wamp.error.unavailable", "wamp.error.no_such_procedure", CLOSED)
 _ALWAYS_THERE: Final = ("load.single", "load.pattern.x", "load.replaced")  # their callees are resumable
@@ -183,7 +182,7 @@ def features_in_records(load: Load, everyone: list[Client]) -> set[str]:
         "cluster": len(nodes) > 1,
         "cluster TLS": len(nodes) > 1 and all("secret" not in node.settings["cluster"] for node in load.cluster),
         "workers": len(load.homes) > len(nodes),
-        "data_dir": any(b"throttled-1" in file.read_bytes() for file in load.cluster.folder.glob("data-*/journal")),
+        "data_dir": any(b"throttled-1" in file.read_bytes() for file in load.cluster.folder.glob("data-*/**/journal")),
         "component": "load.each" in answered,
         "run: one": "load.one" in answered,
         "shared procedures": working["load.shared"] > 1,
@@ -198,7 +197,7 @@ def main() -> None:
     parser.add_argument("--only", choices=[setup.name for setup in SETUPS], help="run one configuration")
     parser.add_argument("--python", help="run the nodes with the interpreter of another installation")
     options = parser.parse_args()
-    pairs = set(map(frozenset, itertools.combinations(FEATURES, 2))) - IMPOSSIBLE
+    pairs = set(map(frozenset, itertools.combinations(FEATURES, 2)))
     covered: set[frozenset[str]] = set()
     failed = False
     for setup in (each for each in SETUPS if options.only in (None, each.name)):
@@ -208,7 +207,7 @@ def main() -> None:
         print(f"  not used: {', '.join(each for each in FEATURES if each not in used)}\n", flush=True)
         covered |= {pair for pair in pairs if pair <= used}
         failed |= bool(report.violations)
-    print(f"{len(covered)} of {len(pairs)} possible pairs of {len(FEATURES)} features were covered")
+    print(f"{len(covered)} of {len(pairs)} pairs of {len(FEATURES)} features were covered")
     if not options.only:
         for pair in sorted(map(sorted, pairs - covered)):
             print(f"  NOT COVERED {' with '.join(pair)}")

@@ -22,7 +22,7 @@ LISTENERS: Final = ("web", "forwarded", "proxied")
 
 
 class Setup(NamedTuple):
-    """The features that differ between the configurations. `node.data_dir` needs a node without workers."""
+    """The features that differ between the configurations."""
 
     name: str
     workers: int
@@ -31,8 +31,8 @@ class Setup(NamedTuple):
 
 
 SETUPS: Final = (
-    Setup("workers", workers=2, realm="tenants.acme"),
-    Setup("disk", workers=1, realm="tenants.acme", data_dir=True),
+    Setup("workers", workers=2, realm="tenants.acme", data_dir=True),
+    Setup("tenants", workers=1, realm="tenants.acme"),
     Setup("fixed-realm", workers=1, realm="shop"),
 )
 

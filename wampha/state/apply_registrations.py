@@ -61,7 +61,7 @@ class RegistrationRules:
     ) -> None:
         context, key = self._apply_context, (realm, row.match, row.procedure, row.id)
         for callee in removed:
-            if context.reports(callee.owner, realm):
+            if reason or context.reports(callee.owner, realm):  # callers' nodes must hold calls to a revoked callee
                 last = all_gone and callee is removed[-1]
                 context.changes.append(
                     RegistrationRemoved(callee.owner, *key, callee.session, last, callee.index, reason)

@@ -90,6 +90,41 @@ def test_queued_and_new_calls_reach_the_next_callee_in_order(cluster: Cluster, s
     assert set(outcomes(caller.take())) == set(served)
 
 
+@pytest.mark.parametrize("seed", range(8))
+def test_calls_stay_in_order_if_one_log_batch_replaces_two_procedures(cluster: Cluster, seed: int) -> None:
+    rng = random.Random(seed)
+    old, new, caller = (cluster[name].join() for name in "abc")
+    for procedure in "pq":
+        registered(cluster, old, procedure, concurrency=1)
+    for value in range(5):
+        caller.call("p", number(value))
+    run(cluster, 0.01)
+    for procedure in "pq":
+        new.register(procedure, concurrency=1, force_reregister=True)
+    for value in range(5, 30):
+        for _ in range(rng.randrange(12)):
+            random_step(cluster, rng)
+        caller.call("p", number(value))
+    run(cluster, 0.5)
+    served = serve(old)
+    for _ in range(30):
+        served += serve(new)
+        cluster.settle()
+    assert served == list(range(30))
+
+
+def test_a_callee_can_be_removed_while_it_is_drained() -> None:
+    node = Node()
+    callee, caller = node.join(), node.join()
+    registration = callee.registered("p")
+    caller.call("p", number(1))
+    drain(node)
+    assert node.router._realms["realm1"].offers.remove(registration, callee.session, "wamp.error.unavailable")
+    serve(callee)
+    node.run(0.1)
+    assert outcomes(caller.take()) == [1]
+
+
 def test_a_held_call_does_not_delay_calls_to_other_callees(cluster: Cluster) -> None:
     old, new, other, caller = (cluster[name].join() for name in "abbb")
     registered(cluster, old, "p")
@@ -212,9 +247,10 @@ def test_a_busy_caller_gets_no_canceled_call() -> None:
     serve(callee, first)
     node.run(0.1)
     caller.call("p", number(3))
+    caller.call("wamp.nothing")  # the router still answers calls to its own procedures
     serve(callee)
     node.run(0.1)
-    assert outcomes(caller.take()) == [1, "wamp.error.unavailable", 2]
+    assert outcomes(caller.take()) == [1, "wamp.error.unavailable", "wamp.error.no_such_procedure", 2]
     assert caller.client.finished
 
 

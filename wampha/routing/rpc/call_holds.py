@@ -83,14 +83,16 @@ class CallHolds:
         if not revoked:
             yield
             return
-        by_callee = {(change.owner, change.session): change for change in revoked}
+        procedures: dict[tuple[Owner, int], set[tuple[str, str]]] = {}  # callee -> its revoked (match, URI) pairs
+        for change in revoked:
+            procedures.setdefault((change.owner, change.session), set()).add((change.match, change.procedure))
         for owner in dict.fromkeys(change.owner for change in revoked):
             for pending in self._calls.outgoing(owner):
                 assert pending.target is not None, "a forwarded call has a target"
-                if (change := by_callee.get((owner, pending.target.session))) is not None:
+                if found := procedures.get((owner, pending.target.session)):
                     hold = self._hold_of(pending.caller)
-                    hold.procedures.add((change.match, change.procedure))
-                    hold.callees.add(change.session)
+                    hold.procedures |= found
+                    hold.callees.add(pending.target.session)
                     hold.awaited[owner] = self._ledger.applied
         outer, self._replacing = self._replacing, True
         try:
@@ -131,7 +133,7 @@ class CallHolds:
         hold, owner = self.by_caller[pending.caller], self._ledger.owner
         hold.until_tick = True
         if len(pending.caller.calls) > 1:  # the other calls may be on their way back too
-            hold.awaited.update((callee.owner, 0) for callee in registration.callees if callee.owner != owner)
+            hold.awaited = {each.owner: 0 for each in registration.callees if each.owner != owner} | hold.awaited
             self._ask()
 
     def on_tick(self) -> None:

@@ -103,7 +103,8 @@ class Dealer:
             raise Unavailable(
                 f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later."
             )
-        if caller.departure is not None and caller.departure.refuses_calls and not caller.invocations:
+        departure = caller.departure
+        if departure is not None and departure.refuses_calls and not (caller.invocations or is_reserved(procedure)):
             raise Unavailable(
                 "This node is being stopped or drained; the call was not delivered. Repeat it after reconnecting."
             )

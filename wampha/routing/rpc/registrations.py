@@ -278,7 +278,7 @@ class Offers:
     def revoke(self, offer: Offer, reason: str) -> None:
         """Drop a registration locally, without a log command. Notify the callee if it supports revocation."""
         session = offer.session
-        del session.registrations[offer.id]
+        session.registrations.pop(offer.id, None)  # a drain may have retired it
         if not session.moving:  # a migrating session keeps the registration at its new node
             self._counters.add("registrations_revoked")
             if session.features.callee_revocable:

@@ -5,7 +5,7 @@ A session is served as usual until the drain reaches it. It then passes two step
 1. *Finishing.* New calls go to other callees. The session finishes the calls that it has made or that wait for it.
    The node handles the input that it has received, within the session's rate limit.
 2. *Closing.* The rate limit is lifted for the remaining input. Calls that began during step 1 finish, and the session
-   may make no further ones, or a busy caller would never be idle.
+   may call only the router's own procedures, or a busy caller would never be idle.
 
 A session that can migrate keeps its registrations, and its new invocations wait for its next node. It may call until it
 notices the close: the migration waits for those calls. The node waits a while for another node to take the session.

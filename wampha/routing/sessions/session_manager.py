@@ -399,7 +399,7 @@ class SessionManager:
 
     def close(self) -> None:
         """Stop draining, and end all remaining connections and sessions at once."""
-        for drain in filter(None, (self._session_drain, self._client_drain)):
+        for drain in filter(None, (self._session_drain, self._client_drain, self._component_drain)):
             drain.stop()
         for connection in list(self._connections):
             connection.dismiss(STOPPING)

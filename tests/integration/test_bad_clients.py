@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -249,6 +251,24 @@ def test_reset_connections_do_not_affect_other_clients(router: Router) -> None:
         session.subscribe(TOPIC + ".reset")
         session.connection.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
         session.close()
+
+
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_a_long_burst_is_routed_although_its_client_has_closed(
+    fresh_node: Callable[..., NodeProcess], transport: str
+) -> None:
+    """The node handles one read in several portions. A failed reply must not discard the later portions."""
+    node, count = fresh_node(), 4500
+    with node.serving(), node.session("rawsocket", "msgpack") as subscriber:
+        subscriber.subscribe("t")
+        publisher = node.session(transport, "msgpack")
+        options: list[dict[str, bool]] = [{} if number % 1000 else {"acknowledge": True} for number in range(count)]
+        os.kill(node.pid, signal.SIGSTOP)
+        publisher.connection.send_many([PUBLISH, number + 1, each, "t"] for number, each in enumerate(options))
+        publisher.connection.socket.close()
+        os.kill(node.pid, signal.SIGCONT)
+        for _ in range(count):
+            subscriber.next(EVENT)
 
 
 # ---- clients that stay silent or do not read

@@ -235,6 +235,7 @@ class ClientConnection:
         """Keep the unhandled bytes `rest` and stop reading until `resume`. Call this only while input is paused."""
         if self.phase is Phase.OPEN:
             self._held = (rest, *self._held)
+            self.outbox.input_waits = True
             self.transport.pauseProducing()
 
     def _keep(self, rest: bytes, missing: int) -> None:

@@ -124,6 +124,7 @@ class Component(ChildOwner):
         self._may_run = False
         self._stop_watching()
         self._close_socket()
+        self._set_next_socket(None)
         self._child.stop(LOST_STOP_S)
         self._group.update_spare()
 

@@ -33,6 +33,7 @@ from wampha.routing.ports import Cancellable
 FIRST_PAUSE_S: Final = 0.5  # before the first restart; each further delay doubles
 PAUSE_MAX_S: Final = 30.0  # the longest that an operator waits after fixing the cause
 STABLE_S: Final = 20.0  # a run of this length resets the backoff
+PREPARE_S: Final = 5.0  # for the files of a run; after that, another node may take a `run: one` component
 STOP_S: Final = 5.0  # between SIGTERM and SIGKILL
 SPARE_S: Final = 5.0  # before starting a spare process, since the one just used needs the CPU
 
@@ -256,11 +257,23 @@ class ChildProcess:
         if not self._preparing:
             self._preparing = True
             self._owner.prepare().addBoth(self._launch)
+        if self._preparing:
+            self._started_at = self._clock.now()
+            self._timer = self._clock.call_later(
+                PREPARE_S, self._fail_start, "the disk of node.run_dir does not respond"
+            )
+
+    def _fail_start(self, cause: str) -> None:
+        self._timer = None
+        self.last_end = f"could not be started ({cause})"
+        self._owner.on_end()
+        self._schedule_restart(self.last_end)
 
     def _launch(self, prepared: Failure | None) -> None:
         self._preparing = False
         if not self._wanted:
             return
+        self._cancel_timer()
         self._started_at = self._clock.now()
         self._output.last.clear()
         try:
@@ -270,9 +283,7 @@ class ChildProcess:
             run = self._children.launch(tuple(self._command), self._directory or ".", environment)
         # The system is out of processes, descriptors or space, or rejects a variable or argument.
         except (OSError, StartError, ValueError, TypeError) as error:
-            self.last_end = f"could not be started ({_error_text(error)})"
-            self._owner.on_end()
-            self._schedule_restart(self.last_end)
+            self._fail_start(_error_text(error))
             return
         self._run = run
         run.begin(self._owner.stdin(environment), self._output, self._ended, exclusive=self._exclusive)

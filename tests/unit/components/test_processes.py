@@ -89,6 +89,22 @@ def test_an_invalid_variable_or_argument_is_logged_as_a_failure(children: ChildP
 
 
 @inlineCallbacks
+def test_a_hanging_disk_is_a_failed_start_until_it_responds(
+    children: ChildProcesses, log: list[str], monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(processes, "PREPARE_S", 0.01)
+    owner, prepared = Owner({}), defer.Deferred()
+    owner.prepare = lambda: prepared
+    child = ChildProcess(children, "it", ["sleep", "60"], setting="components[0]", owner=owner)
+    child.start()
+    yield until(lambda: owner.ends)
+    assert "the disk of node.run_dir does not respond" in log[-1]
+    prepared.callback(None)
+    assert child.pid
+    yield child.kill()
+
+
+@inlineCallbacks
 def test_output_is_logged_line_by_line(children: ChildProcesses, log: list[str], tmp_path: Path):
     script = r"printf '\033[31mred\033[0m\none\033[2Jtwo\n'; echo $GIVEN >&2; pwd; printf 'no end'; exec sleep 60"
     child = ChildProcess(

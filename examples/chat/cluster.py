@@ -20,6 +20,8 @@ def settings(name, secret):
     """Return config.yaml with the settings that make it one node of the cluster."""
     config = yaml.safe_load((HERE / "config.yaml").read_text())
     config.setdefault("node", {})["name"] = name
+    if "data_dir" in config["node"]:
+        config["node"]["data_dir"] += f"/{name}"  # each node needs its own directory
     config["cluster"] = {
         "name": "example",
         "listen": f"tcp:{PEER_PORTS[name]}:interface=127.0.0.1",
@@ -27,7 +29,6 @@ def settings(name, secret):
         "secret": secret,
         "voters": [{"name": voter, "address": f"127.0.0.1:{port}"} for voter, port in PEER_PORTS.items()],
     }
-    config.setdefault("log", {"format": "text"})
     config.setdefault("monitoring", {})["endpoint"] = f"tcp:{DASHBOARD_PORTS[name]}:interface=127.0.0.1"
     listener = config["listeners"][0]
     listener["endpoint"] = f"tcp:{CLIENT_PORTS[name]}:interface=127.0.0.1"

@@ -7,7 +7,7 @@ realms:
             allow: {call: true}
             disclose: {caller: true}        # give the backend the caller's name; without this, it gets None
           - {uri: chat.history, allow: {call: true}}
-          - {uri: chat.on.*, allow: {subscribe: true}}
+          - {uri: chat.on.*, allow: {subscribe: true}}      # a final * matches any rest, including dots
           - {uri: ping, allow: {publish: true}}             # for failover.js
       - name: reader
         permissions:
@@ -28,7 +28,7 @@ listeners:
       - {path: /, type: static, directory: www}
       - {path: /nodes.json, type: json, value: [ws]}        # the page's WebSocket URLs, relative or absolute
     auth:
-      ticket:                               # a ticket is a password; `wampha hash` prints its hash
+      ticket:                               # a ticket is a password; `wampha hash` asks for one and prints its line
         principals:
           alice:                            # password: wonderland
             role: member
@@ -46,3 +46,5 @@ components:
     realm: chat
     role: backend
     run: one                                # on one node at a time, with failover
+
+log: {format: text}                         # the default is JSON, except on a terminal

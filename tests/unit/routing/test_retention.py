@@ -368,6 +368,7 @@ def test_an_oversized_event_is_delivered_in_order_and_deletes_the_outdated_one(p
     assert isinstance(place.publisher.one(), Published)
     assert events(peer) == [(1, False), (large, False), (2, False)]
     assert place.cluster["a"].counters["events_too_large_to_keep"] == 1
+    assert [each.kind for each in place.cluster["a"].counters.problems.current()] == ["event_too_large"]
     assert events(place.subscriber()) == []
 
 

@@ -28,6 +28,11 @@ from wampha.state.event_table import Archive, StoredEvent, weight
 
 STANDALONE_EVENT_BYTES_MAX: Final = 4 * MIB  # well within a journal frame, and half of the default `retained_bytes_max`
 _DEFAULT_EVENT_BYTES: Final = Limits().kept_event_bytes_max
+_PROBLEM_S: Final = 300.0  # the status shows an unstored event for this long
+_TOO_LARGE: Final = (
+    "delivered an event that was too large to retain or to keep in a history (limits.kept_event_bytes_max); "
+    "search the log for event_too_large_to_keep, and publish smaller events on that topic"
+)
 
 _pack: Final = msgspec.msgpack.encode
 _unpack: Final = msgspec.msgpack.decode
@@ -121,6 +126,7 @@ class Retention:
         self._counters.add("events_too_large_to_keep")
         fields = {"realm": self._realm, "topic": event.topic, "session": event.publisher, "bytes": weight(event)}
         self._audit.record("event_too_large_to_keep", fields)
+        self._counters.problems.report("event_too_large", _TOO_LARGE, for_s=_PROBLEM_S)
 
     def has_history_of(self, match: str, pattern: str) -> bool:
         """Return True if some topic could match both this pattern and a configured event history."""

@@ -109,6 +109,10 @@ reliability: $(READY) ## write the recorded figures into tests/chaos/RESULTS.md 
 	@$(BIN)/python -m tests.chaos.report
 	@$(BIN)/python -m bench.scenarios.page
 
+.PHONY: pairs
+pairs: $(READY) ## restart clusters node by node under a load that uses each pair of features
+	$(BIN)/python -m tests.pairs
+
 .PHONY: websocket
 websocket: $(READY) .venv-websocket/.ready ## run the public test cases for WebSocket and its compression (three minutes)
 	@$(BIN)/python -m tests.websocket

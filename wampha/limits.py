@@ -222,8 +222,8 @@ class Limits(BaseModel):
         1.5,
         ge=0,
         le=3,
-        description="seconds to queue calls from other nodes while this node briefly cannot serve; the default is a "
-        "lease's duration. After 3.5 s, the node disconnects its clients",
+        description="seconds to queue calls from other nodes while this node briefly cannot serve. "
+        "After 3.5 s, the node disconnects its clients",
     )
     calls_held_bytes_max: int = Field(
         8 * MIB,

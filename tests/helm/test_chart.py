@@ -367,7 +367,7 @@ def test_documented_values_can_be_installed(text: str) -> None:
 
 def test_the_proxies_of_the_readme_are_trusted_by_each_node(tmp_path: Path) -> None:
     assert configuration(render({}))["listeners"][0].get("trusted_proxies") is None
-    objects = render(yaml.safe_load(README_VALUES[1]))
+    objects = render(yaml.safe_load(next(text for text in README_VALUES if "trusted_proxies" in text)))
     settings = settled(objects, nodes(objects)[0], tmp_path / "pod", foreign={}, secrets=SECRETS)
     direct, behind = settings.listeners
     assert direct.trusted_proxies is None

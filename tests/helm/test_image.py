@@ -65,8 +65,8 @@ def test_it_has_no_shell_no_pip_no_compiler_and_no_tests(root: Path) -> None:
 
 def test_only_root_can_modify_the_image(root: Path) -> None:
     changeable = [path for path in root.rglob("*") if not path.is_symlink() and path.stat().st_mode & 0o022]
-    assert sorted(map(str, (path.relative_to(root) for path in changeable))) == ["run/wampha", "tmp"]
-    assert {path.stat().st_mode & 0o7777 for path in (root / "tmp", root / "run/wampha")} == {0o1777}
+    assert sorted(map(str, (path.relative_to(root) for path in changeable))) == ["run/wampha", "tmp", "var/lib/wampha"]
+    assert {path.stat().st_mode & 0o7777 for path in changeable} == {0o1777}
 
 
 def test_every_module_is_precompiled(root: Path) -> None:

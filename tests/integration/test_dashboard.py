@@ -276,8 +276,12 @@ def test_a_dead_node_stays_until_an_operator_removes_it(nodes: Watched, alice: P
         del nodes.cluster.nodes[node.name]
     for page in (alice, bob):
         shows(page, "[data-node=d]", "was declared dead at")
+    assert ask(nodes.socket("b"), "/drain-clients?node=b", "POST").status == 200
+    shows(alice, "#past", "b: drained by an operator")
+    assert ask(nodes.socket("b"), "/take-back?node=b", "POST").status == 200
+    alice.value("performance.clearResourceTimings()")
     choose(alice, "range", "1440")
-    shows(alice, "#past", "was declared dead")
+    alice.wait_for("performance.getEntriesByType('resource').some(each => each.name.endsWith('history?minutes=1440'))")
     assert bob.value("document.querySelectorAll('.node button').length") == 0
     assert forced(bob, "forget?node=d") == 403
     activate(alice, "[data-node=d] [data-action=Remove]")
@@ -285,7 +289,7 @@ def test_a_dead_node_stays_until_an_operator_removes_it(nodes: Watched, alice: P
     bob.wait_for("document.querySelector('[data-node=d]') === null")
     login = ("--url", f"http://127.0.0.1:{nodes.ports['b']}", "--authid", "alice", "--ticket", "alice's")
     with commands(tmp_path) as wampha:
-        assert "was declared dead" in wampha("problems", *login).out
+        assert "b: drained by an operator" in wampha("problems", *login).out
         assert wampha("forget", "e", *login).code == 0
     bob.wait_for("document.querySelector('[data-node=e]') === null")
     choose(alice, "range", "10")

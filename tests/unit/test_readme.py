@@ -39,7 +39,7 @@ LINES = [
     if document != "docs/guide/cli.md"  # generated; tests/integration/test_help_examples.py runs its examples
 ]
 FOREIGN = (
-    *(".", "cat", "cd", "cp", "kill", "ln", "mkdir", "pip", "python", "python3", "twistd"),
+    *(".", "cat", "cd", "cp", "curl", "kill", "ln", "mkdir", "pip", "python", "python3", "twistd"),
     "bench/profile.sh",
     *("docker", "helm", "curl", "export", "kubectl", "openssl"),
 )

@@ -16,6 +16,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
 
+from wampha.names.hosts import canonical_host
 from wampha.tls import files_of
 
 NODE_CA: Final = "wampha node CA"
@@ -45,7 +46,7 @@ class Admission:
         if cluster is None or cluster.tls is None or all(cluster.secrets):
             return cls()
         trusted = _read(path for each in settings.listeners if each.tls for path in files_of(each.tls.client_ca))
-        voters = frozenset(voter.name for voter in cluster.voters)
+        voters = frozenset(canonical_host(voter.name) for voter in cluster.voters)
         return cls(tuple(ca for ca in trusted if name_of(ca) == CLIENT_CA), voters)
 
     def is_client(self, certificate: x509.Certificate, names: Collection[str]) -> bool:
@@ -53,7 +54,7 @@ class Admission:
 
         That is the case if a client CA signed it, and none of its DNS `names` is a voter's name.
         """
-        return self.voters.isdisjoint(names) and _signed([certificate], self.client_cas)
+        return self.voters.isdisjoint(map(canonical_host, names)) and _signed([certificate], self.client_cas)
 
 
 def warning(settings: Any) -> str | None:

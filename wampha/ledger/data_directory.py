@@ -40,7 +40,7 @@ class DataDirectory:
         RuntimeError if the timer's thread cannot start.
         """
         self._slow_start.start()
-        self.path.mkdir(mode=0o700, exist_ok=True)
+        self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._lock = self.open("lock", "ab")
         fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
 

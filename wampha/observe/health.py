@@ -80,7 +80,8 @@ def with_problems(status: Status) -> dict[str, Any]:
         problems.append(Problem("config_refused", _CONFIG_REFUSED))
     if full := status.get("full"):
         problems.append(Problem("full", _FULL[full], full))
-    problems += [Problem("certificate_expires", message) for message in status.get("certificates_late", ())]
+    for message in status.get("certificates_late", ()):  # the words before "expires" or "expired" name the certificate
+        problems.append(Problem("certificate_expires", message, message.partition(" expire")[0]))
     entries = [*(problem._asdict() for problem in problems), *status.get("problems", ())]
     return {**status, "problems": entries, "reasons": [entry["message"] for entry in entries]}
 

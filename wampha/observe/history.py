@@ -86,6 +86,7 @@ class History:
                 timer.cancel()
         self._timer = None
         if self._file is not None and self._saved_ms:
+            self._file.wait()  # `write` does nothing while an earlier write runs
             self._file.write(self._timeline)
             self._file.wait()
 

@@ -68,10 +68,14 @@ def node_status(
         f"worker {number} {'did not answer in time' if worker_name(name, number) in timed_out else 'is not running'}"
         for number in absent
     ]
+    down = [
+        {"kind": "worker_down", "message": text, "subject": str(each)}
+        for each, text in zip(absent, reasons, strict=True)
+    ]
     for status in statuses:
         reasons.extend(reason for reason in status.get("reasons", ()) if reason not in reasons)
     merged["reasons"] = reasons
-    merged["problems"] = [problem for status in statuses for problem in status.get("problems", ())]
+    merged["problems"] = [*down, *(problem for status in statuses for problem in status.get("problems", ()))]
     merged["ready"] = not any(number <= count for number in absent) and all(status["ready"] for status in statuses)
     return merged
 

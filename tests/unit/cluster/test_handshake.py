@@ -327,7 +327,7 @@ def test_a_worker_may_use_only_its_own_nodes_certificate():
     assert _reason(lambda: other.receive(_body(_dialer("worker-2.n2").begin()))) is Refusal.CERTIFICATE
 
 
-@pytest.mark.parametrize("names", [(), ("n3",), ("n2.example", "n2.", "n*", "*")])
+@pytest.mark.parametrize("names", [(), ("n3",), ("n2.example", "n2..", "n*", "*")])
 def test_an_acceptor_refuses_a_name_that_is_not_in_the_certificate(names):
     dialer, acceptor = _dialer(), _acceptor()
     acceptor.certify(names)

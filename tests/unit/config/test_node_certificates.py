@@ -133,4 +133,7 @@ def test_only_voters_join_with_a_certificate_from_the_client_ca(  # noqa: PLR091
 ) -> None:
     admission = Admission.of(configured(folder, cas, listener, secret=secret).settings)
     certificate = x509.load_pem_x509_certificate((folder / f"{peer}.pem").read_bytes())
-    assert admission.is_client(certificate, [peer.partition("-")[2]]) == rejected
+    name = peer.partition("-")[2]
+    assert (
+        admission.is_client(certificate, [name]) == admission.is_client(certificate, [f"{name.upper()}."]) == rejected
+    )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -27,6 +28,7 @@ class Parts:
     def __init__(self) -> None:
         self.calls: list[tuple[Any, ...]] = []
         self.router = self.delivery = self.ledger = Recorder(self.calls)
+        self.cluster = SimpleNamespace(raft=None)
 
 
 @pytest.mark.parametrize("noticed_first", ["a", "b"])
@@ -61,6 +63,7 @@ def test_the_links_tick_even_if_the_router_fails() -> None:
 
     parts = Parts()
     parts.router = cast(Any, Failing())
+    parts.delivery = cast(Any, SimpleNamespace(write_batcher=SimpleNamespace(had_input=True)))
     ledger_event_dispatcher = LedgerEventDispatcher("a", cast(Any, parts), cast(Any, Recorder(parts.calls)))
     with pytest.raises(RuntimeError):
         ledger_event_dispatcher.ticked()

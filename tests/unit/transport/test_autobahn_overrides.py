@@ -51,7 +51,9 @@ def test_the_startup_check_covers_every_overridden_method() -> None:
 @pytest.mark.parametrize("name", [name for name in REPLACED if name not in OPTIONS])
 def test_overrides_have_the_same_signatures(name: str) -> None:
     theirs, ours = (inspect.signature(each) for each in (getattr(WampWebSocketServerProtocol, name), _OURS[name]))
-    assert list(ours.parameters) == list(theirs.parameters)
+    added = list(ours.parameters.values())[len(theirs.parameters) :]
+    assert list(ours.parameters)[: len(theirs.parameters)] == list(theirs.parameters)
+    assert all(each.default is not each.empty for each in added)
 
 
 def test_no_option_of_autobahn_is_copied_into_each_connection() -> None:

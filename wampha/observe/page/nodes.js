@@ -105,6 +105,7 @@ function link(node, name) {
   const found = node.links[name];
   if (!found) return [element("span", { class: "none" }, "·")];
   if (!found.up) return [element("span", { class: "bad" }, "✕ down")];
+  if (found.fault) return [element("span", { class: "bad", title: found.fault }, "✕ faulty")];
   const waits = found.queue_bytes ? element("small", {}, ` ${bytes(found.queue_bytes)} queued`) : null;
   return [element("span", { class: found.behind ? "warn" : "good" }, milliseconds(found.round_trip_s)), waits].filter(Boolean);
 }

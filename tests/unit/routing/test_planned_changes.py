@@ -113,13 +113,13 @@ def test_calls_stay_in_order_if_one_log_batch_replaces_two_procedures(cluster: C
     assert served == list(range(30))
 
 
-def test_a_callee_can_be_removed_while_it_is_drained() -> None:
+def test_removing_a_callee_that_a_drain_has_removed_changes_nothing() -> None:
     node = Node()
     callee, caller = node.join(), node.join()
     registration = callee.registered("p")
     caller.call("p", number(1))
     drain(node)
-    assert node.router._realms["realm1"].offers.remove(registration, callee.session, "wamp.error.unavailable")
+    assert not node.router._realms["realm1"].offers.remove(registration, callee.session, "wamp.error.unavailable")
     serve(callee)
     node.run(0.1)
     assert outcomes(caller.take()) == [1]

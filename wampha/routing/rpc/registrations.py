@@ -278,7 +278,7 @@ class Offers:
     def revoke(self, offer: Offer, reason: str) -> None:
         """Drop a registration locally, without a log command. Notify the callee if it supports revocation."""
         session = offer.session
-        session.registrations.pop(offer.id, None)  # a drain may have retired it
+        del session.registrations[offer.id]
         if not session.moving:  # a migrating session keeps the registration at its new node
             self._counters.add("registrations_revoked")
             if session.features.callee_revocable:
@@ -288,7 +288,7 @@ class Offers:
     def remove(self, registration: int, session_id: int, reason: str) -> bool:
         """Revoke a local session's registration and remove it from the cluster. Return False if it does not exist."""
         offer = self.active.get((registration, session_id))
-        if offer is None:
+        if offer is None or offer.retired:  # a drain has already removed a retired one
             return False
         self.revoke(offer, reason)
         self._rows.withdraw(offer.key)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -14,6 +15,7 @@ from wampha.cli import main
 from wampha.cli.target import NAMES, router_options
 
 PAGE: Final = Path(__file__).parent / "guide" / "cli.md"
+_COMMON_MIN: Final = 7  # an option that this many commands have is described once
 _BEGINNING: Final = """\
 # The command line
 
@@ -27,7 +29,10 @@ Ctrl-C stops any command cleanly.
 
 
 def page() -> str:
-    return "\n".join([_BEGINNING, *_exits(), *_shared(), *(part for path in commands() for part in _chapter(path))])
+    uses = Counter(row for path in commands() for row in _own_options(command_at(path)))
+    common = [row for row, count in uses.items() if count >= _COMMON_MIN]
+    chapters = (part for path in commands() for part in _chapter(path, common))
+    return "\n".join([_BEGINNING, *_exits(), *_shared(), *_common(common), *chapters])
 
 
 def commands() -> Iterator[tuple[str, ...]]:
@@ -78,7 +83,13 @@ def _shared() -> list[str]:
     words = (
         "`pub`, `sub`, `call`, `register` and `bench` accept these options, or the matching environment variables:\n"
     )
-    return ["## Options of commands that talk to a router\n", words, *_options(anything, ()), *_proxies()]
+    table = _table(("option", "meaning"), _options(anything, ()))
+    return ["## Options of commands that talk to a router\n", words, *table, *_proxies()]
+
+
+def _common(rows: list[tuple[str, str]]) -> list[str]:
+    words = "Commands that inspect or manage a node share these options. Each command lists those that it accepts.\n"
+    return ["## Common options\n", words, *_table(("option", "meaning"), rows)]
 
 
 def _proxies() -> list[str]:
@@ -99,16 +110,19 @@ def _proxies() -> list[str]:
     ]
 
 
-def _chapter(path: tuple[str, ...]) -> list[str]:
+def _chapter(path: tuple[str, ...], common: list[tuple[str, str]]) -> list[str]:
     command, title = command_at(path), " ".join(("wampha", *path))
-    talks_to_router = {each.name for each in command.params}.issuperset(NAMES)
+    rows = _own_options(command)
+    own = [row for row in rows if row not in common]
+    names = ", ".join(f"`{option.split()[0].strip('`,')}`" for option, meaning in rows if (option, meaning) in common)
     context = click.Context(command, info_name=title)
     usage = command.get_usage(context).removeprefix("Usage: ")
     return [
         f"{'#' * (len(path) + 1)} `{title}`\n",
         f"    {' '.join(usage.split())}\n",
         *_description(command),
-        *_options(command, NAMES if talks_to_router else ()),
+        *(_table(("option", "meaning"), own) if own else ()),
+        *([f"[Common options](#common-options): {names}.\n"] if names else ()),
     ]
 
 
@@ -124,12 +138,16 @@ def _description(command: click.Command) -> Iterator[str]:
             yield "\n".join(["```console", *(f"$ {line}" for line in shown), "```\n"])
 
 
-def _options(command: click.Command, left_out: tuple[str, ...]) -> list[str]:
+def _own_options(command: click.Command) -> list[tuple[str, str]]:
+    """Return a command's options, without those that all client commands have."""
+    return _options(command, NAMES if {each.name for each in command.params}.issuperset(NAMES) else ())
+
+
+def _options(command: click.Command, left_out: tuple[str, ...]) -> list[tuple[str, str]]:
     context = click.Context(command, show_default=False)
     given = [each for each in command.params if isinstance(each, click.Option) and each.name not in left_out]
     records = [option.get_help_record(context) for option in given]
-    rows = [(f"`{option}`", meaning) for option, meaning in filter(None, records)]
-    return _table(("option", "meaning"), rows) if rows else []
+    return [(f"`{option}`", meaning) for option, meaning in filter(None, records)]
 
 
 def _table(head: tuple[str, str], rows: list[tuple[str, str]]) -> list[str]:

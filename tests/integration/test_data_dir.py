@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -78,7 +79,14 @@ def test_a_cluster_keeps_its_retained_events_when_all_voters_are_killed(tmp_path
         eventually(lambda: all(path.exists() and b"1 m" in path.read_bytes() for path in journals), START_S, "journals")
         for node in cluster:
             node.kill()
-        for node in cluster.start():
+        shutil.rmtree(journals[0].parent)  # a has a new disk, so b may have the only current copy
+        waiting = cluster["a"].launch()
+        cluster["c"].launch()
+        eventually(lambda: "waiting up to 60 s for b" in str(waiting.status()), START_S, "the reason", waiting.log)
+        cluster["b"].launch()
+        for node in cluster:
+            node.wait_until_serving()
+            assert node.status()["data_from"] in ("b", "c")
             with node.session() as session:
                 session.subscribe("com.sea.height", get_retained=True)
                 assert session.next(36)[4] == ["1 m"]

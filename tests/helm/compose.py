@@ -68,8 +68,8 @@ def play(docker: Docker, inside: Callable[[], Any], tell: Callable[[str], None])
     docker("compose", "up", "--build", "--wait", *SERVICES)
     tell("docker compose up --build --wait")
     with inside():
-        for page in PAGES.values():
-            eventually(lambda page=page: ask(page, "/readyz").status == 200, PATIENCE_S, "a node is ready")
+        for name in NODES:
+            eventually(lambda name=name: _is_ready(name), PATIENCE_S, "a node is ready")
         eventually(lambda: _up() == 3, PATIENCE_S, "Prometheus sees three nodes")
         tell(f"three nodes are ready; Prometheus sees them, and has {len(_alerts())} alerts")
         with calling(6) as callers:
@@ -147,8 +147,12 @@ def _leader() -> str:
 
 
 def _up() -> float:
-    (found,) = ask(PROMETHEUS, "/api/v1/query?query=sum(up)").json["data"]["result"] or [{"value": (0, "0")}]
-    return float(found["value"][1])
+    """Return the number of nodes that Prometheus reaches, or 0 while it starts."""
+    with contextlib.suppress(OSError):
+        answer = ask(PROMETHEUS, "/api/v1/query?query=sum(up)")
+        if answer.status == 200:
+            return sum(float(each["value"][1]) for each in answer.json["data"]["result"])
+    return 0
 
 
 def _alerts() -> list[Any]:

@@ -135,7 +135,8 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "denial",
     "clients_cut_silent": "clients disconnected because they stopped answering pings or TCP probes, or polling",
     "opening_timeouts": "connections closed because the opening handshake exceeded opening_timeout_s",
-    "close_timeouts": "connections aborted because the client did not confirm the close within goodbye_timeout_s",
+    "close_timeouts": "connections aborted because closing the WebSocket or TCP connection took longer than "
+    "goodbye_timeout_s",
     "hello_timeouts": "connections closed because no session was opened within hello_timeout_s",
     "logins_abandoned": "logins canceled because the client disconnected before WELCOME",
     "undecided_refused": "connections whose first bytes were neither WebSocket nor RawSocket",

@@ -194,7 +194,7 @@ class RaftLedger:
         )
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        """Propose a command. `outcome` is called once, never synchronously, and with UNKNOWN if it may be lost."""
+        """Propose a command. `outcome` is called once, never synchronously. UNKNOWN means that it was possibly lost."""
         settled = self._proposals.add(outcome, self._clock.now())
         member = self._cluster_identity.member
         if member is not None:

@@ -1,4 +1,7 @@
-"""The leader's and the follower's side of Raft's AppendEntries, with the repairs that engine.py lists."""
+"""The leader's and the follower's side of Raft's AppendEntries.
+
+Both work around the defects of pysyncobj that engine.py lists.
+"""
 
 from __future__ import annotations
 

@@ -156,7 +156,7 @@ def _absence(name: str, status: Status) -> str:
     if name in joining_nodes(status):
         return "this voter is running, but is not ready for clients yet"
     if any(node.get("links", {}).get(name, {}).get("refusal") for node in status["nodes"]):
-        return "this voter is running, but its link to the cluster was refused"
+        return "is running, but is missing from the cluster because its link was refused; see its log"
     return "this voter is down or unreachable; start it, or check all logs for a refused link"
 
 

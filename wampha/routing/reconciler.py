@@ -415,7 +415,7 @@ class Rows:
     # ---- one row
 
     def _agreed(self, row: _Row) -> TableRow | None:
-        """Return the table's row if it has the wanted value and no proposal for it is pending or may be lost."""
+        """Return the table's row if it has the wanted value, and no proposal is pending or has an unknown outcome."""
         if row.flight or row.generation != self._generation:
             return None
         ledger = self._ledger

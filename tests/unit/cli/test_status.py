@@ -129,7 +129,10 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
                 node("a", links={"b": {"up": True}, "c": {"up": False, "refusal": "refuses c: the secrets differ"}}),
                 node("b", links={}),
             ),
-            ["c: this voter is running, but its link to the cluster was refused", "a: refuses c: the secrets differ"],
+            [
+                "c: is running, but is missing from the cluster because its link was refused; see its log",
+                "a: refuses c: the secrets differ",
+            ],
         ),
         (
             cluster(node("a", waits_for="no link to b, c", reasons=["no link to b, c"], links={"b": {}, "c": {}})),

@@ -49,7 +49,7 @@ class KnownCookies:
         self._by_session: Final[dict[int, _CookieLogin]] = {}  # key: the id of a local session
         self._sessions: Final[dict[bytes, dict[int, Session]]] = {}  # cookie digest -> local sessions by id
         self._pending_logouts: Final[dict[bytes, _CookieLogin]] = {}  # by digest, oldest first
-        self._retry_logouts: Final[dict[bytes, None]] = {}  # pending logouts whose command may be lost
+        self._retry_logouts: Final[dict[bytes, None]] = {}  # pending logouts with an unknown outcome
         self._period = -1  # the cookie table's period at the last tick
         self._period_start = 0.0  # when this node first saw that period
 

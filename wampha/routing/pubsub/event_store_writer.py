@@ -111,7 +111,7 @@ class EventStoreWriter(LogWriter[_Write]):
             callback(result)
 
     def ticked(self) -> None:
-        """Propose queued events, repeat a batch that may be lost, and run the callbacks that are due."""
+        """Propose queued events, repeat a batch whose outcome is unknown, and run the callbacks that are due."""
         if self._batch or self._waiting:
             self._write()
         if self._applied:

@@ -7,8 +7,9 @@ A session is served as usual until the drain reaches it. It then passes two step
 2. *Closing.* The rate limit is lifted for the remaining input. Calls that began during step 1 finish, and the session
    may call only the router's own procedures, or a busy caller would never be idle.
 
-A session that can migrate keeps its registrations, and its new invocations wait for its next node. It may call until it
-notices the close: the migration waits for those calls. The node waits a while for another node to take the session.
+A session that can migrate keeps its registrations, and its new invocations wait for its next node. Step 2 does not
+restrict its calls: it may call any procedure until its connection closes, and the migration waits for the results. The
+node waits a while for another node to take the session.
 """
 
 from __future__ import annotations

@@ -155,7 +155,7 @@ class SessionUpdates(LogWriter[_Entry]):
             entry.finish(entry.met)
 
     def on_tick(self) -> None:
-        """Propose queued session updates, and repeat a batch that may be lost.
+        """Propose queued session updates, and repeat a batch whose outcome is unknown.
 
         Then run the callbacks of confirmed updates. Callbacks that have waited too long get None.
         """

@@ -24,7 +24,7 @@ PARTS = {
     "transport": "transport",
     "sockets.py": "transport",
     "twisted_internals.py": "transport",
-    "messages": "reading and writing",
+    "messages": "parsing and encoding",
     "routing/pubsub": "broker",
     "routing/rpc": "dealer",
     "routing/sessions": "sessions",

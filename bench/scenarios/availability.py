@@ -2,9 +2,10 @@
 
 Each of 40 clients opens a session every second. In three of four sessions it also publishes, calls or subscribes.
 It fails over to the next node after a refusal, 0.25 s without a session, or 2 s without an answer. It doubles these
-timeouts after each failed round, and gives up after 10 s. Every eighth client knows only one node and tries once.
+timeouts after trying all nodes, and gives up after 10 s. Every eighth client tries one node once ("without failover").
 
-Long-lived pairs of sessions exchange 50 events a second. The last three rows test races between two healthy nodes.
+Long-lived pairs of sessions exchange 50 events a second. An *announced gap* is a loss that `wampha.link.on_gap`
+reported. The last three rows test races between two healthy nodes; linked Crossbar.io nodes ran only these tests.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The load generator sends on a fixed schedule, and latency counts from the scheduled time. The rate rises until the
 router delivers less than 90 %. Publications are acknowledged, and receivers check for loss, order, duplicates and
-damage. Runs in which the generator was late are discarded.
+damage. A rate of 0 means that no tested rate met the latency limit. Rates count deliveries, and CPU time is per event.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ LIMITS: Final = (
 KEEPS_UP: Final = 0.9  # fraction of the scheduled messages that must have arrived by the end
 LATE_MS: Final = 1.0  # the load generator may lag by this much, or by a tenth of the latency
 MORE: Final = "lower bound: no higher rate was tried"
+DISCARDED: Final = "these steps of the rising rate were discarded, because the load generator was late"
 RUNS: Final = 3  # per step
 TRIES: Final = 3  # attempts per step if the load generator lags
 
@@ -87,7 +88,7 @@ def _climb(setup: Setup, record: Recorder, router: str, node: RouterProcess, cou
             break
         used = [reading for reading in readings if reading is not None]
         if not used:
-            record.absent(f"{router}, {course.name}, {rate:,}/s", "the load generator was late")
+            record.absent(f"{router} ({course.name}) at {rate:,}/s", DISCARDED)
             continue
         delivered = [reading.operations / reading.seconds for reading in used]
         record.add(router, f"{course.name}: delivered", "/s", *delivered, at=rate)

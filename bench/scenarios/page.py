@@ -25,7 +25,7 @@ Other pages have [failover times and message loss](../../tests/chaos/RESULTS.md)
 [CPU time per message](../../bench/README.md) and [upgrades on Kubernetes](../../tests/helm/RESULTS.md).
 
 Run all scenarios with `make scenarios`, or one with `make scenarios ONLY=availability`. A cell shows the median of
-several runs, with their range in brackets. `bench/scenarios/results/` has every recorded value.
+several runs and their range, and is empty if not measured. `bench/scenarios/results/` has every recorded value.
 """
 
 
@@ -53,7 +53,6 @@ def _about(docstring: str) -> str:
 
 def _parts(results: Results, limits: Sequence[str]) -> Iterator[str]:
     yield table(results)
-    yield from dict.fromkeys(f"\\* {figure.note}" for figure in results.figures if figure.note and figure.at is None)
     yield behind.told(results)
     absent: dict[str, list[str]] = {}  # reason -> routers or steps
     for what, why in results.absent.items():
@@ -96,21 +95,28 @@ def table(results: Results) -> str:
 
 
 def _table(results: Results, routers: list[str]) -> str:
+    """Return the table of these routers, followed by its footnotes. Their numbers continue through the scenario."""
+    noted = [figure for figure in results.figures if figure.note and figure.at is None]
+    marks = {note: f"[{number}]" for number, note in enumerate(dict.fromkeys(each.note for each in noted), 1)}
     lines = ["| | " + " | ".join(map(_named, routers)) + " |", "|---" * (len(routers) + 1) + "|"]
     for what in results.whats():
-        cells = [_cell(results.find(what, router)) for router in routers]
+        cells = [_cell(results.find(what, router), marks) for router in routers]
         unit = next(figure.unit for figure in results.figures if figure.what == what)
         if any(cells):
             lines.append(f"| {what}{f', {unit}' if unit else ''} | " + " | ".join(cells) + " |")
-    return "\n".join(lines)
+    notes = dict.fromkeys(f"{marks[figure.note]} {figure.note}" for figure in noted if figure.router in routers)
+    return "\n\n".join(["\n".join(lines), *notes])
 
 
 def _named(router: str) -> str:
     return router.replace("crossbar", "Crossbar.io")
 
 
-def _cell(found: list[Figure]) -> str:
-    return str(found[0]).replace("*", "\\*") if found else ""
+def _cell(found: list[Figure], marks: Mapping[str, str]) -> str:
+    if not found:
+        return ""
+    text, note = str(found[0]).removesuffix("*"), found[0].note
+    return f"{text} {marks[note]}" if note else text
 
 
 def _setup(results: Results) -> str:

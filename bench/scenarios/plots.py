@@ -184,7 +184,7 @@ def scaling_out(results: Results) -> Picture | None:
     whats = [
         ("CPU time of an event, all nodes", "An event: CPU time of all nodes"),
         ("CPU time of a subscription, all nodes", "A new subscription: CPU time of all nodes"),
-        ("SUBSCRIBED, when all nodes know it", "A new subscription: until all nodes know it"),
+        ("from SUBSCRIBE to SUBSCRIBED", "A new subscription: until all nodes know it"),
     ]
     if not sizes:
         return None

@@ -1,7 +1,7 @@
 """Memory: the cost of a session, subscription, registration and retained event.
 
 The scenario adds many objects of one kind, and divides the growth in resident memory by their number. It also measures
-topic matching with large tables, and memory growth during ten minutes of session churn.
+topic matching with large tables, and memory growth during ten minutes of opening and closing sessions (*churn*).
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ def _replicated(setup: Setup, record: Recorder) -> None:
         held.hold(500, lambda number: holders.subscription(10_000_000 + number))
         before = _settled_kib(setup, nodes[1])
         held.hold(count, holders.subscription)
-        record.add("wampha", "a subscription at another node", "KiB", (_settled_kib(setup, nodes[1]) - before) / count)
+        record.add("wampha", "another node's subscription", "KiB", (_settled_kib(setup, nodes[1]) - before) / count)
 
 
 def _matches(setup: Setup, record: Recorder, router: Router) -> None:
@@ -109,7 +109,7 @@ def _matches(setup: Setup, record: Recorder, router: Router) -> None:
     topics, patterns = (2_000, 500) if setup.short else (1_000_000, 100_000)
     if isinstance(router, Crossbar) and not setup.short:
         topics, patterns = 100_000, 10_000
-        record.absent("Crossbar.io with a million topics", "subscribing takes minutes, so it got a tenth")
+        record.absent("Crossbar.io with a million topics", "subscribing takes minutes, so it ran with 100,000")
     options = {"window": 64, "seconds": 0.3 if setup.short else 3.0, "warmup": 0.2}
     with setup.started(_launched(setup, router)) as node, holders.Holders(node.port) as held:
 
@@ -124,7 +124,7 @@ def _matches(setup: Setup, record: Recorder, router: Router) -> None:
         record.tell(f"{router.name}: {topics:,} topics after {time.monotonic() - began:.0f} s")
         record.add(router.name, f"CPU per event, {topics:,} topics", "µs", event_us())
         held.hold(patterns, holders.wildcard)
-        record.add(router.name, f"CPU per event, {patterns:,} patterns too", "µs", event_us())
+        record.add(router.name, f"CPU per event, those topics and {patterns:,} patterns", "µs", event_us())
 
 
 def _growth(setup: Setup, record: Recorder, router: Router) -> None:

@@ -36,8 +36,10 @@ from tests.support.wampclient import Session
 
 TITLE: Final = "Horizontal scaling"
 LIMITS: Final = (
-    "The cluster of 2 nodes has one voter, and the cluster of 7 has five. The other nodes are observers.",
+    "The cluster of 2 nodes has one voter, and the cluster of 7 has five. The other nodes do not vote.",
     "All nodes share one core, so the scenario measures their total CPU time, not cluster throughput.",
+    "The *model error* compares the busiest node's CPU time per subscription with a line fitted to the smaller "
+    "clusters. A negative error means that the line is too low, so the 50-node rate and time may be optimistic.",
 )
 SIZES: Final = (1, 2, 3, 5, 7)
 ASSUMED: Final = "calculated, not measured. The model assumes that " + "; that ".join(ASSUMPTIONS)
@@ -111,13 +113,13 @@ def _cluster(setup: Setup, record: Recorder, size: int) -> float:
                 began = time.perf_counter()
                 session.subscribe(f"scenario.one{number}")
                 took.append(1000 * (time.perf_counter() - began))
-        record.add(router, "SUBSCRIBED, when all nodes know it", "ms", median(took))
+        record.add(router, "from SUBSCRIBE to SUBSCRIBED", "ms", median(took))
         seconds, count = (now - then for now, then in zip(_sum_and_count(metrics, COMMIT), before, strict=True))
-        record.add(router, "mean commit latency", "ms", 1000 * seconds / max(1, count))
+        record.add(router, "mean Raft commit latency", "ms", 1000 * seconds / max(1, count))
         asked = [setup.drive("subscribe", nodes, {"sessions": 8, "window": 64, **times}) for _ in range(runs)]
         record.add(router, "CPU time of a subscription, all nodes", "µs", *map(_all_us, asked))
         busiest = [max(reading.router_cpu_s) / reading.operations * 1e6 for reading in asked]
-        record.add(router, "share of the busiest node", "µs", *busiest)
+        record.add(router, "CPU time of a subscription, busiest node", "µs", *busiest)
     return median(busiest)
 
 

@@ -38,6 +38,13 @@ def test_a_row_has_the_median_and_the_range_of_each_router() -> None:
     assert page.table(results()).splitlines()[-1] == "| a session, KiB | 4 (3-5) | 20 |"
 
 
+def test_each_footnote_has_a_number_and_follows_its_table() -> None:
+    figures = [Figure("wampha", "rate", "/s", [1], note="lower bound"), Figure("model", "size", "", [2], note="guess")]
+    parts = page.table(results(figures=figures)).split("\n\n")
+    last_lines = [part.splitlines()[-1] for part in parts]
+    assert last_lines == ["| rate, /s | 1 [1] |", "[1] lower bound", "| size | 2 [2] |", "[2] guess"]
+
+
 @pytest.mark.parametrize(
     ("changes", "sentence"),
     [

@@ -20,18 +20,19 @@ _INTRODUCTION: Final = """\
 `make clients` runs unmodified client libraries through common faults, and generates this page. Router and libraries use
 their default settings. [Client libraries](../guide/clients.md) has the advice for users.
 
-Each figure is the longest time without events and calls, including the fault itself. It is the worst value over the
-library's serializers. The row *router* shows how long the router itself was unavailable.
+Each figure is the longest time in which a client got no events or calls, including the fault itself. It is the worst
+value over the library's serializers; *no* means that the client does not recover. The row *router* shows the longest
+time in which no node acknowledged a local publisher.
 """
 _COLUMNS: Final = """\
 * **60 s of silence**: the latency of the first event and call afterwards.
-* **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. xconn over RawSocket has its own
-  node, because it keeps its connection open and so delays the stop by 5 s.
+* **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. xconn over RawSocket is tested
+  separately, because it keeps its connection open and so delays the stop by 5 s.
 * **rolling restart**, **SIGSTOP**: a cluster behind one address. All clients start on the node that gets SIGSTOP.
 * **network cut**: all packets are dropped silently, in both directions.
 * **authenticator restarts**: the node restarts, and its authenticator follows 3 s later.
 * **20 MB read slowly**: 200 events arrive within 12 s, and each takes the program 0.2 s. The figure is the delay of the
-  next event. Libraries with threads keep reading meanwhile.
+  next event. Libraries that handle events in threads keep reading meanwhile, so their delay is short.
 * **GOODBYE and HELLO**: the program leaves the realm and joins again.
 """
 _OTHERS: Final = """\
@@ -47,8 +48,8 @@ wamp3py uses its own protocol and does not work.
 
 Debian 12's autobahn-cpp works over RawSocket and WebSocket, with ticket and WAMP-CRA logins.
 
-The libraries below were built from source, those for Java and Rust from a shortened copy. Their features worked with
-three nodes. They were also tested with 70 s of silence, a restart and `kill -9`.
+The libraries below were built from source, those for Java and Rust from only a part of it. The features of each worked
+with three nodes. They were also tested with 70 s of silence, a restart and `kill -9`.
 
 | Library | Transports | Serializers |
 | --- | --- | --- |

@@ -38,9 +38,8 @@ STAND_INS: Final = {
         "prometheus",
         (
             "USER prometheus",
-            "WORKDIR /var/lib/prometheus",
             'ENTRYPOINT ["/usr/bin/prometheus"]',
-            'CMD ["--config.file=/etc/prometheus/prometheus.yml","--storage.tsdb.path=/var/lib/prometheus"]',
+            'CMD ["--config.file=/etc/prometheus/prometheus.yml","--storage.tsdb.path=/dev/shm/prometheus"]',
         ),
     ),
     "python:3.11-slim-bookworm": ("bookworm", "python3-venv,ca-certificates", ()),

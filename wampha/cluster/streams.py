@@ -52,7 +52,10 @@ class Gap:
 
 
 class MessageReceiver(DataReceiver, Protocol):
-    """The part of this node that handles peers' messages. `Streams.forward` never calls it synchronously."""
+    """The part of this node that handles peers' messages, and reports of lost messages.
+
+    If `Streams.forward` cannot send a message, the loss is reported later, never during that call.
+    """
 
     def on_chunk_end(self) -> None:
         """Flush the output for clients, after the `on_data` calls for one read from a link."""

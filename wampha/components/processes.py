@@ -141,7 +141,10 @@ class ChildProcesses:
         return child.stop()
 
     def stop(self) -> defer.Deferred[None]:
-        """Stop all children, the spare and the guard. The Deferred fires on exit, within about the longest `stop_s`."""
+        """Stop all children and the spare process, and then the guard process that kills them if the node dies.
+
+        The Deferred fires when they have exited, within about the longest `stop_s` of any child.
+        """
         self.keep_spare(())
         ends = [child.stop() for child in self._children]
         if self._spare is not None:  # Twisted logs an error if the reactor stops before it has seen the exit

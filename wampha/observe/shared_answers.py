@@ -33,7 +33,8 @@ class SharedAnswers:
     def ask(self, key: Hashable, build: Callable[[Callable[[dict[str, Any]], None]], None], respond: Respond) -> None:
         """Respond with the JSON result of the query that `key` identifies.
 
-        Unless the result is cached or in progress, call `build` with a callback for it. `build` may raise Unavailable.
+        Unless the result is cached or in progress, call `build` with a callback for it. Respond with 503 if `build`
+        raises Unavailable, the query times out, or too many queries are pending.
         """
         cached_at, response = self._cache.get(key, (0.0, None))
         if response is not None and self._clock.now() - cached_at < _CACHE_S:

@@ -561,7 +561,10 @@ class ClientConnection:
                 self._log.failure("internal error while ending the session of {client}", client=self.describe())
 
     def on_closed(self, reason: Failure | None = None) -> None:
-        """Release all resources and end the session. Call this once, when the transport has closed."""
+        """Release all resources, and end the session or detach it if it is resumable.
+
+        Call this once, when the transport has closed.
+        """
         if reason is not None and self.ending is LOST:
             self.ending = Ending(EndReason.LOST, message=reason.getErrorMessage())
         self.phase = Phase.GONE

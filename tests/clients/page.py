@@ -26,8 +26,8 @@ time in which no node acknowledged a local publisher.
 """
 _COLUMNS: Final = """\
 * **60 s of silence**: the latency of the first event and call afterwards.
-* **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. xconn over RawSocket is tested
-  separately, because it keeps its connection open and so delays the stop by 5 s.
+* **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. xconn over RawSocket gets its own
+  run, because it keeps its connection open and would delay the stop for all libraries by 5 s.
 * **rolling restart**, **SIGSTOP**: a cluster behind one address. All clients start on the node that gets SIGSTOP.
 * **network cut**: all packets are dropped silently, in both directions.
 * **authenticator restarts**: the node restarts, and its authenticator follows 3 s later.
@@ -48,8 +48,9 @@ wamp3py uses its own protocol and does not work.
 
 Debian 12's autobahn-cpp works over RawSocket and WebSocket, with ticket and WAMP-CRA logins.
 
-The libraries below were built from source, those for Java and Rust from only a part of it. The features of each worked
-with three nodes. They were also tested with 70 s of silence, a restart and `kill -9`.
+The libraries below were built from source, those for Java and Rust from only a part of it. Every WAMP feature that a
+library supports worked on a cluster of three nodes. All libraries also passed tests with 70 s of silence, a restart and
+`kill -9`. nexus, autobahn-java and wamp_async need your own reconnect code.
 
 | Library | Transports | Serializers |
 | --- | --- | --- |

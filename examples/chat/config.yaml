@@ -28,7 +28,7 @@ listeners:
       - {path: /, type: static, directory: www}
       - {path: /nodes.json, type: json, value: [ws]}        # the page's WebSocket URLs, relative or absolute
     auth:
-      ticket:                               # a ticket is a password; `wampha hash` asks for one and prints its line
+      ticket:                               # a ticket is a password; `wampha hash` prints the ticket_hash line
         principals:
           alice:                            # password: wonderland
             role: member

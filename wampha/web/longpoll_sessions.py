@@ -173,8 +173,8 @@ class LongPollSessions:
     ) -> None:
         """Send `question` to the node `owner`, and pass the outcome to `on_answer`.
 
-        The outcome is the node's answer, False if the node is dead, or None if no answer arrived. Sending waits up to
-        about 5 s while the send queue to that node is long, or too many queries are pending.
+        The outcome is the node's answer, False if the node is dead, or None if no answer arrived. While the send
+        queue to that node is long or too many queries are pending, retry for about 5 s. Then give up, with None.
         """
 
         def on_result(result: QueryResult) -> None:

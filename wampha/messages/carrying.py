@@ -35,9 +35,9 @@ class PayloadTooDeep(InvalidArgument):
 def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) -> Payload:
     """Parse the payload in `parts`. With `sealed` (option `enc_algo`), one binary value or string may replace the args.
 
-    Raise MalformedPayload if the bytes are not valid in their format. Raise InvalidArgument if they are valid but cannot
-    be forwarded: nested too deeply, with an unsupported value, or with a key in ArgumentsKw that is not a string. Raise
-    WrongArgument if Arguments is not a list or ArgumentsKw is not a map.
+    Raise MalformedPayload if the bytes are not valid in their format. Raise InvalidArgument if they are valid but
+    cannot be forwarded: nested too deeply, with an unsupported value, or with a key in ArgumentsKw that is no string.
+    Raise WrongArgument if Arguments is not a list or ArgumentsKw is not a map.
     """
     validation.check_count(parts.code, parts.elements or 0)
     try:

@@ -347,10 +347,10 @@ class ChildProcess:
         self._start_run()
 
 
-def _error_text(error: Exception) -> object:
+def _error_text(error: Exception) -> str:
     if isinstance(error, OSError) and error.errno == errno.EAGAIN:  # fork(2)
         return "process limit reached; raise the service's TasksMax, the container's --pids-limit, or ulimit -u"
-    return error
+    return str(error)
 
 
 def _applies_at_start(variable: str) -> bool:

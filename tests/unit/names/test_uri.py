@@ -1,9 +1,12 @@
 """URIs: basic profile, "URIs"."""
 
+import re
+import sys
+
 import pytest
 
 from wampha.errors import InvalidUri
-from wampha.names.uri import EXACT, PREFIX, WILDCARD, UriRules, check_not_reserved
+from wampha.names.uri import _LOOSE, EXACT, PREFIX, WILDCARD, UriRules, check_not_reserved
 
 LOOSE = UriRules(strict=False, bytes_max=100, components_max=5)
 STRICT = UriRules(strict=True, bytes_max=100, components_max=5)
@@ -87,3 +90,8 @@ def test_the_cache_of_valid_uris_is_limited() -> None:
     for number in range(25_000):
         rules.check(f"topic{number}")
     assert len(rules._known) <= 10_000
+
+
+def test_a_loose_uri_may_contain_every_character_except_whitespace_dots_and_hashes() -> None:
+    everything = "".join(map(chr, range(sys.maxunicode + 1)))
+    assert re.sub(_LOOSE, "", everything) == re.sub(r"[^\s.#]", "", everything)

@@ -22,10 +22,14 @@ def test_the_manual_of_the_command_is_current() -> None:
 
 def test_the_manual_has_every_option_of_every_command() -> None:
     shared, *chapters = re.split(r"^##+ (?=`wampha )", commands.PAGE.read_text(), flags=re.MULTILINE)
+    shared, _, common = shared.partition("## Common options")
     told = {chapter.partition("\n")[0]: chapter for chapter in chapters}
     for path in commands.commands():
         command = commands.command_at(path)
-        rows = re.findall(r"^\| `(.*?)`", told[f"`{' '.join(('wampha', *path))}`"], flags=re.MULTILINE)
+        chapter = told[f"`{' '.join(('wampha', *path))}`"]
+        rows = re.findall(r"^\| `(.*?)`", chapter, flags=re.MULTILINE)
+        named = re.findall(r"`(.*?)`", chapter.partition("[Common options]")[2])
+        rows += [row for row in re.findall(r"^\| `(.*?)`", common, re.MULTILINE) if row.split()[0].strip(",") in named]
         if {each.name for each in command.params}.issuperset(NAMES):
             rows += re.findall(r"^\| `(.*?)`", shared, flags=re.MULTILINE)
         options = [each.opts[-1] for each in command.params if isinstance(each, click.Option) and not each.hidden]

@@ -293,7 +293,7 @@ class HistorySettings(Section):
         4 * MIB,
         ge=128 * KIB,
         le=1024 * MIB,
-        description="maximum total size of the kept events, in bytes; the oldest are dropped first",
+        description="maximum total size of the events in this history, in bytes; the oldest are dropped first",
     )
 
     @model_validator(mode="before")

@@ -189,7 +189,7 @@ def _load(settings: ArchivePath, path: Path) -> _LoadResult:
 
 
 class Archive(FileResource):
-    """Path type `archive`."""
+    """A web resource that serves the files of a ZIP archive (path type `archive`)."""
 
     def __init__(self, context: WebContext) -> None:
         super().__init__(context, context.settings.index)

@@ -352,8 +352,8 @@ class Offers:
     def _abandon(self, session: Session, removed: Callable[[], None] | None = None) -> None:
         """Remove all of the session's registrations from the cluster, in batches.
 
-        With `removed`, the session still gets the calls under way (see `retire`), and `removed` is called after each
-        removal. A conflicting REGISTER on this node waits for the removal instead of failing.
+        Meanwhile, a conflicting REGISTER on this node waits instead of failing. If `removed` is given, call it once for
+        each removed registration. The session then still gets the calls under way (see `retire`).
         """
         if not session.registrations:
             return

@@ -25,6 +25,7 @@ TURNS = 5
 ROUNDS = 200
 BURSTS = ((16, 5000), (10_000, 500))  # (bytes, events)
 STORED_EVENT_BYTES = 10_000
+REALM_MB = 250  # the histories of one realm may total 256 MiB
 WAIT_S = 150.0
 
 
@@ -91,13 +92,18 @@ def cpu_s(cluster: Cluster) -> float:
 def time_start(megabytes: int) -> None:
     """Store a history, kill all voters, and time their start."""
     with three_voters(data_dir=True) as cluster:
+        shares = {f"stored{at}": min(REALM_MB, megabytes - at) for at in range(0, megabytes, REALM_MB)}
+        history = [{"uri": "bench.topic", "limit": 100_000, "bytes_max": 1 << 28}]
         for node in cluster:
-            node.settings["realms"][0]["history"] = [{"uri": "bench.topic", "limit": 100_000, "bytes_max": 1 << 30}]
+            realms = node.settings["realms"]
+            node.settings["realms"] = [*realms, *({**realms[0], "name": name, "history": history} for name in shares)]
         first = cluster["a"]
         section = first.settings.pop("cluster")  # a standalone node stores the events much faster
-        with first.serving(), first.session("rawsocket", "msgpack") as session:
-            for _ in range(megabytes * 1_000_000 // STORED_EVENT_BYTES):
-                session.publish("bench.topic", ["x" * STORED_EVENT_BYTES])
+        with first.serving():
+            for realm, share in shares.items():
+                with first.session("rawsocket", "msgpack", realm) as session:
+                    for _ in range(share * 1_000_000 // STORED_EVENT_BYTES):
+                        session.publish("bench.topic", ["x" * STORED_EVENT_BYTES])
         first.settings["cluster"] = section
         start(cluster)
         journals = [Path(node.settings["node"]["data_dir"], "journal") for node in cluster]

@@ -35,7 +35,7 @@ class FrameError(WamphaError):
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """One message to another node. `sequence` is its number in the stream, from 1.
+    """A message to another node. `sequence` is its number in the stream, from 1.
 
     `target` is the receiver's incarnation id, so that a restarted node ignores messages to its previous run (rule 29).
     """

@@ -51,7 +51,7 @@ class Storage:
 
     @property
     def position(self) -> Position | None:
-        """How new this voter's stored data is, for comparison with other voters. None if it has no journal or data."""
+        """The position of this voter's stored data; a greater one is newer. None without a journal or data."""
         return self.offer.position if self.journal or self.offer.position > NO_DATA else None
 
     @property

@@ -50,7 +50,7 @@ class Timing:
 
     @property
     def embargo_s(self) -> float:
-        """How long a voter that has lost its Raft state must wait before it asks to vote again (protocol rule 42)."""
+        """The seconds that a voter waits after losing its Raft state, before it asks to vote (protocol rule 42)."""
         return 1.1 * self.election_max_s
 
     @cached_property

@@ -1,4 +1,4 @@
-"""One day of the cluster's past: the figures of each node, the nodes that died, and the problems."""
+"""The last 24 hours of the cluster: each node's figures, the nodes that died, and the problems."""
 
 from __future__ import annotations
 

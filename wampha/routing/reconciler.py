@@ -49,7 +49,7 @@ Want = int | RegistrationTerms  # NOTHING, SUBSCRIBERS, or the terms of a regist
 
 
 class TableRow(msgspec.Struct, frozen=True, gc=False):
-    """One of this node's subscribed topics (routes) or callees, as the replicated table shows it."""
+    """A subscribed topic (route) or a callee of this node, as the replicated table shows it."""
 
     value: Want
     id: int  # the subscription or registration id

@@ -15,7 +15,7 @@ from wampha.state.session_updates import AnyFact
 
 
 class Owner(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
-    """One run (incarnation) of a node: its name, and a random id that changes when it restarts or rejoins.
+    """A run (incarnation) of a node: its name, and a random id that changes when it restarts or rejoins.
 
     In the replicated tables, it owns the sessions, subscriptions and registrations of that node's clients.
     """

@@ -41,7 +41,7 @@ class HeldCallRouter(Protocol):
 
 @attrs.define(eq=False, repr=False)
 class _Hold:
-    """One caller's calls that are delayed to keep their order, and the conditions for routing them."""
+    """The calls of a caller that are delayed to keep their order, and the conditions for routing them."""
 
     deadline: float
     procedures: set[tuple[str, str]] = attrs.Factory(set)  # (match, URI) of registrations whose calls are held

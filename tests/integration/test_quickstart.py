@@ -82,6 +82,12 @@ def test_the_quickstart_builds_the_chat_example(tmp_path: Path) -> None:
     subprocess.run(["diff", "-ru", *ignored, CHAT, tmp_path / "myapp"], check=True)
 
 
+def test_the_quickstart_quotes_the_code_of_the_chat_page() -> None:
+    excerpts = blocks(QUICKSTART, "javascript")
+    assert excerpts
+    assert [each for each in excerpts if each not in (CHAT / "www/chat.js").read_text()] == []
+
+
 def test_the_commands_of_the_quickstart_send_and_read_a_message(tmp_path: Path) -> None:
     chat = Chat(tmp_path)
     (start,), (say, history) = (commands_of(QUICKSTART, name) for name in ("run", "call"))
@@ -147,8 +153,9 @@ def test_the_clients_in_the_authentication_guide_log_in_with_its_configuration(t
     (port,) = free_ports(1)
     settings = yaml.safe_load(blocks(page, "yaml")[0].replace("tcp:8080", f"tcp:{port}:interface=127.0.0.1"))
     node = NodeProcess(tmp_path, "node", port, settings)
-    for name, language in (("client.py", "python"), ("client.js", "javascript")):
-        (tmp_path / name).write_text(blocks(page, language)[0].replace("127.0.0.1:8080", f"127.0.0.1:{port}"))
+    websocket_class = blocks("docs/guide/clients.md", "javascript")[0].partition("const autobahn")[0]
+    for name, language, start in (("client.py", "python", ""), ("client.js", "javascript", websocket_class)):
+        (tmp_path / name).write_text(start + blocks(page, language)[0].replace("127.0.0.1:8080", f"127.0.0.1:{port}"))
     try:
         node.launch().wait_until_serving()
         with running([sys.executable, "client.py"], tmp_path) as said:

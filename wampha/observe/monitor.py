@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from wampha.transport.trusted_proxies import TrustedProxies
 
 _READ_INTERVAL_S: Final = 0.05  # minimum time between two readings of the metrics, which take about 5 ms each
+_REPORT_CACHE_S: Final = 0.05
 
 
 def checks_as_json(results: list[Check]) -> dict[str, Any]:
@@ -164,6 +165,8 @@ class Monitor:
         )
         self._scrapes: list[tuple[str, Respond]] = []  # pending requests for the metrics, with their Accept headers
         self._read_at = -math.inf  # time of the last reading
+        self._report: dict[str, Any] = {}
+        self._report_expires_at = -math.inf
         self._server: Server | None = None
         self._port: Any = None
         self.workers = 1  # number of worker processes of this node
@@ -179,7 +182,15 @@ class Monitor:
         self._static.update(static_fields)
 
     def report(self) -> dict[str, Any]:
-        """Return this node's entry in the cluster status. Its size is a few kB."""
+        """Return this node's entry in the cluster status. Its size is a few kB.
+
+        All nodes ask for it at the same moment to record their history, so requests share a result for 50 ms.
+        """
+        if self._clock.now() >= self._report_expires_at:
+            self._report, self._report_expires_at = self._make_report(), self._clock.now() + _REPORT_CACHE_S
+        return self._report
+
+    def _make_report(self) -> dict[str, Any]:
         status = with_problems(self._node.status())
         status.pop("pid", None)
         cluster = status.pop("cluster", None)
@@ -193,7 +204,7 @@ class Monitor:
         }
 
     def cluster_fields(self) -> Mapping[str, Any]:
-        status = self._node.status()
+        status = self.report()
         leadership = {"leader": status.get("leader"), "term": status.get("term")}
         return {**self._static, **leadership, "dead": self._history.dead_nodes(), "at_ms": self._clock.wall_ms()}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -66,6 +67,32 @@ def test_a_standalone_node_needs_no_recovery() -> None:
     assert all(check.ok for check in checks({key: value for key, value in READY.items() if key != "recovering"}))
 
 
+def monitor_of(node: Node, status: Any) -> monitor.Monitor:
+    return monitor.Monitor(
+        node=SimpleNamespace(status=status),
+        static_fields={},
+        page=None,
+        show_clients=False,
+        controls=cast(Any, None),
+        router=node.router,
+        ledger=node.ledger,
+        links=None,
+        counters=node.counters,
+        reactor_lag=cast(Any, SimpleNamespace(distribution=dict)),
+        recent_events=cast(Any, SimpleNamespace(events=list)),
+        clock=node.clock,
+    )
+
+
+def test_nodes_that_ask_together_share_one_report() -> None:
+    node, sessions = Node(), itertools.count()
+    watch = monitor_of(node, lambda: {**READY, "sessions": next(sessions)})
+    assert [watch.report()["sessions"] for _ in range(3)] == [0, 0, 0]
+    watch.cluster_fields()
+    node.clock.advance(0.06)
+    assert watch.report()["sessions"] == 1
+
+
 def test_concurrent_scrapes_share_a_few_readings_per_second(monkeypatch: pytest.MonkeyPatch) -> None:
     readings: list[Any] = []
 
@@ -79,20 +106,7 @@ def test_concurrent_scrapes_share_a_few_readings_per_second(monkeypatch: pytest.
     monkeypatch.setattr(monitor, "Exposition", Exposed)
     monkeypatch.setattr(monitor, "Reading", lambda **read: read)
     node = Node()
-    watch = monitor.Monitor(
-        node=SimpleNamespace(status=READY.copy),
-        static_fields={},
-        page=None,
-        show_clients=False,
-        controls=cast(Any, None),
-        router=node.router,
-        ledger=node.ledger,
-        links=None,
-        counters=node.counters,
-        reactor_lag=cast(Any, SimpleNamespace(distribution=dict)),
-        recent_events=cast(Any, None),
-        clock=node.clock,
-    )
+    watch = monitor_of(node, READY.copy)
     ask = watch._public_routes()["/metrics"]["GET"]
     bodies: list[bytes] = []
     for number in range(1000):  # within a second

@@ -9,7 +9,7 @@ from typing import Any, Final
 from wampha.routing.ports import Cancellable, Clock
 
 _EARLY_S: Final = 0.001  # a timer may fire this much too early
-_SOON: Final = 0.6  # replace the reactor's timer if it would fire within this fraction of the new delay
+_MARGIN: Final = 1.5  # the next interval between calls of `PostponedTimer.set` may be this many times the last one
 
 
 class MonotonicClock:
@@ -51,12 +51,13 @@ class PostponedTimer:
     """A one-shot timer that is cheap to postpone often.
 
     Replacing the reactor's timer each time is slow, and waking up for an outdated timer is even slower. So this class
-    replaces the reactor's timer only if it would fire soon.
+    replaces the reactor's timer only if it would probably fire before the next call of `set`.
     """
 
     def __init__(self, clock: Clock, call: Callable[[], None]) -> None:
         self._clock: Final = clock
         self._call: Final = call
+        self._set_at = 0.0
         self._due = 0.0
         self._wakes = 0.0  # when `_timer` fires
         self._timer: Cancellable | None = None
@@ -64,8 +65,9 @@ class PostponedTimer:
     def set(self, wait_s: float) -> None:
         """Schedule the call in `wait_s` seconds, replacing any earlier schedule."""
         now = self._clock.now()
-        self._due = now + wait_s
-        if self._timer is None or not now + _SOON * wait_s < self._wakes <= self._due:
+        next_set_at = now + _MARGIN * (now - self._set_at)
+        self._set_at, self._due = now, now + wait_s
+        if self._timer is None or not next_set_at < self._wakes <= self._due:
             self.cancel()
             self._wait(wait_s)
 

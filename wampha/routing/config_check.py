@@ -81,7 +81,7 @@ class ConfigurationCheck:
         """Return the nodes whose configuration is known to differ, each with the differing parts."""
         found = {}
         for owner, theirs in self._others.items():
-            if parts := self._parts_that_differ(theirs):
+            if theirs != self._own and (parts := self._parts_that_differ(theirs)):
                 found[owner.name] = parts
         return found
 

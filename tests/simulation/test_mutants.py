@@ -1,6 +1,6 @@
 """Mutation test: each rule and repair that is switched off is noticed by a run that the product passes.
 
-MUTANTS.md has the same list with what is noticed, and what nothing was found for.
+MUTANTS.md explains the mutants that no run detects.
 """
 
 from __future__ import annotations
@@ -197,10 +197,9 @@ def test_each_mutant_is_in_one_of_the_lists() -> None:
     assert not NOTICED.keys() & ARGUED
 
 
-def test_the_document_lists_each_mutant() -> None:
+def test_the_document_explains_each_undetected_mutant() -> None:
     text = Path(__file__).with_name("MUTANTS.md").read_text()
-    listed = re.findall(r"^\| `([^`]+)` \|", text, re.MULTILINE)
-    assert sorted(listed) == sorted(MUTANTS)
+    assert set(re.findall(r"^\* \*\*`([^`]+)`\*\*", text, re.MULTILINE)) == ARGUED
 
 
 @pytest.mark.logs_errors

@@ -181,14 +181,9 @@ MEASUREMENTS: Final = {
         ),
     ),
     "against": Measurement(
-        "Comparison with the first release",
-        "Two clusters of three voters run side by side and get the same faults.",
-        (
-            Line("CPU time per idle minute, 0d2ede2", "CPU time.*mean", "idle, 0d2ede2"),
-            Line("CPU time per idle minute, this code", "CPU time.*mean", "idle, this code"),
-            Line("SUBSCRIBE latency, follower killed, 0d2ede2", "SUBSCRIBED.*worst", "follower, 0d2ede2"),
-            Line("SUBSCRIBE latency, follower killed, this code", "SUBSCRIBED.*worst", "follower, this code"),
-        ),
+        "Idle CPU time",
+        "Three voters run without load.",
+        (Line("CPU time per node and minute", "CPU time.*mean", "idle, this code"),),
     ),
     "workers": Measurement(
         "Worker failover",

@@ -1,4 +1,4 @@
-"""Write `RESULTS.md` from the fault matrix and the figures that the chaos commands recorded.
+"""Write `RESULTS.md` from the figures that the chaos commands recorded.
 
     python -m tests.chaos.report
 
@@ -15,7 +15,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from tests.chaos.matrix import ROWS
 from tests.chaos.measurements import MEASUREMENTS, Line
 from tests.chaos.results import FILE, Figure
 
@@ -30,8 +29,9 @@ Random clients record what they see, and `tests/checkers` checks that against pr
 [the protocol](../../docs/development/protocol.md). It read {operations:,.0f} operations and found
 {violations} violations.
 
-Each table shows the worst case of the latest runs, and every missed goal. `results.jsonl` has all figures.
-`make chaos` repeats the measurements, and `make reliability` writes this page. Machine: {machines}.
+Each table shows the worst case of the latest runs. Every goal was met unless a row says MISSED. `results.jsonl` has all
+figures and goals, and `matrix.py` lists further faults that are tested without measurements. `make chaos` repeats the
+measurements, and `make reliability` writes this page. Machine: {machines}.
 """
 
 
@@ -56,7 +56,7 @@ def page(found: list[Run]) -> str:
     ]
     for command in dict.fromkeys(run["command"] for run in found):
         lines += _section(command, [run for run in found if run["command"] == command])
-    return "\n".join([*lines, *_other_faults(found)]) + "\n"
+    return "\n".join(lines)
 
 
 def matching(line: Line, found: list[Run]) -> list[Figure]:
@@ -71,7 +71,7 @@ def _figures(run: Run) -> list[Figure]:
 
 def _section(command: str, found: list[Run]) -> Iterator[str]:
     measurement = MEASUREMENTS[command]
-    yield from (f"## {measurement.title}", "", measurement.method, "", "| figure | result | goal |", "|---|---|---|")
+    yield from (f"## {measurement.title}", "", measurement.method, "", "| figure | result |", "|---|---|")
     shown = []
     for line in measurement.lines:
         if figures := matching(line, found):
@@ -80,11 +80,11 @@ def _section(command: str, found: list[Run]) -> Iterator[str]:
             if line.total:
                 figure = replace(figure, value=sum(each.value for each in figures))
             shown.append(figure)
-            yield f"| {line.label} | {figure.reached} | {figure.bound} |"
+            yield _row(line.label, figure)
     for run in found:
         for figure in _figures(run):
             if not figure.kept and figure not in shown:
-                yield f"| {figure.name} ({run['case']}) | {figure.reached} | {figure.bound} |"
+                yield _row(f"{figure.name} ({run['case']})", figure)
     yield ""
     yield from (f"* **Broken promise:** {violation}" for run in found for violation in run["violations"])
     yield from dict.fromkeys(map(_command, found))
@@ -96,15 +96,9 @@ def _command(run: Run) -> str:
     return f"* `python -m {command}` ({run['date'][:10]}, {run['commit']}, load {run['load'][0]})"
 
 
-def _other_faults(found: list[Run]) -> Iterator[str]:
-    measured = {row for run in found for figure in run["figures"] for row in figure["rows"]}
-    yield from (
-        "## Faults without measurements",
-        "",
-        "`matrix.py` lists every fault with its tests, including these:",
-        "",
-    )
-    yield from (f"* {row.fault}{row.note and ': '}{row.note}" for row in ROWS if row.number not in measured)
+def _row(label: str, figure: Figure) -> str:
+    missed = "" if figure.kept else f" ({figure.bound})"
+    return f"| {label} | {figure.reached}{missed} |"
 
 
 def main() -> None:

@@ -33,7 +33,7 @@ def test_the_worst_rate_is_the_lowest_even_if_some_cases_have_no_goal(tmp_path: 
     file = tmp_path / "results.jsonl"
     Report("weather", "flapping", [Figure((9,), "events heard", 99.0, "%")]).record(file)
     Report("weather", "5% loss", [Figure((10,), "events heard", 80.0, "%", 30.0, least=True)]).record(file)
-    assert "| 80 % | at least 30 % |" in page(runs(file.read_text().splitlines()))
+    assert "| 80 % |" in page(runs(file.read_text().splitlines()))
 
 
 def test_every_required_row_appears_once_and_has_a_test() -> None:
@@ -57,5 +57,5 @@ def test_the_last_run_of_a_case_counts(tmp_path: Path) -> None:
     found = runs(file.read_text().splitlines())
     assert [(run["case"], run["figures"][0]["value"]) for run in found] == [("leader", 3.0), ("follower", 1.0)]
     text = page(found)
-    assert "| worst (leader) | 3 s | at most 2 s: MISSED |" in text and "| 7 s" not in text
+    assert "| worst (leader) | 3 s (at most 2 s: MISSED) |" in text and "| 7 s" not in text
     assert json.loads(file.read_text().splitlines()[0])["cores"] > 0

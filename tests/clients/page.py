@@ -21,11 +21,10 @@ _INTRODUCTION: Final = """\
 their default settings. [Client libraries](../guide/clients.md) has the advice for users.
 
 Each figure is the longest time in which a client got no events or calls, including the fault itself. It is the worst
-value over the library's serializers; *no* means that the client does not recover. The row *router* shows the longest
-time in which no node acknowledged a local publisher.
+value over the row's transports and serializers; *no* means that the client does not recover. The row *router* shows the
+longest time in which no node acknowledged a local publisher.
 """
 _COLUMNS: Final = """\
-* **60 s of silence**: the latency of the first event and call afterwards.
 * **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. xconn over RawSocket gets its own
   run, because it keeps its connection open and would delay the stop for all libraries by 5 s.
 * **rolling restart**, **SIGSTOP**: a cluster behind one address. All clients start on the node that gets SIGSTOP.
@@ -50,7 +49,7 @@ Debian 12's autobahn-cpp works over RawSocket and WebSocket, with ticket and WAM
 
 The libraries below were built from source, those for Java and Rust from only a part of it. Every WAMP feature that a
 library supports worked on a cluster of three nodes. All libraries also passed tests with 70 s of silence, a restart and
-`kill -9`. nexus, autobahn-java and wamp_async need your own reconnect code.
+`kill -9`; [some](../guide/clients.md) need your own reconnect code.
 
 | Library | Transports | Serializers |
 | --- | --- | --- |
@@ -68,18 +67,23 @@ def page(results: Results) -> str:
 
 
 def _table(results: Results) -> Iterator[str]:
-    yield "| Library | Transport | " + " | ".join(scenario.title for scenario in SCENARIOS) + " |"
-    yield "| --- | --- |" + " --- |" * len(SCENARIOS)
-    service = [results.outcome(scenario.name, ROUTER) for scenario in SCENARIOS]
+    """Yield the table. A library's transports share a row, unless they recover from different faults."""
+    silence, *faults = SCENARIOS
+    yield "| Library | Transports | " + " | ".join(scenario.title for scenario in faults) + " |"
+    yield "| --- | --- |" + " --- |" * len(faults)
+    service = [results.outcome(scenario.name, ROUTER) for scenario in faults]
     yield "| *router* | | " + " | ".join("-" if each is None else str(each) for each in service) + " |"
-    for (library, transport), group in groupby(WAYS, lambda way: (way.library.title, way.transport)):
+    for (library, _), group in groupby(WAYS, lambda way: (way.library.title, [way.why_not(s.name) for s in faults])):
         ways = list(group)
-        cells = (_cell(results, scenario, ways) for scenario in SCENARIOS)
-        yield f"| {library} | {transport} | {' | '.join(cells)} |"
+        transports = ", ".join(dict.fromkeys(way.transport for way in ways))
+        cells = (_cell(results, scenario, ways) for scenario in faults)
+        yield f"| {library} | {transports} | {' | '.join(cells)} |"
+    yield ""
+    yield f"After {silence.title}, the first event and call took at most {_cell(results, silence, list(WAYS))}."
 
 
 def _cell(results: Results, scenario: Scenario, ways: list[Way]) -> str:
-    """Format the worst outcome of `ways`, which differ only in their serializer."""
+    """Format the worst outcome of `ways`, which recover from this scenario in the same way."""
     if reason := ways[0].why_not(scenario.name):
         return f"no [{1 + _reasons().index(reason)}]"
     outcomes = [outcome for way in ways if (outcome := results.outcome(scenario.name, way.name))]
@@ -104,24 +108,19 @@ def _remarks() -> Iterator[str]:
 def _libraries(results: Results) -> Iterator[str]:
     yield "## Libraries"
     yield ""
-    yield "| Library | Package | Test program |"
-    yield "| --- | --- | --- |"
-    for library in LIBRARIES:
-        package = f"`{library.package}` {results.versions.get(library.name, '')}"
-        yield f"| {library.title} | {package} | `tests/clients/programs/{library.program}` |"
+    versions = (f"{each.title.partition(',')[0]} {results.versions.get(each.name, '')}" for each in LIBRARIES)
+    yield f"The programs in `tests/clients/programs/` use {', '.join(dict.fromkeys(versions))}."
 
 
 def _runs(results: Results) -> Iterator[str]:
     yield "## Runs"
     yield ""
-    yield "Load is the machine's load average in the run's last minute. A `+` after a commit means uncommitted changes."
-    yield ""
-    yield "| Command | Date | Commit | Machine | Load |"
-    yield "| --- | --- | --- | --- | --- |"
-    for run in results.runs.values():
-        command = " ".join(["python -m tests.clients", *run["arguments"]])
-        machine = f"{run['cores']} cores, {run['memory_gib']} GiB, Python {run['python']}"
-        yield f"| `{command}` | {run['date'][:16]} | {run['commit']} | {machine} | {run['load'][0]} |"
+    runs = results.runs.values()
+    machines = dict.fromkeys(f"{run['cores']} cores, {run['memory_gib']} GiB, Python {run['python']}" for run in runs)
+    commits = dict.fromkeys(f"{run['commit']} ({run['date'][:10]})" for run in runs)
+    loads = [run["load"][0] for run in runs]
+    yield f"Machine: {'; '.join(machines)}, at a load average of {min(loads)} to {max(loads)}."
+    yield f"Commits: {', '.join(commits)}. `tests/clients/results.json` has each run's arguments and figures."
 
 
 def write(results: Results) -> None:

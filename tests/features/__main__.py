@@ -7,32 +7,29 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
 import pytest
 
-from tests.features.rows import CLIENTS, FEATURES, NOT_YET, TRANSPORTS, Feature, Way
+from tests.features.rows import CLIENTS, FEATURES, TRANSPORTS
 
 PAGE: Final = Path(__file__).with_name("RESULTS.md")
 NEAR: Final = re.compile(r"one-node|one_node|a-to-a|\[a\]")
 FAR: Final = re.compile(r"across-nodes|across_nodes|a-to-b|c-to-a|\[b\]")
 HEAD: Final = """# Test coverage of WAMP features
 
-`make features` runs the tests that `rows.py` names and writes this page. The tests use raw messages or a client
-library. [Features](../../docs/guide/features.md) describes the features for users.
+`make features` runs the tests that `rows.py` names and writes this page. It tests each
+[feature and transport](../../docs/guide/features.md) on one node and across nodes, with raw messages or a client
+library. The libraries are {libraries}.
 
-| feature | announced by | on one node | across nodes | when a client's node dies |
-| --- | --- | --- | --- | --- |
-"""
-WAYS_HEAD: Final = """
-## {}
+{verdict}
 
-| {} | on one node | across nodes | remark |
-| --- | --- | --- | --- |
+## When a client's node dies
+
 """
-NOT_THERE: Final = "not implemented"
+ALL_PASSED: Final = "Every feature, transport and library has tests in both setups, and all tests passed."
 
 
 class Outcomes:
@@ -47,47 +44,50 @@ class Outcomes:
             self.passed[report.nodeid] = self.passed.get(report.nodeid, True) and report.passed
 
 
-def page(passed: dict[str, bool]) -> str:
-    """Return the text of `RESULTS.md`."""
-    return (
-        HEAD
-        + "".join(f"{_row(feature, passed)}\n" for feature in FEATURES)
-        + WAYS_HEAD.format("Transports and serializers", "transport")
-        + "".join(f"{_way_row(way, passed)}\n" for way in TRANSPORTS)
-        + WAYS_HEAD.format("Client libraries", "library")
-        + "".join(f"{_way_row(way, passed)}\n" for way in CLIENTS)
-    )
+def page(found: Iterable[str]) -> str:
+    """Return the text of `RESULTS.md`, given the result of `problems`."""
+    after_death: dict[str, list[str]] = {}  # "tested", or why there is no test -> features
+    names = [feature.name for feature in FEATURES]
+    for feature in FEATURES:
+        if feature.announced:
+            label = feature.after_death if isinstance(feature.after_death, str) else "tested"
+            role = f" ({feature.role})" if names.count(feature.name) > 1 else ""
+            after_death.setdefault(label, []).append(f"`{feature.name}`{role}")
+    verdict = "\n".join(f"* **{problem}**" for problem in found) or ALL_PASSED
+    head = HEAD.format(libraries=", ".join(way.name for way in CLIENTS), verdict=verdict)
+    return head + "".join(f"* {label.capitalize()}: {', '.join(each)}\n" for label, each in after_death.items())
 
 
-def _way_row(way: Way, passed: dict[str, bool]) -> str:
-    if not way.pattern:
-        return f"| {way.name} | {NOT_THERE} | {NOT_THERE} | {way.remark} |"
-    ran = [test for test in passed if _names(test, way.tests) and re.search(way.pattern, test)]
-    near, far = (_cell([test for test in ran if side.search(test)], passed) for side in (NEAR, FAR))
-    return f"| {way.name} | {near} | {far} | {way.remark} |"
+def problems(passed: dict[str, bool]) -> Iterator[str]:
+    """Describe each feature, transport or library whose tests are missing or fail. `passed` is keyed by test id."""
+    for name, tests in _groups(list(passed)):
+        if not tests:
+            yield f"{name}: no test"
+        elif failed := sum(not passed[test] for test in tests):
+            yield f"{name}: {failed} of {len(tests)} tests fail"
 
 
-def _row(feature: Feature, passed: dict[str, bool]) -> str:
-    if not feature.announced:
-        return f"| `{feature.name}` | {feature.role} | {NOT_YET} | {NOT_YET} | {NOT_YET} |"
-    ran = [test for test in passed if _names(test, feature.tests)]
-    near = _cell([test for test in ran if NEAR.search(test)], passed)
-    far = _cell([test for test in ran if FAR.search(test)], passed)
-    death = feature.after_death
-    if not isinstance(death, str):
-        death = _cell([test for test in passed if _names(test, death)], passed)
-    return f"| `{feature.name}` | {feature.role} | {near} | {far} | {death} |"
+def _groups(ran: list[str]) -> Iterator[tuple[str, list[str]]]:
+    """Yield a name and the test ids for each case that must have tests."""
+    for feature in FEATURES:
+        if feature.announced:
+            name = f"`{feature.name}` ({feature.role})"
+            yield from _setups(name, [test for test in ran if _names(test, feature.tests)])
+            if not isinstance(feature.after_death, str):
+                yield f"{name} when a node dies", [test for test in ran if _names(test, feature.after_death)]
+    for way in (*TRANSPORTS, *CLIENTS):
+        if way.pattern:
+            own = [test for test in ran if _names(test, way.tests) and re.search(way.pattern, test)]
+            yield from _setups(way.name, own)
+
+
+def _setups(name: str, tests: list[str]) -> Iterator[tuple[str, list[str]]]:
+    yield f"{name} on one node", [test for test in tests if NEAR.search(test)]
+    yield f"{name} across nodes", [test for test in tests if FAR.search(test)]
 
 
 def _names(test: str, names: Iterable[str]) -> bool:
     return test.partition("[")[0] in names
-
-
-def _cell(tests: list[str], passed: dict[str, bool]) -> str:
-    failed = [test for test in tests if not passed[test]]
-    if failed:
-        return f"**{len(failed)} of {len(tests)} tests fail**"
-    return f"{len(tests)} test{'s' * (len(tests) > 1)}" if tests else "**no test**"
 
 
 def main() -> int:
@@ -102,7 +102,7 @@ def main() -> int:
     )
     named.update(dict.fromkeys(test for way in (*TRANSPORTS, *CLIENTS) for test in way.tests))
     status = pytest.main(["-q", "--no-header", *named], plugins=[outcomes])
-    PAGE.write_text(page(outcomes.passed))
+    PAGE.write_text(page(problems(outcomes.passed)))
     return int(status)
 
 

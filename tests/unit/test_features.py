@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import ast
-import re
 from functools import cache
 from pathlib import Path
 from typing import Final
 
 import pytest
 
-from tests.features.__main__ import page
+from tests.features.__main__ import page, problems
 from tests.features.rows import CLIENTS, FEATURES, TRANSPORTS
 from tests.support.core import Node
 from wampha.messages.model import Welcome
@@ -48,21 +47,13 @@ def test_every_transport_and_library_has_tests_or_a_remark() -> None:
         for test in way.tests:
             file, _, name = test.partition("::")
             assert name in names_in(file), test
-        (row,) = (line for line in PAGE.splitlines() if line.startswith(f"| {way.name} |"))
-        assert "**" not in row, row
 
 
-def test_the_page_has_every_feature_and_no_empty_or_failing_cell() -> None:
-    rows = [line for line in PAGE.splitlines() if line.startswith("| `")]
-    assert [re.findall(r"^\| `(\w+)` \| (\w+)", row)[0] for row in rows] == [
-        (each.name, each.role) for each in FEATURES
-    ]
-    for row in rows:
-        assert all(cell.strip() for cell in row.split("|")[1:-1]), row
-        assert "**" not in row, row
+def test_the_page_is_current_and_reports_no_problem() -> None:
+    assert page([]) == PAGE, "run: make features"
 
 
 def test_a_failing_or_missing_test_is_seen_on_the_page() -> None:
     feature = FEATURES[0]
-    assert "**no test**" in page({})
-    assert "**1 of 1 tests fail**" in page({f"{feature.tests[0]}[one-node]": False})
+    assert "across nodes: no test**" in page(problems({}))
+    assert "on one node: 1 of 1 tests fail**" in page(problems({f"{feature.tests[0]}[one-node]": False}))

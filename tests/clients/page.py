@@ -108,8 +108,18 @@ def _remarks() -> Iterator[str]:
 def _libraries(results: Results) -> Iterator[str]:
     yield "## Libraries"
     yield ""
-    versions = (f"{each.title.partition(',')[0]} {results.versions.get(each.name, '')}" for each in LIBRARIES)
-    yield f"The programs in `tests/clients/programs/` use {', '.join(dict.fromkeys(versions))}."
+    titles: dict[tuple[str, str], list[str]] = {}  # (package, version) -> titles of the libraries that use it
+    for library in LIBRARIES:
+        titles.setdefault((library.package, results.versions.get(library.name, "")), []).append(library.title)
+    versions = (f"{_name(shared)} {version}" for (_, version), shared in titles.items())
+    yield f"The programs in `tests/clients/programs/` use {', '.join(versions)}."
+
+
+def _name(titles: list[str]) -> str:
+    """Name the library behind `titles`. Add its platform if it uses another package elsewhere."""
+    name, _, platform = titles[0].partition(", ")
+    everywhere = sum(library.title.partition(", ")[0] == name for library in LIBRARIES)
+    return name if everywhere == len(titles) else f"{name} ({platform})"
 
 
 def _runs(results: Results) -> Iterator[str]:

@@ -183,7 +183,7 @@ MEASUREMENTS: Final = {
     "against": Measurement(
         "Idle CPU time",
         "Three voters run without load.",
-        (Line("CPU time per node and minute", "CPU time.*mean", "idle, this code"),),
+        (Line("CPU time per node and minute, mean", "CPU time.*mean", "idle, this code"),),
     ),
     "workers": Measurement(
         "Worker failover",

@@ -29,9 +29,10 @@ Random clients record what they see, and `tests/checkers` checks that against pr
 [the protocol](../../docs/development/protocol.md). It read {operations:,.0f} operations and found
 {violations} violations.
 
-Each table shows the worst case of the latest runs. Every goal was met unless a row says MISSED. `results.jsonl` has all
-figures and goals, and `matrix.py` lists further faults that are tested without measurements. `make chaos` repeats the
-measurements, and `make reliability` writes this page. Machine: {machines}.
+Each table shows the worst case of the latest runs. Every goal was met unless a row says MISSED, but some figures have
+no goal. `results.jsonl` has all figures and goals, and `matrix.py` lists further faults that are tested without
+measurements. `make chaos` repeats the measurements, and `make reliability` writes this page.
+Machine: {machines}.
 """
 
 

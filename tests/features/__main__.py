@@ -20,7 +20,7 @@ NEAR: Final = re.compile(r"one-node|one_node|a-to-a|\[a\]")
 FAR: Final = re.compile(r"across-nodes|across_nodes|a-to-b|c-to-a|\[b\]")
 HEAD: Final = """# Test coverage of WAMP features
 
-`make features` runs the tests that `rows.py` names and writes this page. It tests each
+`make features` runs the tests that `rows.py` names and writes this page. It tests each supported
 [feature and transport](../../docs/guide/features.md) on one node and across nodes, with raw messages or a client
 library. The libraries are {libraries}.
 
@@ -29,7 +29,7 @@ library. The libraries are {libraries}.
 ## When a client's node dies
 
 """
-ALL_PASSED: Final = "Every feature, transport and library has tests in both setups, and all tests passed."
+ALL_PASSED: Final = "Every announced feature, transport and library has tests in both setups, and all tests passed."
 
 
 class Outcomes:

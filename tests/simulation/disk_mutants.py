@@ -54,8 +54,10 @@ def _compared_by(key: Callable[[Position], int]) -> Iterator[None]:
 MUTANTS["60-sync"] = lambda: patch.object(JournalWriter, "_sync", lambda *_: None)
 MUTANTS["61-index-alone"] = lambda: _compared_by(lambda position: position.log_index)
 MUTANTS["63-first-name"] = lambda: _compared_by(lambda position: 0)
+# Generations ignore the clock.
 MUTANTS["64-clock"] = lambda: patch.object(bootstrap, "next_generation", lambda highest, now_ms: highest + 1)
 MUTANTS["67-waits-forever"] = lambda: patch.object(Bootstrap, "_is_stuck", lambda *_: False)
+# The new log starts at index 1.
 MUTANTS["68-new-log"] = lambda: patch.object(Engine, "start_after", lambda *_: None)
 MUTANTS["69-waits-for-disk"] = lambda: patch.object(Journal, "_hangs", lambda *_: False)
 

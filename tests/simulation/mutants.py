@@ -148,16 +148,19 @@ class _Offered:
         return None
 
 
+# The callee's node ignores the owner in its table.
 _replaced("3-table", Callees, "_owns", lambda self, offer: True)
 _replaced("4-suspended", RaftLedger, "_fence_if_suspended_for_long", _nothing)
 
 
+# A dead incarnation is not fenced.
 @_wrapped("4-dead", ClusterIdentity, "fence")
 def _who_is_dead_goes_on(original: Any, self: ClusterIdentity, sentence: str) -> None:
     if "dead" not in sentence:
         original(self, sentence)
 
 
+# A leaving node keeps its lease.
 @_mutant("5-order")
 def _leaving_is_no_state() -> Iterator[None]:
     def leave(self: RaftLedger, done: Callable[[], None]) -> None:
@@ -184,6 +187,7 @@ def _new_leader_keeps_its_lease(original: Any, self: RaftMember) -> None:
     self.lease_end = max(kept, self.lease_end)
 
 
+# A leader grants and claims before `start`.
 _replaced("12-start", LeaseBook, "may_grant", lambda self, now: now >= self._held_until)
 
 
@@ -224,6 +228,7 @@ _replaced(
     lambda self, now: self.quorum_time(now) + self._timing.lease_s if self.may_grant(now) else -math.inf,
 )
 _replaced("17-step-down", LeaseBook, "must_step_down", lambda self, now: False)
+# A leader reports `short_leases` while long ones may remain.
 _replaced("18-inherited", LeaseBook, "has_short_leases", lambda self, now: True)
 _replaced("18-unreported", LeaseBook, "has_short_leases", lambda self, now: False)
 
@@ -288,11 +293,13 @@ def _claims_may_fall(original: Any, self: LeaseBook, *args: Any) -> Any:
 _replaced("21-sent", Peers, "send_claim", _nothing)
 
 
+# Acknowledgements ignore `safe`.
 @_wrapped("22-claim", Rows, "_confirm")
 def _rows_stand_when_applied_here(original: Any, self: Rows, row: Any, watcher: Any, standing: Any) -> None:
     original(self, row, watcher, msgspec.structs.replace(standing, added=0))
 
 
+# Acknowledgements ignore pending proposals.
 @_wrapped("22-flight", Rows, "_agreed")
 def _rows_in_flight_stand(original: Any, self: Rows, row: Any) -> Any:
     flight, row.flight = row.flight, 0
@@ -301,6 +308,7 @@ def _rows_in_flight_stand(original: Any, self: Rows, row: Any) -> Any:
     return standing
 
 
+# Acknowledgements ignore the lease.
 @_wrapped("22-lease", Rows, "_confirm")
 def _rows_stand_without_a_lease(original: Any, self: Rows, row: Any, watcher: Any, standing: Any) -> None:
     if standing.added <= self._ledger.safe:
@@ -309,6 +317,7 @@ def _rows_stand_without_a_lease(original: Any, self: Rows, row: Any, watcher: An
         original(self, row, watcher, standing)
 
 
+# A node that applies nothing keeps its lease.
 _replaced("24-due", LeaseBook, "_required_index", lambda self, now: 0)
 
 # ---- membership: rules 25-28
@@ -339,6 +348,7 @@ def _down_as_soon_as_the_lease_is_over(
     return not (record and record.end > now)
 
 
+# The leader's own pause counts as silence.
 _replaced("26-still", LeaseBook, "discount_pause", _nothing)
 
 
@@ -364,6 +374,7 @@ def _grants_to_the_dying(original: Any, self: LeaseBook, *args: Any) -> Any:
     return left
 
 
+# A new process gets the lock of a live one.
 _replaced("27-lock", IncarnationLock, "_lock", lambda self, path: True)
 
 
@@ -382,6 +393,7 @@ def _any_number_is_taken(original: Any, self: ApplyContext, owner: Any, number: 
     return Outcome.OK if owner in self.tables.up else original(self, owner, number)
 
 
+# Commands of dead nodes take effect.
 @_wrapped("30-dead", ApplyContext, "admit")
 def _the_dead_may_speak(original: Any, self: ApplyContext, owner: Any, number: int) -> Any:
     return original(self, owner, number) if owner in self.tables.up else Outcome.OK
@@ -393,18 +405,21 @@ def _many_proposals_for_one_key(original: Any, self: Rows, row: Any) -> None:
     original(self, row)
 
 
+# An unknown outcome counts as failure.
 @_wrapped("32-dirty", Rows, "_decided")
 def _what_is_unknown_is_taken_for_lost(original: Any, self: Rows, row: Any, number: int, *rest: Any) -> None:
     original(self, row, number, *rest)
     row.generation = self._generation
 
 
+# A snapshot makes no key dirty.
 @_mutant("32-installed")
 def _a_snapshot_raises_no_doubt() -> Iterator[None]:
     with patch.object(Rows, "installed", _nothing):
         yield
 
 
+# A node does not reconcile at ticks.
 _replaced("33-tick", Rows, "ticked", lambda self: self.notify_confirmed())
 _replaced("33-applied", Rows, "applied", lambda self, changes: None)
 
@@ -434,6 +449,7 @@ def _any_policy_may_join(original: Any, standing: Any, add: Any) -> Any:
     return None if outcome is Outcome.CONFLICT else outcome
 
 
+# An acknowledged registration repeats `force`.
 @_mutant("36-once")
 def _force_is_said_again() -> Iterator[None]:
     original = TABLES[REGISTRATIONS].add
@@ -448,6 +464,7 @@ def _force_is_said_again() -> Iterator[None]:
         yield
 
 
+# A repeated proposal recreates its row.
 @_wrapped("37-renewal", RegistrationRules, "_add")
 def _what_is_said_again_is_made_anew(original: Any, self: RegistrationRules, index: int, add: Any) -> Any:
     return original(self, index, msgspec.structs.replace(add, renews=0))
@@ -462,6 +479,7 @@ def _every_call_begins_a_cycle(original: Any, self: RoundRobin, *args: Any, **kw
     return original(self, *args, **kwargs)
 
 
+# A callee gets a call twice.
 _replaced("38-once", FailedAttempts, "free", lambda self, callees: list(callees))
 
 
@@ -502,6 +520,7 @@ def _echoes_without_memory_count(original: Any, self: RaftMember, owner: Any, pi
     return original(self, owner, msgspec.structs.replace(ping, recovering=False))
 
 
+# A new life asks to vote without waiting for E.
 _replaced("42-embargo", Bootstrap, "wants_open", lambda self, now: self.recovering and self.pledge is None)
 
 
@@ -566,6 +585,7 @@ def _late_votes_count(original: Any, self: Engine, *args: Any) -> None:
     self._candidate_since = since
 
 
+# A pre-vote postpones no candidacy.
 @_wrapped("45-postpone", Election, "on_pre_vote")
 def _who_said_yes_asks_soon_too(original: Any, self: Election, *args: Any) -> None:
     with patch.object(self._engine, "postpone", _nothing):
@@ -574,6 +594,7 @@ def _who_said_yes_asks_soon_too(original: Any, self: Election, *args: Any) -> No
 
 # ---- founding: rules 50-57
 
+# Voters ignore each other's state.
 _replaced("50-told", Bootstrap, "on_state", _nothing)
 
 
@@ -658,6 +679,7 @@ def _a_new_cluster_is_served_at_once(original: Any, self: Bootstrap, held_until:
     original(self, -math.inf)
 
 
+# A member never joins another cluster.
 @_wrapped("55-superseded", ClusterIdentity, "on_other_cluster")
 def _a_member_stays_what_it_is(original: Any, self: ClusterIdentity, reply: Reply) -> None:
     if self.member is None:

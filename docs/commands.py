@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +15,7 @@ from wampha.cli import main
 from wampha.cli.target import NAMES, router_options
 
 PAGE: Final = Path(__file__).parent / "guide" / "cli.md"
-_COMMON_MIN: Final = 7  # an option that this many commands have is described once
+_COMMON_MIN: Final = 4  # an option that this many commands have is described once
 _BEGINNING: Final = """\
 # The command line
 
@@ -83,8 +83,15 @@ def _shared() -> list[str]:
     words = (
         "`pub`, `sub`, `call`, `register` and `bench` accept these options, or the matching environment variables:\n"
     )
-    table = _table(("option", "meaning"), _options(anything, ()))
+    table = _table(("option", "variable", "meaning"), [_with_variable(*row) for row in _options(anything, ())])
     return ["## Options of commands that talk to a router\n", words, *table, *_proxies()]
+
+
+def _with_variable(option: str, meaning: str) -> tuple[str, str, str]:
+    """Move the environment variable from an option's meaning to its own cell."""
+    found = re.search(r"env var: (\w+)(; )?", meaning)
+    assert found is not None, option
+    return option, f"`{found[1]}`", meaning.replace(found[0], "").removesuffix("[]")
 
 
 def _common(rows: list[tuple[str, str]]) -> list[str]:
@@ -116,10 +123,10 @@ def _chapter(path: tuple[str, ...], common: list[tuple[str, str]]) -> list[str]:
     own = [row for row in rows if row not in common]
     names = ", ".join(f"`{option.split()[0].strip('`,')}`" for option, meaning in rows if (option, meaning) in common)
     context = click.Context(command, info_name=title)
-    usage = command.get_usage(context).removeprefix("Usage: ")
+    arguments = [piece for each in command.params for piece in each.get_usage_pieces(context)]
     return [
         f"{'#' * (len(path) + 1)} `{title}`\n",
-        f"    {' '.join(usage.split())}\n",
+        *([f"    {title} {' '.join(arguments)}\n"] if arguments else ()),
         *_description(command),
         *(_table(("option", "meaning"), own) if own else ()),
         *([f"[Common options](#common-options): {names}.\n"] if names else ()),
@@ -147,12 +154,17 @@ def _options(command: click.Command, left_out: tuple[str, ...]) -> list[tuple[st
     context = click.Context(command, show_default=False)
     given = [each for each in command.params if isinstance(each, click.Option) and each.name not in left_out]
     records = [option.get_help_record(context) for option in given]
-    return [(f"`{option}`", meaning) for option, meaning in filter(None, records)]
+    return [(f"`{option.removesuffix(' RANGE')}`", _ranges(meaning)) for option, meaning in filter(None, records)]
 
 
-def _table(head: tuple[str, str], rows: list[tuple[str, str]]) -> list[str]:
+def _ranges(meaning: str) -> str:
+    """Write click's `1<=x<=5` and `x>=1` in words."""
+    return re.sub(r"\bx>=", "at least ", meaning.replace("<=x<=", " to "))
+
+
+def _table(head: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> list[str]:
     cells = [tuple(" ".join(cell.split()).replace("|", "\\|").replace("<", "&lt;") for cell in row) for row in rows]
-    return [f"| {head[0]} | {head[1]} |", "| --- | --- |", *(f"| {row[0]} | {row[1]} |" for row in cells), ""]
+    return [*(f"| {' | '.join(row)} |" for row in (head, ("---",) * len(head), *cells)), ""]
 
 
 if __name__ == "__main__":

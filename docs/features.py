@@ -19,15 +19,25 @@ def written(page: str) -> str:
 
 def _features() -> str:
     lines = ["## Advanced profile", "", "| Feature | Announced by | Notes |", "| --- | --- | --- |"]
-    lines += [f"| `{each.name}` | {each.role} | {each.remark} |" for each in FEATURES if each.announced]
+    announced = [each for each in FEATURES if each.announced]
+    for name in dict.fromkeys(each.name for each in announced):
+        entries = [each for each in announced if each.name == name]  # one per role
+        notes = "; ".join(dict.fromkeys(each.remark for each in entries if each.remark))
+        lines.append(f"| `{name}` | {', '.join(each.role for each in entries)} | {notes} |")
     missing = ", ".join(f"`{each.name}`" for each in FEATURES if not each.announced)
     lines += ["", f"Not supported, because the specification only sketches them: {missing}, `wamp.reflection`.", ""]
     return "\n".join(lines)
 
 
 def _transports() -> str:
-    rows = [f"| {each.name} | {each.remark.removeprefix('-')} |" for each in TRANSPORTS if each.pattern]
-    return "\n".join(["## Transports", "", "| Transport | Notes |", "| --- | --- |", *rows, ""])
+    variants: dict[str, list[str]] = {}  # transport -> its serializers, each with its remark
+    for each in (each for each in TRANSPORTS if each.pattern):
+        transport, _, serializer = each.name.partition(", ")
+        remark = each.remark.removeprefix("-")
+        text = f"{serializer} ({remark})" if serializer and remark else serializer or remark
+        variants.setdefault(transport, []).append(text)
+    items = [f"* **{transport}**: {', '.join(texts)}" for transport, texts in variants.items()]
+    return "\n".join(["## Transports", "", *items, ""])
 
 
 if __name__ == "__main__":

@@ -42,6 +42,19 @@ _PARENT_KEYS: Final = {
         "description": "include this chart; read by the parent chart's `condition`",
     },
 }
+# Values that the README lists without a description, because their names say what they set in Kubernetes.
+_PLAIN: Final = {
+    "Pods": (
+        *("image.repository", "image.pullPolicy", "nodeSelector", "tolerations", "priorityClassName"),
+        *("securityContext", "podAnnotations", "podLabels", "extraEnv", "extraVolumes", "extraVolumeMounts"),
+        *("extraContainers", "serviceAccount.create", "serviceAccount.annotations"),
+    ),
+    "Network": (
+        *("service.loadBalancerClass", "service.loadBalancerSourceRanges", "ingress.className", "ingress.hosts"),
+        *("httpRoute.hostnames", "httpRoute.annotations", "networkPolicy.extraIngress", "networkPolicy.extraEgress"),
+    ),
+    "Observer autoscaling": ("observers.autoscaling.minReplicas", "observers.autoscaling.maxReplicas"),
+}
 _LISTENER: Final = {
     "enabled": {"type": "boolean", "description": "false disables the listener; default: true"},
     "port": {
@@ -193,13 +206,18 @@ def _reachable(schema: dict[str, Any], definitions: dict[str, Any]) -> dict[str,
 
 
 def table() -> str:
-    """Return the Markdown table of all values."""
-    rows = [
-        f"| `{'.'.join(each.path)}` | {_shown(each.default)} | {each.text} |\n"
-        for each in values()
-        if not each.is_section
+    """Return all values as Markdown. Values with the same default and description share a row."""
+    shown = {".".join(each.path): each for each in values() if not each.is_section}
+    lists = [
+        f"* {group}: {', '.join(f'`{name}` ({_shown(shown.pop(name).default)})' for name in names)}"
+        for group, names in _PLAIN.items()
     ]
-    return "| value | default | meaning |\n| --- | --- | --- |\n" + "".join(rows)
+    names_by_cells: dict[str, list[str]] = {}  # default and description -> the values that have them
+    for name, each in shown.items():
+        names_by_cells.setdefault(f"{_shown(each.default)} | {each.text}", []).append(f"`{name}`")
+    rows = [f"| {', '.join(names)} | {cells} |" for cells, names in names_by_cells.items()]
+    about = "These values have their usual meaning in Kubernetes. Their defaults are in parentheses."
+    return "\n".join(["| value | default | meaning |", "| --- | --- | --- |", *rows, "", about, "", *lists, "", ""])
 
 
 def _shown(default: Any) -> str:

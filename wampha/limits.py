@@ -50,27 +50,27 @@ class Limits(BaseModel):
     clients_queue_bytes_max: int = Field(
         512 * MIB,
         ge=1 * MIB,
-        description="total size of all clients' outgoing queues on this node, in bytes; beyond it, the clients with "
-        "the longest queues are disconnected or lose events. The default holds 32 full queues, so that the process "
-        "fits into 1 GiB",
+        description="maximum total size of all clients' outgoing queues on this node, in bytes; beyond it, the "
+        "clients with the longest queues are disconnected or lose events. The default holds 32 full queues, so that "
+        "the process fits into 1 GiB",
     )
     detached_sessions_max: int = Field(
         10_000,
         ge=1,
-        description="maximum number of disconnected sessions that wait to be resumed, in all realms; further "
-        "sessions end with their connection",
+        description="maximum number of disconnected sessions that wait on this node to be resumed, in all realms "
+        "together; further sessions end with their connection",
     )
     detached_bytes_max: int = Field(
         128 * MIB,
         ge=1 * MIB,
-        description="total bytes queued for all sessions that wait to be resumed; beyond it, the sessions with the "
-        "longest queues lose events or end",
+        description="maximum bytes queued for all sessions that wait on this node to be resumed; beyond it, the "
+        "sessions with the longest queues lose events or end",
     )
     connections_max: int = Field(
         100_000,
         ge=1,
-        description="maximum number of client connections; the open file limit may allow fewer. An idle connection "
-        "needs about 10 kB, plus its queued data",
+        description="maximum number of client connections to this node; the open file limit may allow fewer. An idle "
+        "connection needs about 10 kB, plus its queued data",
     )
     address_connections_max: int = Field(
         0,
@@ -92,7 +92,11 @@ class Limits(BaseModel):
         description="maximum size of an opening handshake, including WebSocket's HTTP request, in bytes",
     )
     opening_timeout_s: float = Field(
-        5.0, gt=0, le=300, description="timeout for the WebSocket or RawSocket opening handshake, in seconds"
+        5.0,
+        gt=0,
+        le=300,
+        description="timeout for the WebSocket or RawSocket opening handshake, and for the headers of an HTTP "
+        "request, in seconds",
     )
     hello_timeout_s: float = Field(
         10.0,
@@ -104,15 +108,15 @@ class Limits(BaseModel):
         10,
         ge=0,
         description="rate limit for failed logins of one authid from one address: after this many, that address must "
-        "wait. One failure expires every 6 s. After three times as many for that authid from all addresses, each "
-        "failing address waits up to a minute; 0: no limit",
+        "wait. One failure expires every 6 s. If the authid's failures from all addresses reach three times this "
+        "limit, each failing address waits up to a minute. 0: no limit",
     )
     address_failures_max: int = Field(
         100,
         ge=0,
         description="rate limit for failed logins from one address: after this many, the address must wait. One "
-        "failure expires per second. Authids that recently logged in from this address may fail as many times more; 0: "
-        "no limit",
+        "failure expires per second. The limit is twice as high for authids that recently logged in from this "
+        "address. 0: no limit",
     )
     cookies_max: int = Field(
         10_000,
@@ -172,14 +176,14 @@ class Limits(BaseModel):
         1000,
         ge=1,
         le=100_000,
-        description="maximum number of realms created from templates that hold sessions or data, in the whole "
-        "cluster; each needs about 20 kB on a node where it has sessions",
+        description="maximum number of realms from `realm_templates` in the whole cluster. A realm counts while it "
+        "holds sessions or data; each needs about 20 kB on a node where it has sessions",
     )
     options_bytes_max: int = Field(
         1 * MIB,
         ge=1 * KIB,
-        description="maximum size of a message's options, and of a whole HELLO or AUTHENTICATE (always at least 16 "
-        "KiB), in bytes; parsing them blocks other clients",
+        description="maximum size of a message's options, in bytes; parsing them blocks other clients. It also limits "
+        "a whole HELLO or AUTHENTICATE, but 16 KiB are always allowed for those",
     )
     publish_receivers_max: int = Field(
         10_000,
@@ -222,8 +226,8 @@ class Limits(BaseModel):
         1.5,
         ge=0,
         le=3,
-        description="seconds to queue calls from other nodes while this node briefly cannot serve. "
-        "After 3.5 s, the node disconnects its clients",
+        description="seconds to queue calls from other nodes while this node briefly cannot serve. A node that cannot "
+        "serve for 3.5 s disconnects its clients",
     )
     calls_held_bytes_max: int = Field(
         8 * MIB,
@@ -245,7 +249,7 @@ class Limits(BaseModel):
     )
     session_testaments_max: int = Field(100, ge=1, description="maximum number of testaments per session")
     session_testaments_bytes_max: int = Field(
-        64 * KIB, ge=64, description="total size of one session's testaments, in bytes"
+        64 * KIB, ge=64, description="maximum total size of one session's testaments, in bytes"
     )
     realm_testaments_max: int = Field(
         100_000, ge=1, description="maximum number of testaments per realm, in the whole cluster"
@@ -253,8 +257,8 @@ class Limits(BaseModel):
     realm_testaments_bytes_max: int = Field(
         64 * MIB,
         ge=64,
-        description="total size of one realm's testaments, in bytes; testaments that other nodes are still adding do "
-        "not count",
+        description="maximum total size of one realm's testaments, in bytes; testaments that other nodes are still "
+        "adding do not count",
     )
     decide_timeout_s: float = Field(
         10.0,
@@ -277,13 +281,13 @@ class Limits(BaseModel):
     retained_bytes_max: int = Field(
         8 * MIB,
         ge=128 * KIB,
-        description="total size of one realm's retained events, in bytes; every node keeps them in memory",
+        description="maximum total size of one realm's retained events, in bytes; every node keeps them in memory",
     )
     retained_events_sent_max: int = Field(
         1000,
         ge=1,
-        description="maximum number of retained events that a pattern subscription gets, choosing the newest; "
-        "sending them blocks other clients",
+        description="maximum number of retained events that a new pattern subscription gets; the node sends the "
+        "newest, and sending them blocks other clients",
     )
     history_events_answered_max: int = Field(
         1000,
@@ -365,7 +369,9 @@ class RoleLimits(BaseModel):
 
 
 class ConnectionLimits(BaseModel):
-    """Limits for the connections of one listener or path. They override the node's limits of the same names."""
+    """Limits for the connections of one listener or path. They override the node's limits of the same names, and a
+    path's limits override its listener's. `message_bytes_max` must not exceed the node's.
+    """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 

@@ -105,12 +105,13 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "component_ends": "unexpected exits of a component, or of a program that serves a web path",
     # template realms
     "dynamic_realms_opened": "realms that this node created from a template",
-    "dynamic_realms_closed": "template realms removed after their last session on this node ended",
+    "dynamic_realms_closed": "realms from a template that this node removed after their last session on this node "
+    "ended",
     "dynamic_realms_refused": "clients refused because dynamic_realms_max was reached",
     # clients
     "sessions_opened": "sessions opened with WELCOME",
     "sessions_closed": "sessions that ended, for any reason",
-    "hello_refused": "HELLOs refused with ABORT, or by closing the connection if the client may retry",
+    "hello_refused": "HELLOs refused, either with ABORT or, for a temporary failure, by closing the connection",
     "work_refused": "password checks and other background tasks refused because no thread was available",
     "protocol_violations": "connections closed because the client violated the protocol",
     "requests_refused": "requests that the router answered with ERROR",
@@ -123,7 +124,8 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "clients_paused": "times that reading from a client was paused: by backpressure from another node or the Raft "
     "log, for an authorizer's answer, or by session_messages_per_s",
     "authentications_failed": "failed logins",
-    "authentications_throttled": "logins refused unchecked, because the authid or address had too many failures",
+    "authentications_throttled": "logins refused without checking the credentials, because the authid or address had "
+    "too many failures",
     "cookies_remembered": "login cookies stored after a login by another method",
     "cookies_forgotten": "login cookies invalidated because the user logged out or another user logged in",
     "cookies_crowded_out": "login cookies evicted because of cookies_max or the limit of 32 per user",
@@ -133,7 +135,8 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "authorizations_asked": "calls to an authorizer",
     "authorizations_failed": "authorizer calls that failed, timed out or returned an invalid result; each counts as a "
     "denial",
-    "clients_cut_silent": "clients disconnected because they stopped answering pings or TCP probes, or polling",
+    "clients_cut_silent": "clients disconnected because they did not answer pings or TCP probes, or stopped "
+    "long-polling",
     "opening_timeouts": "connections closed because the opening handshake exceeded opening_timeout_s",
     "close_timeouts": "connections aborted because closing the WebSocket or TCP connection took longer than "
     "goodbye_timeout_s",
@@ -143,7 +146,7 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "handshakes_refused": "WebSocket or RawSocket handshakes answered with an error",
     "web_requests": "HTTP requests to web paths of listeners, excluding most WebSocket handshakes",
     "web_requests_refused": "web requests refused by a limit on size, concurrent requests or file descriptors",
-    "web_requests_timed_out": "HTTP requests to web paths whose client or backend server timed out",
+    "web_requests_timed_out": "HTTP requests to web paths that timed out waiting for the client or the backend server",
     "messages_too_large": "messages above message_bytes_max",
     "messages_too_deep": "messages above nesting_depth_max",
     "messages_too_many_elements": "messages above message_elements_max",
@@ -155,7 +158,7 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "standstills": "times that the process woke up more than 100 ms late, because it got no CPU time",
     "connections_refused_max": "connections refused because connections_max was reached",
     "connections_refused_address": "connections refused because their address had reached address_connections_max",
-    "proxy_headers_refused": "connections and requests from trusted proxies that did not identify their client",
+    "proxy_headers_refused": "connections and requests refused because a trusted proxy did not report its client",
     "origins_refused": "WebSocket handshakes refused because the listener does not allow their origin",
     "sessions_throttled": "times that a session was throttled by session_messages_per_s",
     "connections_refused_full": "connections closed at once because only descriptors_reserved file descriptors were "
@@ -167,7 +170,8 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "sessions_revived": "sessions of a dead node that were resumed on this node, with their identity but no other "
     "state",
     "sessions_not_kept": "resumable sessions ended at disconnect, because the realm or node had too many detached ones",
-    "resumptions_refused": "attempts to resume a session that came too late, or had a wrong or used token",
+    "resumptions_refused": "refused attempts to resume a session: the attempt came too late, or its token was wrong "
+    "or already used",
     "resumable_sessions_expired": "detached sessions that ended because they were not resumed in time",
     "resumable_sessions_overflowed": "resumable sessions that ended because their queue overflowed",
     "resumable_events_dropped": "EVENTs dropped for a detached session (slow_clients: drop_newest or drop_oldest)",
@@ -186,7 +190,8 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "calls_rerouted": "calls sent to another callee, because the previous one declined or was lost",
     "calls_queued": "calls queued because the callee had reached its `concurrency`",
     "calls_held": "calls from other nodes that were queued while this node was suspended",
-    "calls_held_in_vain": "queued calls refused because this node stayed suspended for longer than call_held_s",
+    "calls_held_in_vain": "calls from other nodes refused because this node stayed suspended for longer than "
+    "call_held_s",
     "callees_full": "times that a callee had reached its `concurrency` and the call could not be queued for it",
     "call_attempts_reached": "calls refused after call_attempts_max callees did not accept them",
     "callees_refused": "REGISTER messages refused because the procedure already had the maximum of 1000 callees",
@@ -203,11 +208,11 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "meta_calls": "calls to the router's own procedures",
     "meta_calls_refused": "calls to the router's own procedures that were answered with ERROR",
     "gathers": "queries that this node sent to other nodes, for example for the meta API",
-    "gathers_partial": "queries to other nodes that at least one did not answer in time",
-    "gathers_refused": "queries to other nodes refused because gathers_max were pending",
+    "gathers_partial": "queries to other nodes that at least one node did not answer in time",
+    "gathers_refused": "queries to other nodes refused because gathers_max queries were pending",
     "gathers_late": "answers from other nodes that arrived after their query had ended",
     "history_answers_cut": "results of wamp.subscription.get_events that were truncated by a count or size limit",
-    "gathers_unanswerable": "queries from other nodes that were unknown here, or whose answer exceeded "
+    "gathers_unanswerable": "queries from other nodes whose type this node does not know, or whose answer exceeded "
     "gather_answer_bytes_max",
     "rows_doubted": "subscription or registration changes that the Raft log did not confirm; the node retries them",
     "wants_timed_out": "SUBSCRIBE, REGISTER, UNREGISTER or meta calls that the cluster did not commit in "
@@ -225,7 +230,8 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "proposals_unknown": "commands proposed to the Raft log for which this node did not learn if they committed",
     "commands_stale": "Raft log commands ignored because a later one from the same incarnation was already applied",
     "commands_dead": "Raft log commands ignored because the incarnation that sent them is not a cluster member",
-    "apply_failures": "Raft log commands skipped as unreadable or too new for a member, or that raised an error",
+    "apply_failures": "Raft log commands that were unreadable, were too new for some node's version, or raised an "
+    "error when applied",
     "versions_refused": "times that this node left the cluster because its version was too old to read the Raft log",
     "invariants_violated": "times that this node detected a replication bug, discarded its state and rejoined",
     "raft_leader_changes": "times that this node saw a new leader, or the same leader in a new term",
@@ -240,9 +246,9 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "fences": "times that this node was fenced and started a new incarnation",
     # links
     "lookups_given_up": "DNS lookups of node names that timed out",
-    "link_connects": "links that completed their handshake",
-    "link_losses": "links that were lost",
-    "links_refused": "nodes refused in the link handshake",
+    "link_connects": "links between nodes that completed their handshake",
+    "link_losses": "links to other nodes that were lost",
+    "links_refused": "link handshakes that this node or the other node refused",
     "link_frames_refused": "frames from another node that were malformed or too large",
     "link_queue_resets": "links reset because link_queue_bytes_max was reached",
     "link_resumes": "data links that resumed after a disconnect without losing frames",
@@ -252,7 +258,7 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "forwards_received": "data frames received from other nodes",
     "forwards_misaddressed": "frames dropped because they were addressed to another incarnation of this node",
     "forwards_of_the_dead": "frames dropped because the incarnation that sent them is dead",
-    "forwards_unsendable": "frames dropped because they were too large, or the destination node was unreachable",
+    "forwards_unsendable": "frames for other nodes dropped because they were too large, or the node was unreachable",
     # monitoring
     "monitoring_requests": "HTTP requests to the monitoring port and the admin socket",
     "monitoring_connections_displaced": "connections to the monitoring port closed to make room for a new one",

@@ -36,7 +36,7 @@ persistence:
   # Give each voter a volume, so that retained events, histories and login cookies survive a stop of all pods. An
   # existing release needs the steps in "Persistence" in the README
   enabled: false
-  # Size of each volume. Allow five times the stored data
+  # Size of each volume. Choose five times the size of the stored data
   size: 2Gi
   # StorageClass of the volumes. Default: the cluster's default class
   storageClass: ""
@@ -55,7 +55,7 @@ observers:
     minReplicas: 1
     # Maximum observers
     maxReplicas: 5
-    # Target usage, in percent of requested CPU
+    # Target CPU usage, in percent of the requested CPU
     targetCPU: 60
     # Extra HorizontalPodAutoscaler metrics
     metrics: []
@@ -67,7 +67,7 @@ config:
   # `drain`: shutdown timing; `workers`: processes per node, to use several cores
   node:
     drain: {spread_s: 10, answer_s: 2, deadline_s: 25}
-  # `election_timeout_s`
+  # Cluster settings: `election_timeout_s`
   cluster: {}
   # Realms, roles and permissions
   realms:
@@ -79,9 +79,9 @@ config:
               allow: {call: true, register: true, publish: true, subscribe: true}
   # Overrides for default limits
   limits: {}
-  # `level`, `format`
+  # Log settings: `level`, `format`
   log: {}
-  # `show_clients`: list clients on the dashboard, which has no login
+  # `show_clients`: list clients on the dashboard; `auth`: require a login for it
   monitoring: {}
 
 # Client ports by name, each for WebSocket and RawSocket. Required: `port`, `auth` (docs/guide/authentication.md).
@@ -104,7 +104,7 @@ tls:
   # Minimum TLS version
   minimumVersion: "1.2"
   certManager:
-    # Use cert-manager
+    # Get the certificate from cert-manager
     enabled: false
     # Issuer: `{name, kind}`
     issuerRef: {}
@@ -127,10 +127,10 @@ peerTls:
   existingSecret: ""
   # The Secret holds one pair per node instead: `NAME-0.crt`, `NAME-0.key`, ...
   perNode: false
-  # Lifetime of the chart's generated certificates
+  # Lifetime of the chart's generated certificates, in days
   validityDays: 3650
   certManager:
-    # Use cert-manager
+    # Get the certificate from cert-manager
     enabled: false
     # Issuer: `{name, kind}`. It must sign only these nodes: any certificate from it can join the cluster
     issuerRef: {}
@@ -142,9 +142,9 @@ peerTls:
 # Shared secret that authenticates nodes to each other. Without `peerTls`, the chart generates one unless you set
 # `existingSecret`
 clusterSecret:
-  # Secret holding the nodes' shared secret. Without `peerTls`, the default is a generated one
+  # Secret with the nodes' shared secret. If this value is empty and `peerTls` is off, the chart generates one
   existingSecret: ""
-  # Key in that Secret
+  # Key of the shared secret in its Secret
   key: secret
   # Key of the previous secret, which nodes also accept during a rotation
   oldKey: ""
@@ -178,7 +178,7 @@ ingress:
   enabled: false
   # Ingress class
   className: ""
-  # Target listener
+  # Name of the listener that gets the traffic
   listener: wamp
   # The defaults make ingress-nginx keep idle connections for an hour. HAProxy does that already (`timeout-tunnel` in
   # its ConfigMap)
@@ -191,7 +191,7 @@ ingress:
   path: /ws
   # `Exact` or `Prefix`
   pathType: Exact
-  # `[{secretName, hosts}]`
+  # Certificates of the Ingress: `[{secretName, hosts}]`
   tls: []
 
 httpRoute:
@@ -201,7 +201,7 @@ httpRoute:
   parentRefs: []
   # Host names
   hostnames: []
-  # Target listener
+  # Name of the listener that gets the traffic
   listener: wamp
   # For a TLS listener, the `validation` of a BackendTLSPolicy: `hostname`, plus `caCertificateRefs` or
   # `wellKnownCACertificates: System`
@@ -261,7 +261,7 @@ podDisruptionBudget:
   # Allow evicting only one voter and one observer at a time. A single voter gets no budget
   enabled: true
 
-# Keep voters, and observers, on separate machines: `soft`, `hard` or `none`
+# Run at most one voter and one observer per machine: `soft` (preferred), `hard` (required) or `none`
 antiAffinity: soft
 # Overrides `antiAffinity`
 affinity: {}
@@ -287,7 +287,7 @@ preStopSeconds: 5
 serviceAccount:
   # Create a ServiceAccount
   create: true
-  # ServiceAccount name
+  # Name of the ServiceAccount. Default: the name of all objects, or `default` if `create` is false
   name: ""
   # ServiceAccount annotations
   annotations: {}

@@ -10,6 +10,7 @@ from bench.scenarios import page as evaluation
 from docs import commands, metrics, reference
 from helm import generate
 from wampha.cli.target import NAMES
+from wampha.config.schema import Settings
 
 
 def test_the_configuration_reference_is_current() -> None:
@@ -49,3 +50,11 @@ def test_the_generated_chart_files_are_current() -> None:
     assert (generate.CHART / "values.schema.json").read_text() == generate.schema_text(), "run: make chart"
     assert (generate.CHART / "README.md").read_text() == generate.readme_text(), "run: make chart"
     assert (generate.CHART / "files" / "live.yaml").read_text() == generate.live_text(), "run: make chart"
+
+
+def test_the_configuration_reference_names_every_key() -> None:
+    """The page describes shared keys only once, which must not drop any."""
+    schema = Settings.model_json_schema()
+    keys = {key for section in (schema, *schema["$defs"].values()) for key in section["properties"]}
+    named = {part for name in re.findall(r"^\| `(.*?)`|\[`(\w+)`\]", reference.page(), re.MULTILINE) for part in name}
+    assert keys - {key for name in named for key in name.split(".")} == set()

@@ -133,8 +133,12 @@ def status_address(config: Path) -> str | Path:
 @click.option("--node", help="with --keep-running: name of the node to drain; default: the node contacted")
 @_URL_OPTION
 @login_options
-@click.option("--wait", is_flag=True, help="wait until the node has stopped (--keep-running: has no clients left)")
-@click.option("--timeout", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="seconds for --wait")
+@click.option(
+    "--wait", is_flag=True, help="wait until the node has stopped or, with --keep-running, has no clients left"
+)
+@click.option(
+    "--timeout", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="timeout for --wait, in seconds"
+)
 def drain(path: Path | None, config: Path | None, wait: bool, timeout: float, **options: Any) -> None:
     """Stop a node gracefully, as SIGTERM does, or only drain its clients.
 

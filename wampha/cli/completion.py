@@ -14,7 +14,7 @@ SHELLS: Final = ("bash", "zsh", "fish")
 @click.argument("shell", type=click.Choice(SHELLS))
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
-    """Print the completion script for SHELL.
+    """Print the completion script for bash, zsh or fish.
 
     For bash 4.4 or newer, add this line to ~/.bashrc. For zsh, add it to ~/.zshrc with `zsh` instead of `bash`:
 

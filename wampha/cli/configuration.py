@@ -20,5 +20,7 @@ def configuration(command: Callable[..., Any]) -> Callable[..., Any]:
         return command(path=file or config, **others)
 
     kind = click.Path(path_type=Path)
-    option = click.option("-c", "--config", type=kind, metavar="FILE", help="the configuration file; -c is optional")
+    option = click.option(
+        "-c", "--config", type=kind, metavar="FILE", help="the configuration file; the same as the argument FILE"
+    )
     return option(click.argument("file", required=False, type=kind)(with_path))

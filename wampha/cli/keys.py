@@ -57,8 +57,15 @@ def create_private_file(file: Path, text: str) -> None:
 @click.argument("folder", type=click.Path(path_type=Path))
 @click.argument("names", nargs=-1, required=True)
 @click.option("--node", is_flag=True, help="create certificates for cluster nodes, signed by one node CA")
-@click.option("--host", "hosts", multiple=True, help="extra host name or IP address; default: localhost, 127.0.0.1")
-@click.option("--days", default=365, show_default=True, type=click.IntRange(1, 3650), help="days until they expire")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    help="host name or IP address to add to each certificate; may be repeated; default: localhost and 127.0.0.1",
+)
+@click.option(
+    "--days", default=365, show_default=True, type=click.IntRange(1, 3650), help="days until the certificates expire"
+)
 def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: int, node: bool) -> None:
     """Create a TLS certificate and key in FOLDER for each of NAMES, and a certificate authority (CA) if there is none.
 

@@ -23,7 +23,7 @@ from wampha.cli.values import Printer, escaped, print_note, to_json
 Json = Mapping[str, Any]
 
 _MEASURE_S: Final = 2.2  # nodes measure rates only on request, in windows of one second
-_RATES: Final = click.option("--rates", is_flag=True, help="measure for two seconds, and add the messages per second")
+_RATES: Final = click.option("--rates", is_flag=True, help="also show messages per second, measured for two seconds")
 _JSON: Final = click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
 
 

@@ -155,7 +155,7 @@ _CLEAR: Final = "\x1b[H\x1b[J"
 @click.option(
     "-c", "--config", type=click.Path(path_type=Path), help="find the node from this configuration, not --url"
 )
-@click.option("--cbdir", help="only report if a node runs in this Crossbar.io node directory ('' for the default one)")
+@click.option("--cbdir", help="print only RUNNING or STOPPED for this Crossbar.io node directory ('': the default)")
 @click.option(
     "--assert",
     "expected",

@@ -18,7 +18,13 @@ _POLL_S: Final = 0.1
 
 @click.command()
 @click.option("--cbdir", help="the node directory; default: $CROSSBAR_DIR, ./.crossbar or the current directory")
-@click.option("--timeout", default=60.0, show_default=True, type=click.FloatRange(0, 3600), help="seconds to wait")
+@click.option(
+    "--timeout",
+    default=60.0,
+    show_default=True,
+    type=click.FloatRange(0, 3600),
+    help="seconds to wait for the node to exit",
+)
 def stop(cbdir: str | None, timeout: float) -> None:
     """Stop the node that `wampha start` started in a Crossbar.io node directory, and wait until it exits.
 

@@ -72,7 +72,8 @@ class Method(Section):
     """An authentication method. Its principals come from this file or from an authenticator procedure."""
 
     type: Literal["static", "dynamic"] = Field(
-        "static", description="source of the principals. static: this file; dynamic: an authenticator procedure"
+        "static",
+        description="source of the principals. static: the configuration file; dynamic: an authenticator procedure",
     )
     authenticator: Uri | None = Field(
         None,
@@ -246,8 +247,8 @@ class CookieStore(Section):
 
     type: Literal["memory"] = Field(
         "memory",
-        description="cookies are kept in memory on all nodes, and in `node.data_dir` if set; without that directory, "
-        "they are lost when all nodes stop",
+        description="login cookies are kept in memory on all nodes, and in `node.data_dir` if set; without that "
+        "directory, they are lost when all nodes stop",
     )
 
 
@@ -273,8 +274,8 @@ class CookieAuth(Section):
     store: CookieStore = Field(CookieStore(), description="storage for login cookies")
     same_site: Literal["strict", "lax", "none"] = Field(
         "strict",
-        description="the cookie's SameSite attribute, which controls cross-site requests; none always sends the "
-        "cookie, and requires TLS",
+        description="the cookie's SameSite attribute, which controls cross-site requests; with none, browsers send "
+        "the cookie from every site, and TLS is required",
     )
     secure: bool = Field(
         False,
@@ -289,7 +290,7 @@ class CookieAuth(Section):
 
 
 class Auth(Section):
-    """The authentication methods of a listener or path. A client gets the first configured method that it offers."""
+    """The authentication methods of a listener or path. The order in the client's HELLO decides between them."""
 
     anonymous: Anonymous | None = Field(None, description="access without credentials")
     ticket: TicketAuth | None = Field(None, description="login with a password or token")
@@ -302,6 +303,6 @@ class Auth(Section):
     cookie: CookieAuth | None = Field(None, description="login with a cookie that the browser got at an earlier login")
     reasons: Literal["wamp", "crossbar"] = Field(
         "wamp",
-        description="error URI for wrong credentials. wamp: wamp.error.authentication_failed; crossbar: "
-        "wamp.error.not_authorized",
+        description="error URIs for failed logins. wamp: wamp.error.authentication_failed and "
+        "no_matching_auth_method; crossbar: wamp.error.not_authorized and no_auth_method",
     )

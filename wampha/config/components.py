@@ -74,13 +74,15 @@ class RouterSettings(Section):
     )
     ca: tuple[Annotated[str, Field(min_length=1)], ...] = Field(
         (),
-        description="PEM files with the CA certificates that verify the router, relative to this file; default: the "
-        "system's CAs",
+        description="PEM files with the CA certificates that verify the router, relative to the configuration file; "
+        "default: the system's CAs",
     )
     certificate: str | None = Field(
-        None, min_length=1, description="client certificate to present to the router, relative to this file"
+        None,
+        min_length=1,
+        description="file with the client certificate to present to the router, relative to the configuration file",
     )
-    key: str | None = Field(None, min_length=1, description="private key of the client certificate")
+    key: str | None = Field(None, min_length=1, description="file with the client certificate's private key")
 
     @property
     def place(self) -> tuple[str, int] | str:
@@ -120,13 +122,14 @@ class ComponentSettings(Section):
     )
     callbacks: dict[Literal["connect", "join", "ready", "leave", "disconnect"], FunctionName] = Field(
         {},
-        description="instead of a class: functions by session event, as in {join: package.module.function}; they are "
-        "called like ApplicationSession listeners, with the session as first argument",
+        description="instead of a class: functions by session event (connect, join, ready, leave or disconnect), as "
+        "in {join: package.module.function}; they are called like ApplicationSession listeners, with the session as "
+        "first argument",
     )
     create: FunctionName | None = Field(
         None,
-        description="instead of a class: a factory, package.module.function, that is called with `extra` and None; "
-        "it returns a function that only the router may call, such as an authenticator",
+        description="instead of a class: a factory, package.module.function, that is called with the arguments "
+        "(`extra`, None); it returns a function that only the router may call, such as an authenticator",
     )
     procedure: Uri | None = Field(None, description="URI under which to register the function that `create` returns")
     realm: RealmName | None = Field(None, description="realm that the component joins; optional for a command")
@@ -148,7 +151,9 @@ class ComponentSettings(Section):
         "realm voluntarily",
     )
     directory: str | None = Field(
-        None, min_length=1, description="working directory, relative to this file; default: this file's directory"
+        None,
+        min_length=1,
+        description="working directory, relative to the configuration file; default: that file's directory",
     )
     environment: dict[str, str] = Field(
         {}, repr=False, description="environment variables, in addition to those inherited from the node"
@@ -157,11 +162,12 @@ class ComponentSettings(Section):
         None, description="environment variables to inherit from the node, such as [PATH, HOME]; default: all"
     )
     python_path: tuple[str, ...] = Field(
-        (), description="directories to add to Python's module search path, relative to this file"
+        (), description="directories to add to Python's module search path, relative to the configuration file"
     )
     watch: tuple[str, ...] = Field(
         (),
-        description="directories to watch, relative to this file; the component restarts when a file in them changes",
+        description="directories to watch, relative to the configuration file; the component restarts when a file in "
+        "them changes",
     )
     extra: dict[str, Any] = Field(
         {},

@@ -106,7 +106,6 @@ class WebSocketPath(PathSettings):
 
 class LongPollPath(PathSettings):
     """WAMP over HTTP long-poll, for browsers behind proxies that block WebSocket.
-
     Omitted settings come from the listener.
     """
 
@@ -162,7 +161,7 @@ class StaticPath(FilesPath):
     """
 
     type: Literal["static"] = Field(description="static files from a directory")
-    directory: str = Field(min_length=1, description="directory to serve, relative to this file")
+    directory: str = Field(min_length=1, description="directory to serve, relative to the configuration file")
 
 
 class ArchivePath(FilesPath):
@@ -172,7 +171,7 @@ class ArchivePath(FilesPath):
     """
 
     type: Literal["archive"] = Field(description="static files from a ZIP archive")
-    archive: str = Field(min_length=1, description="path of the archive, relative to this file")
+    archive: str = Field(min_length=1, description="path of the archive, relative to the configuration file")
     folder: str = Field(
         "", max_length=1000, description="directory inside the archive to serve; default: the whole archive"
     )
@@ -251,7 +250,11 @@ class BridgePath(PathSettings):
     realm: RealmName = Field(description="realm that the bridge joins")
     role: RoleName = Field(description="role whose permissions apply to the requests")
     key: str | None = Field(
-        None, min_length=1, max_length=255, description="key id for `secret`; if both are set, requests must be signed"
+        None,
+        min_length=1,
+        max_length=255,
+        description="key id that signed requests must send; with `key` and `secret`, the bridge rejects unsigned "
+        "requests",
     )
     secret: str | None = Field(
         None, min_length=1, repr=False, description="shared secret with which clients sign their requests"
@@ -329,7 +332,9 @@ class ProgramPath(PathSettings):
     """Settings common to Python web programs. Each runs in a child process, which the node restarts when it exits."""
 
     directory: str | None = Field(
-        None, min_length=1, description="working directory, relative to this file; default: this file's directory"
+        None,
+        min_length=1,
+        description="working directory, relative to the configuration file; default: that file's directory",
     )
     environment: dict[str, str] = Field(
         {}, repr=False, description="environment variables, in addition to those inherited from the node"
@@ -338,7 +343,7 @@ class ProgramPath(PathSettings):
         None, description="environment variables to inherit from the node, such as [PATH, HOME]; default: all"
     )
     python_path: tuple[str, ...] = Field(
-        (), description="directories to add to Python's module search path, relative to this file"
+        (), description="directories to add to Python's module search path, relative to the configuration file"
     )
     body_bytes_max: int = Field(
         64 * MIB, ge=0, le=16 * 1024 * MIB, description="maximum size of a request body, in bytes; the body is streamed"
@@ -365,7 +370,7 @@ class WsgiPath(ProgramPath):
     type: Literal["wsgi"] = Field(description="a WSGI application")
     module: PythonName | None = Field(None, description="module that contains the application, such as project.wsgi")
     file: str | None = Field(
-        None, min_length=1, description="instead of a module: a Python file, relative to this file"
+        None, min_length=1, description="instead of a module: a Python file, relative to the configuration file"
     )
     object: PythonName = Field("application", description="name of the application object in the module or file")
     threads: int = Field(20, ge=1, le=1000, description="number of threads that handle requests")

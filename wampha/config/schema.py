@@ -47,7 +47,8 @@ class Drain(Section):
         10.0,
         ge=0,
         le=3600,
-        description="drain period: seconds over which clients are disconnected, at a rate of at least 100 per second",
+        description="drain period: seconds over which clients are disconnected; it is shorter with few clients, "
+        "because the node disconnects at least 100 per second",
     )
     answer_s: float = Field(
         2.0, ge=0, le=300, description="seconds to finish a client's pending calls before disconnecting it"
@@ -56,8 +57,8 @@ class Drain(Section):
         25.0,
         ge=1,
         le=3600,
-        description="shutdown timeout: the node stops after this many seconds, even if work remains; Kubernetes kills "
-        "a pod after 30",
+        description="shutdown timeout: the node stops after this many seconds, even if work remains; by default, "
+        "Kubernetes kills a pod after 30 s",
     )
 
 
@@ -99,8 +100,8 @@ class NodeSettings(Section):
         0.0,
         ge=0,
         le=3600,
-        description="polling interval for automatic reload, in seconds: the node reloads when this file or a file "
-        "that it references changes; 0: reload only on request, such as SIGHUP",
+        description="polling interval for automatic reload, in seconds: the node reloads when its configuration file "
+        "or a file that it references changes; 0: reload only on request, such as SIGHUP",
     )
     drain: Drain = Field(Drain(), description="graceful shutdown")
 
@@ -140,14 +141,16 @@ class ClusterSettings(Section):
     secret: _Secrets = Field(
         None,
         repr=False,
-        description="shared secret with which nodes authenticate each other; required beyond loopback, unless `tls` "
-        "is set. To rotate it, reload with a list: nodes link if they have any secret in common, and prefer the first. "
-        "`null` in the list stands for no secret",
+        description="shared secret with which nodes authenticate each other; required for links beyond loopback, "
+        "unless `cluster.tls` is set. To rotate it, reload with a list of up to 4 secrets: nodes link if they have "
+        "any secret in common, and prefer the first. `null` in the list stands for no secret",
     )
     tls: ClusterTls | None = Field(
         None, description="encryption and mutual authentication between nodes; set it on all nodes or on none"
     )
-    voters: tuple[Voter, ...] = Field(description="the 1, 3 or 5 voting nodes, in the same order on all nodes")
+    voters: tuple[Voter, ...] = Field(
+        description="the 1, 3 or 5 nodes that elect the leader and form the quorum, in the same order on all nodes"
+    )
     election_timeout_s: float = Field(
         0.5,
         ge=0.35,
@@ -194,8 +197,16 @@ class Allow(Section):
 class Disclose(Section):
     """Automatic disclosure of a client's session id, authid and authrole, even if the client does not ask for it."""
 
-    caller: bool = Field(False, description="disclose the caller's identity to callees")
-    publisher: bool = Field(False, description="disclose the publisher's identity to subscribers")
+    caller: bool = Field(
+        False,
+        description="send the caller's session id, authid and authrole to callees, even if the caller does not ask "
+        "for it",
+    )
+    publisher: bool = Field(
+        False,
+        description="send the publisher's session id, authid and authrole to subscribers, even if the publisher does "
+        "not ask for it",
+    )
 
 
 def _read_stars(given: Any) -> Any:
@@ -287,7 +298,8 @@ class HistorySettings(Section):
         1000,
         ge=1,
         le=100_000,
-        description="maximum number of events kept for all matching topics together; the oldest are dropped first",
+        description="maximum number of events in this history, for all its topics together; the oldest are dropped "
+        "first",
     )
     bytes_max: int = Field(
         4 * MIB,
@@ -313,7 +325,7 @@ class HistorySettings(Section):
 
 
 class ResumableSessions(Section):
-    """Session resumption: a client that asks for it in HELLO can resume its session after a lost connection."""
+    """With this section, a client that asks for resumption in HELLO can resume its session after a lost connection."""
 
     grace_s: float = Field(
         30.0,
@@ -332,7 +344,8 @@ class ResumableSessions(Section):
         1000,
         ge=1,
         le=100_000,
-        description="maximum number of disconnected sessions per node; further sessions end with their connection",
+        description="maximum number of this realm's sessions that wait on one node to be resumed; further sessions "
+        "end with their connection",
     )
 
 
@@ -381,8 +394,8 @@ class Realm(Section):
     )
     call_timeout_unit: Literal["library", "ms", "s"] = Field(
         "library",
-        description="unit of the `timeout` option in CALL. library: seconds for Autobahn|Python, as its CallOptions "
-        "document, and milliseconds for all other clients; use s for clients written for Crossbar",
+        description="unit of the `timeout` option in CALL. library: seconds for Autobahn|Python, whose CallOptions "
+        "use seconds, and milliseconds for all other clients; use s for clients written for Crossbar",
     )
     call_queue_max: int = Field(
         0,
@@ -395,12 +408,12 @@ class Realm(Section):
 
 class RealmTemplate(Realm):
     """A template for dynamic realms, such as one per tenant.
-    A realm is created when a client joins it with one of the template's roles, and removed after the last one left.
+    A realm is created when a client joins it with one of the template's roles, and removed after its last session.
     """
 
     name: RealmPattern = Field(
-        description="pattern for realm names: `tenants.*` matches a prefix, and `tenants.*.eu` any one component. "
-        "Entries in `realms` and more specific templates take precedence"
+        description="pattern for realm names: `tenants.*` is a prefix, and the star in `tenants.*.eu` matches one URI "
+        "component. Entries in `realms` and more specific templates take precedence"
     )
     linger_s: float = Field(
         60.0,
@@ -548,11 +561,11 @@ class MonitoringSettings(Section):
 
     endpoint: Endpoint = Field(
         "tcp:9180:interface=127.0.0.1",
-        description="Twisted endpoint; without an interface, it listens on all interfaces",
+        description="Twisted endpoint of the monitoring port; without `interface=`, it listens on all interfaces",
     )
     show_clients: bool = Field(
         False,
-        description="show the names and addresses of clients, topics, procedures and the nodes' hosts; anyone who "
+        description="show topics, procedures, the nodes' hosts, and the names and addresses of clients; anyone who "
         "can reach this port sees them, unless `auth` is set",
     )
     auth: MonitoringAuth | None = Field(

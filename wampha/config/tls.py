@@ -12,12 +12,13 @@ _File = Annotated[str, Field(min_length=1)]
 
 
 class Tls(Section):
-    """TLS (SSL) for clients. Files are PEM, and paths are relative to this file. SIGHUP reloads them."""
+    """TLS (SSL) for clients. Files are PEM, and relative to the configuration file. SIGHUP reloads them."""
 
     certificate: str = Field(
-        min_length=1, description="the listener's certificate, optionally followed by its intermediate certificates"
+        min_length=1,
+        description="file with the listener's certificate, optionally followed by its intermediate certificates",
     )
-    key: str = Field(min_length=1, description="the private key of the certificate, without a passphrase")
+    key: str = Field(min_length=1, description="file with the certificate's private key, without a passphrase")
     chain_certificates: tuple[_File, ...] = Field(
         (),
         max_length=10,
@@ -44,20 +45,20 @@ class Tls(Section):
 
 
 class ClusterTls(Section):
-    """Mutual TLS 1.3 between nodes. Files are PEM, and paths are relative to this file.
+    """Mutual TLS 1.3 between nodes. Files are PEM, and relative to the configuration file.
 
     SIGHUP reloads them for new links.
     """
 
     certificate: str = Field(
         min_length=1,
-        description="this node's certificate, followed by its intermediate certificates; its DNS names must include "
-        "`node.name`",
+        description="file with this node's certificate, followed by its intermediate certificates; its DNS names must "
+        "include `node.name`",
     )
-    key: str = Field(min_length=1, description="the private key of the certificate, without a passphrase")
+    key: str = Field(min_length=1, description="file with the certificate's private key, without a passphrase")
     ca: str = Field(
         min_length=1,
-        description="the CAs that sign node certificates; without cluster.secret they must sign nothing else",
+        description="file with the CAs that sign node certificates; without cluster.secret they must sign nothing else",
     )
     mode: Literal["allow", "prefer", "require"] = Field(
         "require",

@@ -125,7 +125,7 @@ GAUGES: Final[tuple[Family, ...]] = (
     Family("wampha_serving", "1 while this node holds a lease and serves its clients", _from_status("serving")),
     Family(
         "wampha_stage",
-        "1 for the node's current lifecycle stage",
+        "1 for the node's current stage: joining, serving, suspended, draining or leaving",
         lambda reading: [((stage.value,), float(stage.value == reading.status["stage"])) for stage in Stage],
         ("stage",),
     ),
@@ -149,7 +149,11 @@ GAUGES: Final[tuple[Family, ...]] = (
         "disconnected sessions that can still be resumed",
         _from_status("detached", "sessions"),
     ),
-    Family("wampha_detached_bytes", "bytes queued for detached sessions", _from_status("detached", "bytes")),
+    Family(
+        "wampha_detached_bytes",
+        "bytes queued for disconnected sessions that can still be resumed",
+        _from_status("detached", "bytes"),
+    ),
     Family("wampha_slow_clients", "clients that read more slowly than the node sends", _from_status("slow", "clients")),
     Family("wampha_slow_clients_bytes", "bytes queued for slow clients", _from_status("slow", "bytes")),
     Family(
@@ -211,7 +215,7 @@ GAUGES: Final[tuple[Family, ...]] = (
     ),
     Family(
         "wampha_certificate_expiry_timestamp_seconds",
-        "Unix time of the earliest certificate expiry, for listeners and for links between nodes",
+        "Unix time of the earliest certificate expiry, separately for listeners and for links between nodes",
         lambda reading: [((use,), end) for use, end in reading.status["certificates"].items() if end is not None],
         ("use",),
     ),

@@ -12,12 +12,12 @@ import sys
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import replace
-from itertools import product
 from pathlib import Path
 
 from bench import load
 from bench.cases import SHARED, TRANSPORTS, Case
 from bench.errors import BenchError, run_program
+from bench.pair import selected_rows
 from bench.process import RouterProcess
 from bench.routers import REPOSITORY, Wampha
 
@@ -86,7 +86,7 @@ def run(argv: Sequence[str]) -> int:
     options = parser.parse_args(argv)
     if shutil.which("callgrind_control") is None:
         raise BenchError("This needs Valgrind (Debian and Ubuntu: apt install valgrind).")
-    cases = [case for case in SHARED if case.name in options.cases.split(",")]
+    rows = selected_rows(options, SHARED)
     runs = HERE / ".runs"
     shutil.rmtree(runs, ignore_errors=True)
     program = load.build(HERE / ".build")
@@ -95,7 +95,7 @@ def run(argv: Sequence[str]) -> int:
     with ExitStack() as stack:
         other = CountedNode(stack, Wampha(python, options.other.resolve()), runs / "other")
         this = CountedNode(stack, Wampha(python, REPOSITORY), runs / "this")
-        for case, transport in product(cases, options.transports.split(",")):
+        for case, transport in rows:
             before, now = (node.per_operation(program, case, transport) for node in (other, this))
             print(f"| `{case.name}` | {transport} | {now:,.0f} | {now / before:.3f} |", flush=True)
     return 0

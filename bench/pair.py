@@ -54,6 +54,16 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--seconds", type=float, default=1.0, help="duration of each measurement (default: %(default)s)")
 
 
+def selected_rows(options: argparse.Namespace, cases: Sequence[Case]) -> list[tuple[Case, str]]:
+    """Return each combination of `--cases` and `--transports`. Raise BenchError for an unknown name."""
+    by_name = {case.name: case for case in cases}
+    names, transports = options.cases.split(","), options.transports.split(",")
+    for option, given, known in (("--cases", names, by_name), ("--transports", transports, TRANSPORTS)):
+        if unknown := [name for name in given if name not in known]:
+            raise BenchError(f"{option}: {unknown[0]!r} is not available; choose from {', '.join(known)}.")
+    return list(product(map(by_name.__getitem__, names), transports))
+
+
 class Pair:
     """The two routers and their measurement settings."""
 
@@ -122,15 +132,12 @@ def compare(
 
     `prepare` gets the port of `this`, and returns a context manager that stays open during the measurement.
     """
-    cases = [case for case in CASES if case.name in options.cases.split(",")]
-    transports = options.transports.split(",")
-    if not cases or not set(transports) <= set(TRANSPORTS):
-        raise BenchError(f"Choose cases of {', '.join(c.name for c in CASES)}, and of {TRANSPORTS}.")
+    rows = selected_rows(options, CASES)
     print(f"| case | transport | CPU per operation, {heading}: median | 95 % interval |\n| --- | --- | --- | --- |")
     with ExitStack() as stack:
         pair = Pair(stack, other, this, options.seconds)
         stack.enter_context(prepare(pair.port))
-        for case, transport in product(cases, transports):
+        for case, transport in rows:
             median, low, high = interval(pair.ratios(case, transport, options.pairs))
             print(f"| `{case.name}` | {transport} | {median:.3f} | {low:.3f} to {high:.3f} |", flush=True)
 

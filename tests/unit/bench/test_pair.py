@@ -27,8 +27,8 @@ def test_few_pairs_say_little_and_one_says_itself() -> None:
 
 
 def test_an_unknown_case_is_refused_with_those_that_there_are() -> None:
-    with pytest.raises(BenchError, match="p16"):
-        run([".", "--cases", "p17"])
+    with pytest.raises(BenchError, match=r"'p17'.*p16"):
+        run([".", "--cases", "p16,p17"])
 
 
 def test_a_folder_that_is_no_checkout_is_not_measured_as_if_it_were_one(tmp_path: Path) -> None:

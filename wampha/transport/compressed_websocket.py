@@ -6,7 +6,7 @@ other compressed messages unchanged, and `route` inflates all messages in the sa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import starmap
 from typing import Any, Final, NamedTuple
 
@@ -31,6 +31,7 @@ from wampha.transport.deflate import (
 from wampha.transport.frames import Serializer, header_length, websocket_frame
 from wampha.transport.message_batching import Batching
 from wampha.transport.websocket import EXTENSIONS, HEADER_END, UNBOUNDED, WebSocketConnection
+from wampha.transport.write_batching import PORTION
 
 _PORTION_MAX: Final = 65536  # bytes inflated per iteration, as much as one socket read; 16 KiB can inflate to 16 MiB
 # A message skips the `InflationQueue` if it inflates to at most _PORTION_MAX, or by at most this usual ratio.
@@ -112,15 +113,16 @@ class CompressedWebSocketConnection(WebSocketConnection):
         self._inflated_bytes = 0
         super().consume(data)
 
-    def _route_frames(self, data: bytes, at: int = 0) -> int:
+    def _route_frames(self, data: bytes, at: int = 0, portion: Iterable[None] = PORTION) -> int:
         """Route unfragmented data frames, compressed or not, from offset `at`. Return where the unhandled data starts.
 
         This toggles the COMPRESSED bit in `_first`, the expected first byte, to match the current frame.
         """
-        at = super()._route_frames(data, at)
+        portion = iter(portion)  # both kinds of frames share one limit
+        at = super()._route_frames(data, at, portion)
         while at < len(data) and data[at] == self._first ^ COMPRESSED and self.phase is OPEN:
             self._first ^= COMPRESSED
-            at = super()._route_frames(data, at)
+            at = super()._route_frames(data, at, portion)
         return at
 
     def onMessage(self, payload: bytes, isBinary: bool) -> None:  # noqa: N802, N803 - Autobahn's names

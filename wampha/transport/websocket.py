@@ -7,7 +7,7 @@ masked, unfragmented data frames. All output goes through the connection's outbo
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from http import HTTPStatus
 from typing import Any, ClassVar, Final
 
@@ -329,14 +329,15 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
                 f"The request header is longer than {limit} bytes.", HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
             )
 
-    def _route_frames(self, data: bytes, at: int = 0) -> int:
+    def _route_frames(self, data: bytes, at: int = 0, portion: Iterable[None] = PORTION) -> int:
         """Route the masked, unfragmented data frames from offset `at` on. Return the offset of the first other frame.
 
-        An incomplete frame of that kind is kept for later and counts as handled.
+        An incomplete frame of that kind is kept for later and counts as handled. Each frame takes one item of
+        `portion`. Input pauses when none is left.
         """
         end, first = len(data), self._first
         masked: bytes | memoryview = data
-        for _ in PORTION:
+        for _ in portion:
             if end - at < MASKED_HEADER_MIN or data[at] != first or not self.flowing:
                 break
             length = data[at + 1] - MASKED

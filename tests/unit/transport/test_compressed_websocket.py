@@ -258,3 +258,17 @@ def test_an_event_is_compressed_once_for_all_with_the_same_window(monkeypatch: p
         assert frame[0] == 0x80 | TEXT | COMPRESSED
         assert len(frame) < len(expected) / 2
         assert inflate(frame[header_length(frame) :], 2000) == expected[header_length(expected) :]
+
+
+@pytest.mark.parametrize("plain", [9, 1999])
+def test_compressed_and_plain_frames_share_the_limit_per_iteration(plain: int) -> None:
+    bench = compressing()
+    transport = bench.open_websocket("wamp.2.json", OFFER)
+    frames = ws_frame(b"[1]") * plain + ws_frame(packed(b"[2]"), TEXT | COMPRESSED)
+    repeats = 4000 // (plain + 1)
+    transport.protocol.dataReceived(frames * repeats)
+    assert len(received(bench)) <= 2000
+    for _ in range(6):
+        bench.turn()
+    assert received(bench) == ([[1]] * plain + [[2]]) * repeats
+    assert transport.reading

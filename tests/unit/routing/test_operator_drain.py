@@ -10,6 +10,7 @@ from tests.unit.routing.test_planned_changes import drain, outcomes, serve
 from tests.unit.routing.test_resumption import RULES, back, joined, number
 from tests.unit.routing.test_takeover import moved, registered, run
 from wampha.limits import RoleLimits
+from wampha.routing.sessions.drain import LINGER_S
 from wampha.routing.sessions.end_reasons import DRAINED
 
 
@@ -83,3 +84,18 @@ def test_a_stop_during_a_drain_loses_no_postponed_call(cluster: Cluster) -> None
     assert serve(again, again.opening) == [2]
     cluster.settle()
     assert outcomes(caller.take()) == [1, 2]
+
+
+@pytest.mark.parametrize("taken_back", [True, False])
+def test_shared_calls_do_not_wait_for_a_drained_callee_that_stays_away(cluster: Cluster, taken_back: bool) -> None:
+    away, other, caller = joined(cluster["a"]), joined(cluster["b"]), cluster["c"].join()
+    for callee in (away, other):
+        registered(cluster, callee, "p", invoke="first")
+    caller.call("p", number(1))
+    drain_clients(cluster["a"])
+    if taken_back:
+        cluster["a"].router.session_manager.take_back()
+    run(cluster, 1.0)
+    assert serve(other) == []  # the drained callee may resume in a moment
+    run(cluster, LINGER_S + 1.5)
+    assert serve(other) == [1]

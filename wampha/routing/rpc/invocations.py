@@ -255,7 +255,8 @@ class Callees:
 
     def return_shared_calls(self, session: Session) -> None:
         """Reroute the calls that wait for a disconnected session, if a connected callee shares their procedure."""
-        if session.departure is not None or not session.invocations:  # a drained session resumes in a moment
+        resumes_soon = session.departure is not None and not session.departure.overdue
+        if resumes_soon or not session.invocations:
             return
         for offer in self._offers.of(session):
             row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)

@@ -186,7 +186,16 @@ class Departure:
     *Earlier* calls began before the drain reached this session, and *later* calls began after that.
     """
 
-    __slots__ = ("_calls", "_invocations", "_last_call", "_last_invocation", "closing", "deadline", "refuses_calls")
+    __slots__ = (
+        "_calls",
+        "_invocations",
+        "_last_call",
+        "_last_invocation",
+        "closing",
+        "deadline",
+        "overdue",
+        "refuses_calls",
+    )
 
     def __init__(self, session: Session, deadline: float) -> None:
         self._calls: Final = session.calls
@@ -196,6 +205,7 @@ class Departure:
         self.deadline = deadline  # for the current step
         self.closing = False  # the first step is over, and the earlier calls have had their time
         self.refuses_calls = False
+        self.overdue = False  # an operator's drain has finished, and the session has not resumed
 
     def has_earlier_calls(self) -> bool:
         return bool(self._calls) and next(iter(self._calls.values())).order <= self._last_call

@@ -345,8 +345,14 @@ class SessionManager:
         self.drained = True
         if self._client_drain:
             self._client_drain.stop()
-        self._client_drain = self._make_drain(answer_s, lambda: None, closes=True)
+        self._client_drain = self._make_drain(answer_s, self._on_clients_drained, closes=True)
         self._client_drain.start(self.listener_clients(), spread_s)
+
+    def _on_clients_drained(self) -> None:
+        """Let other callees take the shared calls that still wait for drained sessions. Called when the drain ends."""
+        for session in self.sessions.values():
+            if session.departure is not None:
+                session.departure.overdue = True
 
     def take_back(self) -> None:
         """End an operator's drain: admit clients again, and keep those that the drain has not reached yet."""

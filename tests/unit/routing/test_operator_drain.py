@@ -99,3 +99,12 @@ def test_shared_calls_do_not_wait_for_a_drained_callee_that_stays_away(cluster: 
     assert serve(other) == []  # the drained callee may resume in a moment
     run(cluster, LINGER_S + 1.5)
     assert serve(other) == [1]
+
+
+def test_the_audit_log_names_the_drain_as_the_reason_for_detaching(cluster: Cluster) -> None:
+    node = cluster["a"]
+    peer = joined(node)
+    drain_clients(node)
+    run(cluster, 0.2)
+    peer.client_handler.lost()
+    assert [fields["message"] for event, fields in node.audit if event == "detached"] == [DRAINED.message]

@@ -28,7 +28,7 @@ from wampha.routing.realm import Realm
 from wampha.routing.replies import CALL, INVOCATION
 from wampha.routing.resume.resumption import no_such_session
 from wampha.routing.sessions.client_features import wants_abort
-from wampha.routing.sessions.end_reasons import LOST, STOPPING, Ending, EndReason, Notify
+from wampha.routing.sessions.end_reasons import LOST, Ending, EndReason, Notify
 from wampha.routing.sessions.login import Login
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_manager import SessionManager
@@ -141,8 +141,9 @@ class ClientHandler:
             return
         proved = self._state is State.OPEN
         self._close()
-        drained = session.departure is not None and session.departure.closing
-        self._session_manager.resumes.lost(self, session, proved, STOPPING if drained else ending)
+        if session.departure is not None and session.departure.closing:
+            ending = session.departure.ending
+        self._session_manager.resumes.lost(self, session, proved, ending)
 
     def slow_policy(self) -> SlowPolicy:
         """Return the realm's policy for slow clients. Without a session no message may be dropped."""

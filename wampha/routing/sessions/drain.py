@@ -98,7 +98,8 @@ class SessionDrain:
         self._linger_until = max(self._linger_until, self._clock.now() + after_s + LINGER_S)
 
     def _begin(self, session: Session) -> None:
-        earlier, session.departure = session.departure, Departure(session, self._clock.now() + self._answer_s)
+        earlier = session.departure
+        session.departure = Departure(session, self._clock.now() + self._answer_s, self._ending)
         if self._resumes.may_move(session):
             if earlier is None:  # otherwise an earlier drain has prepared the move
                 self._resumes.prepare_move(session)

@@ -193,11 +193,13 @@ class Departure:
         "_last_invocation",
         "closing",
         "deadline",
+        "ending",
         "overdue",
         "refuses_calls",
     )
 
-    def __init__(self, session: Session, deadline: float) -> None:
+    def __init__(self, session: Session, deadline: float, ending: Ending) -> None:
+        self.ending: Final = ending  # says if the node stops or an operator drains it
         self._calls: Final = session.calls
         self._invocations: Final = session.invocations
         self._last_call: Final = next(reversed(session.calls.values())).order if session.calls else 0

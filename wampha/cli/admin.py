@@ -107,13 +107,15 @@ def status_address(config: Path) -> str | Path:
     """Return the monitoring URL or Unix socket of the node that this configuration file describes.
 
     Return its admin socket instead if monitoring is off, or if monitoring needs a login and `node.run_dir` is set.
+    If an `ssl:` endpoint's certificate lacks its address, use the admin socket, or else a host in that certificate.
     """
     settings = _read_config(config, ("monitoring", "endpoint"))
     monitoring, node = settings.get("monitoring", {}), settings.get("node")
     has_login = isinstance(monitoring, dict) and monitoring.get("auth")
-    if monitoring is None or (has_login and isinstance(node, dict) and node.get("run_dir")):
+    has_socket = isinstance(node, dict) and node.get("run_dir")
+    if monitoring is None or (has_login and has_socket):
         return socket_path(None, config)
-    from wampha.config.endpoints import bind_address  # noqa: PLC0415 - slow
+    from wampha.config.endpoints import bind_address, certified_hosts  # noqa: PLC0415 - slow
     from wampha.config.schema import MonitoringSettings  # noqa: PLC0415
 
     endpoint = monitoring.get("endpoint") if isinstance(monitoring, dict) else None
@@ -123,8 +125,12 @@ def status_address(config: Path) -> str | Path:
         raise CommandFailed(Exit.FAILED, f"{config}: monitoring.endpoint {error}") from None
     if place is None or place.port is None:
         return socket_path(None, config) if place is None or place.path is None else Path(place.path)
-    scheme = "https" if str(endpoint).startswith("ssl:") else "http"
-    return f"{scheme}://{host_and_port(place.interface or '127.0.0.1', place.port)}"
+    scheme, host = "https" if str(endpoint).startswith("ssl:") else "http", place.interface or "127.0.0.1"
+    if scheme == "https" and host not in (hosts := certified_hosts(str(endpoint))):
+        if has_socket:
+            return socket_path(None, config)
+        host = next((each for each in hosts if "*" not in each), host)
+    return f"{scheme}://{host_and_port(host, place.port)}"
 
 
 @click.command()

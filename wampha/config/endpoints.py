@@ -44,6 +44,7 @@ class _Recorder:
     """A fake reactor that records the address that an endpoint would bind."""
 
     bound: BindAddress | None = None
+    tls: Any = None  # the `CertificateOptions` of an `ssl:` endpoint
 
     def listenTCP(  # noqa: N802 - Twisted's name
         self, port: int, factory: object, backlog: int = 50, interface: str = ""
@@ -59,6 +60,7 @@ class _Recorder:
         interface: str = "",
     ) -> None:
         contextFactory.getContext()
+        self.tls = contextFactory
         self.bound = BindAddress(port=port, interface=interface)
 
     def listenUNIX(self, address: str, factory: object, **_options: Any) -> None:  # noqa: N802 - Twisted's name
@@ -100,6 +102,17 @@ def bind_address(endpoint: str) -> BindAddress | None:
             f"has a path of {len(os.fsencode(bound.path))} bytes; a socket path may have at most {_PATH_BYTES}"
         )
     return bound
+
+
+def certified_hosts(endpoint: str) -> list[str]:
+    """Return the host names and IP addresses in the certificate of a valid `ssl:` endpoint."""
+    from cryptography.x509 import DNSName, IPAddress, SubjectAlternativeName  # noqa: PLC0415 - slow
+
+    recorder: Any = _Recorder()
+    serverFromString(recorder, str(endpoint)).listen(None)  # type: ignore[no-untyped-call]  # of Twisted
+    extensions = [each.value for each in recorder.tls.certificate.to_cryptography().extensions]
+    names = next((each for each in extensions if isinstance(each, SubjectAlternativeName)), ())
+    return [str(name.value) for name in names if isinstance(name, DNSName | IPAddress)]
 
 
 def _unknown_kind(endpoint: str, kind: str) -> str:

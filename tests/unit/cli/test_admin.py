@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from wampha.certs import Authority, write
 from wampha.cli.admin import format_reload, socket_path, status_address
 from wampha.cli.exit_status import CommandFailed
 
@@ -70,3 +71,22 @@ def test_a_rejected_reload_lists_its_problems() -> None:
 
 def test_an_unknown_response_is_unchanged() -> None:
     assert format_reload("Not Found") == "Not Found"
+
+
+@pytest.mark.filterwarnings("ignore:Passing pyOpenSSL")  # Twisted does
+@pytest.mark.parametrize(
+    ("hosts", "node", "where"),
+    [
+        (["a.example.com", "127.0.0.1"], {"run_dir": "/run/of-test"}, "https://127.0.0.1:9181"),
+        (["a.example.com"], {"run_dir": "/run/of-test"}, Path("/run/of-test/admin.sock")),
+        (["*.example.com", "a.example.com"], {}, "https://a.example.com:9181"),
+        (["*.example.com"], {}, "https://127.0.0.1:9181"),
+    ],
+)
+def test_the_status_address_fits_the_certificate(
+    tmp_path: Path, hosts: list[str], node: dict[str, str], where: str | Path
+) -> None:
+    write(tmp_path, "a", *Authority.new(1).sign(hosts[0], hosts, 1))
+    endpoint = f"ssl:9181:privateKey={tmp_path}/a.key:certKey={tmp_path}/a.pem"
+    (tmp_path / "a.yaml").write_text(json.dumps({"node": node, "monitoring": {"endpoint": endpoint}}))
+    assert status_address(tmp_path / "a.yaml") == where

@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol
 from twisted.internet import defer
 from twisted.logger import InvalidLogLevelError
 
-from wampha.errors import StartError
+from wampha.errors import StartError, Unavailable
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.observe.http import HttpRequest, Respond, Routes, Server, json, text
@@ -38,7 +38,7 @@ class Level(Protocol):
     """An object that sets the log level, such as `logs.Logs`."""
 
     def set(self, level: str) -> None:
-        """Log messages of this level and above. Raises InvalidLogLevelError."""
+        """Log messages of this level and above. Raises InvalidLogLevelError or Unavailable."""
 
 
 class NodeControl(Protocol):
@@ -164,6 +164,8 @@ class Admin:
             self._level.set(level)
         except InvalidLogLevelError:
             respond(text("The level must be debug, info, warn, error or critical.", HTTPStatus.BAD_REQUEST))
+        except Unavailable as error:
+            respond(text(str(error), HTTPStatus.SERVICE_UNAVAILABLE))
         else:
             self._log.info("log level set to {least}", least=level)
             respond(text(f"Log level set to {level}."))

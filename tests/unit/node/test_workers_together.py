@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from twisted.internet import defer
 from twisted.internet.address import IPv4Address
+from twisted.internet.task import Clock
 from twisted.logger import InvalidLogLevelError
 
 from tests.support.core import Cluster, Node
@@ -21,10 +22,12 @@ from wampha.filewatch import stat_fingerprints
 from wampha.limits import Limits
 from wampha.messages.model import Welcome
 from wampha.metrics import Counters, Distribution
-from wampha.node.workers.commands import WorkerCommands, reload_if_missed
+from wampha.node.workers.commands import LogLevelOfWorker, WorkerCommands, reload_if_missed
 from wampha.node.workers.counts import WorkerCounts, clear_table, create_tables
 from wampha.node.workers.limits import REPORT_S, CommonLimits
 from wampha.node.workers.metrics import NodeMetrics
+from wampha.observe.admin import Admin
+from wampha.observe.http import HttpResponse
 from wampha.observe.logs import Logs
 from wampha.observe.prometheus import Reading
 from wampha.state.commands import Owner
@@ -311,3 +314,15 @@ def test_the_log_level_is_set_in_all_workers(cluster: Cluster) -> None:
     assert [logs.level for logs in (own, second, other)] == ["debug", "debug", "info"]
     with pytest.raises(InvalidLogLevelError):
         first.set("loud")
+
+
+def test_a_log_level_that_cannot_reach_the_other_workers_is_refused(tmp_path: Path) -> None:
+    node, responses = Node(), list[HttpResponse]()
+    level, logs = commands(node, [])
+    for _ in range(Limits().gathers_max):
+        node.router.cluster_queries.ask(LogLevelOfWorker("info"), lambda _: None, nodes=[Owner(SECOND, 7)])
+    unused: Any = None
+    admin = Admin(directory=tmp_path, routes={}, node=unused, level=level, counters=node.counters, reactor=Clock())
+    request: Any = SimpleNamespace(query={"level": "debug"})
+    admin._on_log_level(request, responses.append)
+    assert ([each.status for each in responses], logs.level) == ([503], "info")

@@ -58,9 +58,12 @@ class WorkerCommands:
         return True
 
     def set(self, level: str) -> None:
-        """Set this worker's log level, and ask the others to follow, without waiting. Raises InvalidLogLevelError."""
-        self._logs.set(level)
+        """Set the log level of all workers, without waiting for the others.
+
+        Raises InvalidLogLevelError, or Unavailable if too many queries are pending. No level changes then.
+        """
         self._cluster_queries.ask(LogLevelOfWorker(level), lambda _: None, nodes=other_workers(self._ledger))
+        self._logs.set(level)
 
     def reload(self) -> defer.Deferred[dict[str, Any]]:
         """Reload the configuration in all workers.

@@ -399,8 +399,12 @@ def _listeners(data: Any) -> Iterator[Problem]:
 
 
 def _endpoints(data: Any) -> Iterator[Problem]:
-    """Reject two endpoints with the same port and interface, or the same socket path. Port 0 may repeat."""
-    taken: dict[BindAddress, str] = {}
+    """Reject two endpoints with the same socket path, or the same port on overlapping interfaces. Port 0 may repeat.
+
+    With workers, one listener's wildcard interface may overlap another listener, because both use SO_REUSEPORT.
+    """
+    has_workers = any(count != 1 for _, count in select(data, "node", "workers"))
+    taken: dict[BindAddress, tuple[str, bool]] = {}  # address -> its endpoint, and True if it uses SO_REUSEPORT
     for path, endpoint in [
         *_strings(data, "cluster", "listen"),
         *_strings(data, "listeners", EACH, "endpoint"),
@@ -409,9 +413,13 @@ def _endpoints(data: Any) -> Iterator[Problem]:
         bound = _bind_address(endpoint)
         if bound is None or bound.port == 0:
             continue
-        if bound in taken:
-            yield path, f'binds the same address as "{taken[bound]}" above'
-        taken[bound] = endpoint
+        shares = has_workers and path[0] == "listeners"
+        for other, (earlier, other_shares) in taken.items():
+            if bound == other:
+                yield path, f'binds the same address as "{earlier}" above'
+            elif (bound.covers(other) or other.covers(bound)) and not (shares and other_shares):
+                yield path, f'overlaps "{earlier}" above; use another port, or give each a specific interface'
+        taken[bound] = endpoint, shares
 
 
 def _paths(data: Any) -> Iterator[Problem]:

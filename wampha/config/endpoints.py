@@ -6,7 +6,9 @@ import difflib
 import ipaddress
 import os
 import re
+import sys
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
 from twisted.internet.endpoints import serverFromString
@@ -24,6 +26,7 @@ _ADDRESS: Final = re.compile(
 _BARE_IPV6: Final = re.compile(r"(?P<before>.*:interface=)\[?(?P<address>[0-9A-Fa-f:.]+)\]?(?P<behind>:\w+=.*)?")
 PORT_MAX: Final = 65535
 _PATH_BYTES: Final = 107  # unix(7)
+_IPV6_ONLY: Final = Path("/proc/sys/net/ipv6/bindv6only")  # with 0, the interface "::" includes IPv4
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +41,16 @@ class BindAddress:
     def is_local(self) -> bool:
         """True for a Unix socket or a loopback interface."""
         return self.path is not None or is_loopback(self.interface)
+
+    def covers(self, other: BindAddress) -> bool:
+        """Return True if this address has a wildcard interface that keeps `other` from binding the same port."""
+        if self.port is None or self.port != other.port or sys.platform != "linux":  # BSD lets both bind
+            return False
+        if ":" in other.interface:
+            return self.interface == "::"
+        if self.interface == "::":
+            return os.access(_IPV6_ONLY, os.R_OK) and _IPV6_ONLY.read_text().strip() == "0"
+        return self.interface in ("", "0.0.0.0")
 
 
 class _Recorder:

@@ -1066,3 +1066,38 @@ def test_a_pattern_in_place_of_one_realm_is_refused(files: Files, more: str) -> 
     text = f"{SMALLEST}{more}\nrealm_templates: [{{name: tenants.*, roles: [{{name: guest}}]}}]\n"
     assert files.problem(text).endswith('realm: "tenants.*" is a pattern; name one realm, as in "tenants.example"')
     load(files.write(text.replace("realm: tenants.*", "realm: tenants.example")))
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "overlap"),
+    [
+        ("tcp:8080", "tcp:8080:interface=127.0.0.1", True),
+        ("tcp:8080:interface=127.0.0.1", "tcp:8080:interface=0.0.0.0", True),
+        ("tcp:8080", "tcp:8080:interface=0.0.0.0", True),
+        ("tcp6:8080", r"tcp6:8080:interface=\:\:1", True),
+        ("tcp:8080:interface=127.0.0.1", "tcp:8080:interface=127.0.0.2", False),
+        ("tcp:8080", r"tcp6:8080:interface=\:\:1", False),
+        ("unix:/run/a", "unix:/run/b", False),
+    ],
+)
+def test_endpoints_must_not_overlap(files: Files, first: str, second: str, overlap: bool) -> None:
+    one = SMALLEST.replace("tcp:8080:interface=127.0.0.1", first)
+    two = one + f"  - {{endpoint: '{second}', auth: {{anonymous: {{role: guest}}}}}}\n"
+    workers = "node: {workers: 2}\n"
+    load(files.write(two + workers))  # the listeners of workers share ports
+    for text in (two, f"{one}{workers}monitoring: {{endpoint: '{second}'}}\n"):
+        if overlap:
+            assert f'endpoint: overlaps "{first}" above' in files.problem(text)
+        else:
+            load(files.write(text))
+
+
+@pytest.mark.parametrize("setting", ["0", "1"])
+def test_ipv6_overlaps_ipv4_only_with_a_dual_stack(files: Files, monkeypatch: pytest.MonkeyPatch, setting: str) -> None:
+    (files.folder / "bindv6only").write_text(f"{setting}\n")
+    monkeypatch.setattr("wampha.config.endpoints._IPV6_ONLY", files.folder / "bindv6only")
+    text = SMALLEST + "  - {endpoint: 'tcp6:8080', auth: {anonymous: {role: guest}}}\n"
+    if setting == "0":
+        assert "listeners[1].endpoint: overlaps" in files.problem(text)
+    else:
+        load(files.write(text))

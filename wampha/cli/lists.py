@@ -115,7 +115,7 @@ def session_details(session_id: int, where: str | Path, login: OperatorLogin, ra
     \b
         wampha session 1234567890 --rates -c config.yaml
     """
-    response = _fetch(where, f"/session?session={session_id}", login, measure=rates)
+    response = _fetch(where, f"/session?session={session_id}&rates={int(rates)}", login, measure=rates)
     if not response.get("sessions"):
         cause = f", or {', '.join(missing)} did not answer" if (missing := response.get("missing")) else ""
         raise CommandFailed(Exit.FAILED, f"there is no session {session_id}{cause}")

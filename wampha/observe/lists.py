@@ -2,7 +2,7 @@
 
 GET /sessions /topics /procedures /stored  [?search=TEXT] [&realm=NAME] [&sort=BY] [&limit=N] [&rates=1]
 GET /sessions                              also [&node=NAME] [&holding=ID of a subscription or registration]
-GET /session?session=ID                    the details of one session
+GET /session?session=ID [&rates=0]         the details of one session
 """
 
 from __future__ import annotations
@@ -55,7 +55,9 @@ class Lists:
 
     def _session(self, request: HttpRequest, respond: Respond) -> None:
         if session := _number(request.query.get("session", "")):
-            self._shared_answers.ask(session, partial(self._build, self._details.ask, session), respond)
+            rates = request.query.get("rates") != "0"
+            ask = partial(self._details.ask, with_rates=rates)
+            self._shared_answers.ask((session, rates), partial(self._build, ask, session), respond)
         else:
             respond(text("The parameter `session` must be a session ID.", HTTPStatus.BAD_REQUEST))
 
@@ -112,7 +114,7 @@ def _parse_query(query: Mapping[str, str], sorts: tuple[str, ...]) -> ListQuery:
     holding = _number(query.get("holding", ""))
     if query.get("holding") and not holding:
         raise ValueError("holding must be the ID of a subscription or registration.")
-    search, rates = query.get("search", "").casefold(), bool(query.get("rates")) or sort == "rate"
+    search, rates = query.get("search", "").casefold(), query.get("rates", "") not in ("", "0") or sort == "rate"
     return ListQuery(search, query.get("realm") or None, sort, limit, rates, query.get("node") or None, holding)
 
 

@@ -54,10 +54,10 @@ class SessionDetails:
     def __attrs_post_init__(self) -> None:
         self._router.cluster_queries.answer(DetailsOf, self._answer, answers=Details | None)
 
-    def ask(self, session: int, callback: Callable[[dict[str, Any]], None]) -> None:
+    def ask(self, session: int, callback: Callable[[dict[str, Any]], None], *, with_rates: bool) -> None:
         """Call `callback` with a dict whose list `sessions` holds this session's details, or is empty if not found.
 
-        This also makes all nodes measure message rates for a while. Raises Unavailable if too many queries are pending.
+        `with_rates` makes all nodes measure rates for a while. Raises Unavailable if too many queries are pending.
         """
 
         def on_result(result: QueryResult) -> None:
@@ -67,6 +67,9 @@ class SessionDetails:
                 sessions = [self._to_json(node, details, rates) for node, details in found[:1]]
                 callback({"sessions": sessions, "missing": list(result.missing)})
 
+            if not with_rates:
+                finish(NO_RATES)
+                return
             try:
                 self._rates.ask(finish)
             except Unavailable:
@@ -80,7 +83,7 @@ class SessionDetails:
             return None
         return Details(
             listed=self._session_list.describe(session),
-            traits=self._session_list.traits(session, with_rates=self._router.traffic_meter.measure()),
+            traits=self._session_list.traits(session, with_rates=self._router.traffic_meter.has_rates()),
             authmethod=session.grant.authmethod,
             resumable=session.resumable,
             pending_calls=len(session.calls),

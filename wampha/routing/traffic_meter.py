@@ -61,6 +61,10 @@ class TrafficMeter:
         was_idle, self._asked_at = self._asked_at is None, self._clock.now()
         if was_idle:
             self._start_window()
+        return self.has_rates()
+
+    def has_rates(self) -> bool:
+        """Return True if rates are available. This does not start or prolong measuring."""
         return bool(self._windows)
 
     def rate(self, kind: str, row_id: int) -> float:

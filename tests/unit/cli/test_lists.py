@@ -94,3 +94,9 @@ def test_a_table_fits_the_terminal_in_any_script() -> None:
 def test_the_first_column_is_never_truncated() -> None:
     _, row = table(("SESSION", "AUTHID", "NODE"), [["8223569416494977", "a" * 40, "b"]], 40)
     assert row.split() == ["8223569416494977", "a" * 15 + "…", "b"] and cells(row) <= 40
+
+
+def test_session_asks_for_rates_only_with_the_option(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lists, "_MEASURE_S", 0)
+    assert run(monkeypatch, {}, "session", "7")[1] == "/session?session=7&rates=0"
+    assert run(monkeypatch, {}, "session", "7", "--rates")[1] == "/session?session=7&rates=1"

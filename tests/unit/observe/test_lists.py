@@ -334,3 +334,16 @@ def test_a_client_library_is_named_by_a_short_agent() -> None:
     roles = hello().roles
     next(iter(roles.values())).agent = "x" * 1000
     assert ClientFeatures.of(roles).library == "x" * 100
+
+
+@pytest.mark.parametrize(("query", "rate"), [({"rates": "0"}, None), ({}, 0)])
+def test_the_details_of_a_session_can_leave_rates_unmeasured(
+    watch: Watch, query: dict[str, str], rate: int | None
+) -> None:
+    session = str(watch.join("b").session)
+    watch.cluster.commit()
+    watch.found("/session", session=session, **query)
+    for node in watch.cluster.nodes.values():
+        node.clock.advance(2 * traffic_meter.WINDOW_S)
+    assert watch.found("/session", session=session, **query)["sessions"][0]["calls_per_s"] == rate
+    assert watch.found("/sessions", rates="1")["sessions"][0]["calls_per_s"] == rate

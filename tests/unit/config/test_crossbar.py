@@ -971,3 +971,24 @@ def test_any_input_gives_a_valid_result_or_an_error_message(
     except ConfigError as error:
         # The conversion does not check that certificates are readable.
         assert all("tls" in problem for problem in error.problems), error.problems
+
+
+@pytest.mark.parametrize(
+    ("service", "note"),
+    [
+        ({"type": "redirect"}, "has no url"),
+        ({"type": "reverseproxy", "port": 81}, "has no host"),
+        (
+            {"type": "websocket-reverseproxy", "backend": {"endpoint": {"type": "tcp", "port": 81}}},
+            "has no backend with a host and a port",
+        ),
+    ],
+)
+def test_an_incomplete_service_is_reported(tmp_path: Path, service: Any, note: str) -> None:
+    _, left = converted(tmp_path, node({**WEB, "paths": {**WEB["paths"], "x": service}}))
+    assert f"workers[0].transports[0].paths.x: {note}" in left
+
+
+def test_an_event_history_without_a_uri_is_reported(tmp_path: Path) -> None:
+    _, left = converted(tmp_path, node(WEB, realms=[{**REALM, "store": {"event-history": [{"limit": 5}]}}]))
+    assert "workers[0].realms[0].store.event-history[0]: has no uri, and is left out" in left

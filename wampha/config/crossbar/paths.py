@@ -156,9 +156,10 @@ def _json(part: Part, _: Relocation) -> dict[str, Any] | None:
 
 def _redirect(part: Part, _: Relocation) -> dict[str, Any] | None:
     url = part.take("url", str)
-    if url is not None and _RELATIVE_URL.fullmatch(url):
-        url = f"./{url}"
-    return None if url is None else {"url": url}
+    if url is None:
+        part.note("has no url")
+        return None
+    return {"url": f"./{url}" if _RELATIVE_URL.fullmatch(url) else url}
 
 
 def _info(part: Part, _: Relocation) -> dict[str, Any] | None:
@@ -172,7 +173,10 @@ def _proxy(part: Part, _: Relocation) -> dict[str, Any] | None:
         "forwarded_proto",
         "is ignored; the backend gets the protocol that the client used. List load balancers in trusted_proxies",
     )
-    return None if host is None else {"url": f"http://{host}:{port}/{path.strip('/')}".rstrip("/")}
+    if host is None:
+        part.note("has no host")
+        return None
+    return {"url": f"http://{host}:{port}/{path.strip('/')}".rstrip("/")}
 
 
 def _websocket_proxy(part: Part, _: Relocation) -> dict[str, Any] | None:
@@ -180,10 +184,11 @@ def _websocket_proxy(part: Part, _: Relocation) -> dict[str, Any] | None:
     part.ignore("url", "options")
     backend = part.part("backend")
     place = backend.part("endpoint") if backend is not None else None
-    if backend is None or place is None or place.take("type", str) != "tcp":
-        part.note("has no backend with a port")
+    host, port = (place.take("host", str), place.take("port", int)) if place is not None else (None, None)
+    if backend is None or place is None or place.take("type", str) != "tcp" or None in (host, port):
+        part.note("has no backend with a host and a port")
         return None
-    host, port, url = place.take("host", str), place.take("port", int), urlsplit(backend.take("url", str, ""))
+    url = urlsplit(backend.take("url", str, ""))
     scheme = "https" if "tls" in place else "http"
     return {"url": f"{scheme}://{host}:{port}{url.path}".rstrip("/")}
 

@@ -79,6 +79,7 @@ def _history(part: Part) -> dict[str, Any] | None:
     limit = part.take("limit", int, 1000)
     part.close()
     if uri is None:
+        part.note("has no uri, and is left out")
         return None
     result = {"uri": uri, "limit": limit}
     return {"match": match, **result} if match is not None else result

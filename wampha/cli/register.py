@@ -185,6 +185,8 @@ class _Callee:
             await session.request(wamp.Register, self._procedure, **options)
         except ErrorReply as reply:
             raise reply.as_failure() from None
+        # The router fails or reroutes the calls of a lost session, so a queued command must not start.
+        session.until_ended().addBoth(lambda _: self._queue.clear())
         print_note(f"registered {self._procedure}")
 
     def kill_all(self) -> None:

@@ -186,3 +186,15 @@ def test_queued_and_running_calls_can_be_cancelled(jobs: list[FakeJob]) -> None:
         (1, "wamp.error.canceled"),
     ]
     assert [job.given["args"] for job in jobs] == [[1], [3]]
+
+
+def test_the_queued_calls_of_a_lost_session_never_run(jobs: list[FakeJob]) -> None:
+    one, ended = callee(concurrency=1), Deferred[str]()
+    session: Any = Caller(one)
+    session.request, session.until_ended = lambda *_: execute(dict), lambda: ended
+    Deferred.fromCoroutine(one.set_up(session, {}))
+    session.invoke(1)
+    session.invoke(2)
+    ended.callback("the connection was lost")
+    jobs[0].done.callback("")
+    assert [job.given["args"] for job in jobs] == [[1]]

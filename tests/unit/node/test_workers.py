@@ -207,7 +207,7 @@ def test_a_port_that_another_program_has_is_noticed_before_it_would_be_shared() 
 
 def test_more_workers_than_open_files_allow_are_refused_before_they_start() -> None:
     check_open_files(32, 1024)
-    with pytest.raises(StartError, match=r"each of 32 workers needs 96 open files .* limit is 128 in all; raise it"):
+    with pytest.raises(StartError, match=r"each process may open 128 files, but 32 workers need a limit of 192"):
         check_open_files(32, 128)
 
 

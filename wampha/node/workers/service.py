@@ -67,8 +67,9 @@ def check_open_files(workers: int, files: int) -> None:
     needed = _FILES + 2 * workers
     if needed > files // 2:
         raise StartError(
-            f"node.workers: each of {workers} workers needs {needed} open files besides those for clients, but the "
-            f"limit is {files} in all; raise it (ulimit -n, LimitNOFILE), or use fewer workers"
+            f"node.workers: each process may open {files} files, but {workers} workers need a limit of {2 * needed}: "
+            f"each keeps {needed} for itself, and at least as many for clients; raise the limit (ulimit -n, "
+            "LimitNOFILE), or use fewer workers"
         )
 
 

@@ -24,6 +24,9 @@ DEFAULT_SOCKET: Final = Path("/run/wampha/admin.sock")
 SOCKET_NAME: Final = "admin.sock"
 _POLL_S: Final = 0.1
 _URL_OPTION: Final = click.option("--url", help="use this monitoring URL of any node instead of an admin socket")
+JSON_OPTION: Final = click.option(
+    "--json", "as_json", is_flag=True, help="print the node's response as one line of JSON"
+)
 
 
 class _Reloaded(msgspec.Struct):
@@ -63,6 +66,22 @@ def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
         return command(where=socket_path(path, config) if url is None else url, **options)
 
     return socket_options(_URL_OPTION(login_options(with_address)))
+
+
+def status_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --url and --config, which select the node to ask for the status. `status_address` resolves `config`."""
+    url = click.option(
+        "--url",
+        envvar="WAMPHA_MONITORING",
+        show_envvar=True,
+        default="http://127.0.0.1:9180",
+        show_default=True,
+        help="the monitoring URL of any node",
+    )
+    config = click.option(
+        "-c", "--config", type=click.Path(path_type=Path), help="find the node from this configuration, not --url"
+    )
+    return url(config(command))
 
 
 def socket_path(path: Path | None, config: Path | None, alternative: str = "") -> Path:

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 import click
 
-from wampha.cli.admin import node_options
+from wampha.cli.admin import JSON_OPTION, node_options
 from wampha.cli.admin_client import fetch_list
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.kill import SessionId
@@ -24,7 +24,6 @@ Json = Mapping[str, Any]
 
 _MEASURE_S: Final = 2.2  # nodes measure rates only on request, in windows of one second
 _RATES: Final = click.option("--rates", is_flag=True, help="also show messages per second, measured for two seconds")
-_JSON: Final = click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
 
 
 def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -32,7 +31,7 @@ def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     realm = click.option("--realm", help="show only this realm")
     sort = click.option("--sort", type=click.Choice(sorts), default=sorts[0], show_default=True, help="sort order")
     limit = click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="maximum rows")
-    return lambda command: node_options(realm(sort(limit(_JSON(command)))))
+    return lambda command: node_options(realm(sort(limit(JSON_OPTION(command)))))
 
 
 @click.command()
@@ -108,7 +107,7 @@ def stored(search: str, **options: Any) -> None:
 @click.argument("session_id", metavar="SESSION", type=SessionId(1, 2**53))
 @node_options
 @_RATES
-@_JSON
+@JSON_OPTION
 def session_details(session_id: int, where: str | Path, login: OperatorLogin, rates: bool, as_json: bool) -> None:
     """Show a session's user, client library, queue, subscriptions and procedures. SESSION is its ID.
 

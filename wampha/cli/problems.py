@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import click
 
-from wampha.cli.admin import node_options, status_address
+from wampha.cli.admin import JSON_OPTION, node_options, status_address, status_options
 from wampha.cli.admin_client import admin_request, fetch_list
 from wampha.cli.operator_login import OperatorLogin, login_options
 from wampha.cli.status import unreadable_response
@@ -19,18 +19,8 @@ from wampha.cli.values import Printer, print_note, to_json
 
 
 @click.command()
-@click.option(
-    "--url",
-    envvar="WAMPHA_MONITORING",
-    show_envvar=True,
-    default="http://127.0.0.1:9180",
-    show_default=True,
-    help="the monitoring URL of any node",
-)
-@click.option(
-    "-c", "--config", type=click.Path(path_type=Path), help="find the node from this configuration, not --url"
-)
-@click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
+@status_options
+@JSON_OPTION
 @login_options
 def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin) -> None:
     """List the cluster's problems of the last 24 hours, newest first, and the nodes that died.

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from wampha.cli.admin import status_address
+from wampha.cli.admin import JSON_OPTION, status_address, status_options
 from wampha.cli.admin_client import fetch_status
 from wampha.cli.escapes import one_line
 from wampha.cli.exit_status import CommandFailed, Exit
@@ -144,17 +144,7 @@ _CLEAR: Final = "\x1b[H\x1b[J"
 
 
 @click.command()
-@click.option(
-    "--url",
-    envvar="WAMPHA_MONITORING",
-    show_envvar=True,
-    default="http://127.0.0.1:9180",
-    show_default=True,
-    help="the monitoring URL of any node",
-)
-@click.option(
-    "-c", "--config", type=click.Path(path_type=Path), help="find the node from this configuration, not --url"
-)
+@status_options
 @click.option("--cbdir", help="print only RUNNING or STOPPED for this Crossbar.io node directory ('': the default)")
 @click.option(
     "--assert",
@@ -162,7 +152,7 @@ _CLEAR: Final = "\x1b[H\x1b[J"
     type=click.Choice(["running", "stopped"]),
     help="like --cbdir, but exit with 1 unless the node is in this state",
 )
-@click.option("--json", "as_json", is_flag=True, help="print the node's response as one line of JSON")
+@JSON_OPTION
 @click.option("--watch", is_flag=True, help="keep refreshing until Ctrl-C")
 @click.option(
     "--interval", default=2.0, show_default=True, type=click.FloatRange(0.5, 3600), help="seconds between refreshes"

@@ -227,7 +227,7 @@ class Limits(BaseModel):
         ge=0,
         le=3,
         description="seconds to queue calls from other nodes while this node briefly cannot serve. A node that cannot "
-        "serve for 3.5 s disconnects its clients",
+        "serve for about 4.5 s disconnects its clients",
     )
     calls_held_bytes_max: int = Field(
         8 * MIB,

@@ -2,7 +2,7 @@
 
 POST /drain                      like SIGTERM: responds at once, then drains the connections and exits
 POST /reload                     like SIGHUP; returns JSON with the changes, those that need a restart, and any errors
-POST /log-level?level=debug      sets the log level until the process exits
+POST /log-level?level=debug      sets the log level until the process exits or a reload changes `log.level`
 
 The socket also serves the routes of the monitoring port, without a login, except those of `live.py` and `operators.py`.
 """
@@ -48,7 +48,7 @@ class NodeControl(Protocol):
         """Drain the node's connections and stop it."""
 
     def reload(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload the configuration. Fires with a report whose key `done` is true on success."""
+        """Reload the configuration. The Deferred fires with a dict of results, whose `done` is true on success."""
 
 
 class Admin:
@@ -57,7 +57,7 @@ class Admin:
     def __init__(
         self, *, directory: Path, routes: Routes, node: NodeControl, level: Level, counters: Counters, reactor: Any
     ) -> None:
-        """Serve `routes` in addition to the commands of this module."""
+        """Prepare a socket in `directory` that serves `routes`, and also `/drain`, `/reload` and `/log-level`."""
         self.path: Final = directory / SOCKET
         self._node: Final = node
         self._level: Final = level
@@ -73,7 +73,10 @@ class Admin:
         self._threads: Final = Threads(reactor=reactor, counters=counters)
 
     def listen(self) -> None:
-        """Create the socket, for the process's user only, replacing a stale one. Raises StartError if it is in use."""
+        """Create the socket, for the process's user only, replacing a stale one.
+
+        Raises StartError if another node listens on the socket, or if it cannot be created.
+        """
         self._remove_stale_socket()
         try:
             self._serve(bind_private(str(self.path)))

@@ -1,4 +1,4 @@
-"""Collects the status of the whole cluster: a report from each node, and the nodes that did not answer in time."""
+"""Collects the status of the whole cluster: each node's own status, and the nodes that did not answer in time."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _CACHE_S: Final = 0.5  # the status is cached for this long
 
 
 class ReportOf(Question, frozen=True, tag="ReportOf"):
-    """Asks a node for its status report."""
+    """Asks a node for its entry in the cluster status."""
 
 
 class Reporter(Protocol):

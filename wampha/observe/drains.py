@@ -40,7 +40,7 @@ class DrainState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DrainableNode(Protocol):
-    """The process that is drained (`node.Node`)."""
+    """The node process whose clients an operator can disconnect, and later let it accept again (`node.Node`)."""
 
     def set_drained(self, drained: bool) -> None: ...
 

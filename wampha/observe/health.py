@@ -41,7 +41,11 @@ class Check(NamedTuple):
 
 
 def checks(status: Status) -> list[Check]:
-    """Run the readiness checks on a node's status. A node should get clients only if all pass."""
+    """Run the readiness checks on a node's status. A node should get clients only if all pass.
+
+    The node must not be stopping or drained. It must have a lease, up-to-date tables and open client ports. A restarted
+    voter must have its vote back.
+    """
     stage = status["stage"]
     drained = status.get("drained", False)
     failures = {

@@ -46,14 +46,17 @@ class TimelineOf(Question, frozen=True, tag="TimelineOf"):
 
 
 class ForgetNode(Question, frozen=True, tag="ForgetNode"):
-    """Tells a node to remove the dead node `name` from its history."""
+    """Asks a node to remove the dead node `name` from its dashboard's charts and list of dead nodes."""
 
     name: str
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class History:
-    """Records the cluster's status, and serves `/history`, `/problems` and `/forget`."""
+    """Records the cluster's status over the last 24 hours for the dashboard.
+
+    It serves `/history` (chart values), `/problems` (current and past ones) and `/forget` (removes a dead node).
+    """
 
     _ledger: Ledger
     _cluster_status: ClusterStatus
@@ -74,7 +77,7 @@ class History:
         queries.answer(ForgetNode, self._on_forget_node, answers=None)
 
     def start(self) -> None:
-        """Read the stored history, and start recording. Of a node's workers, only the first one does this."""
+        """Read the stored status history, and start recording. Of a node's workers, only the first one does this."""
         if self._file is not None:
             self._timeline.merge(self._file.read())
         self._recent_events.watch(self._on_event)
@@ -93,7 +96,7 @@ class History:
     # ---- recording
 
     def _schedule(self) -> None:
-        """Schedule the next sample, for the same wall-clock time as on the other nodes."""
+        """Schedule the next sample of the cluster's status, for the same wall-clock time as on the other nodes."""
         interval_s = _INTERVAL_S if len(self._ledger.tables.up) <= _SMALL_CLUSTER else _LARGE_INTERVAL_S
         now_s = self._clock.wall_ms() / 1000
         due_s = int((now_s + 1) // interval_s + 1) * interval_s  # the timer may fire slightly early by the wall clock
@@ -104,10 +107,10 @@ class History:
         self._cluster_status.ask(partial(self._record, at_ms))
 
     def _on_event(self, event: Mapping[str, Any]) -> None:
-        """Schedule an extra check for problems, one second from now. If the event is a node's death, record that too.
+        """Schedule an extra check for problems in one second. If `event` is a node's death, record that too.
 
-        Called for each event such as an election. Without the extra check, short problems would be missed between
-        samples.
+        Called for each cluster event, such as an election. Without the extra check, short problems would be missed
+        between samples.
         """
         if event["kind"] == "gone" and event["reason"] == "down":
             self._timeline.node(node_of(event["name"])).died_ms = event["at_ms"]
@@ -138,7 +141,7 @@ class History:
             self._file.write(timeline)
 
     def _copy_from_oldest(self, status: Status) -> None:
-        """Request the history of the other node that has run longest, if any, to merge it into this node's."""
+        """Request the status history of the other node that has run longest, if any, to merge it into this node's."""
         uptimes = {node["name"]: node["uptime_s"] for node in status["nodes"] if node["name"] != status["node"]}
         if others := [owner for owner in self._ledger.tables.up if owner.name in uptimes]:
             oldest = max(others, key=lambda owner: uptimes[owner.name])

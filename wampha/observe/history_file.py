@@ -1,4 +1,4 @@
-"""Stores the dashboard's history in `node.data_dir`, so that it survives a restart of all nodes."""
+"""Stores the dashboard's charts and past problems in `node.data_dir`, so that they survive a restart of all nodes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ _HEADER: Final = b"wampha status history 1\n"  # MessagePack follows
 
 
 class HistoryFile:
-    """Reads the history at start, and writes it in a thread. Errors only lose history, so they never stop the node."""
+    """The file with the dashboard's charts and past problems. It is read at startup, and written in a thread.
+
+    Read and write errors only lose that data, so they never stop the node.
+    """
 
     _log = Logger(namespace="wampha.observe")
 

@@ -128,8 +128,8 @@ class _Request(BaseRequest):
     def process(self) -> None:
         """Pass a complete request to its handler, or refuse it.
 
-        An unknown host name, or a POST from another site's web page, gets 403. An unknown path gets 404, and a wrong
-        method 405.
+        A `Host` header that is not allowed, or a POST from another site's web page, gets 403. An unknown path gets 404,
+        and a wrong method 405. If the handler raises an exception, the request gets 500.
         """
         server: Server = self.channel.factory
         server.counters.add("monitoring_requests")
@@ -230,7 +230,7 @@ class _Channel(HttpChannel):
 
 @attrs.define(eq=False, repr=False, slots=False)
 class Server(ServerFactory[Any]):
-    """The protocol factory for one port or socket."""
+    """The HTTP server (a Twisted protocol factory) for the monitoring port or the admin socket."""
 
     routes: Routes
     counters: Counters
@@ -249,7 +249,7 @@ class Server(ServerFactory[Any]):
         """Write no access log. Twisted calls this after each request."""
 
     def add(self, channel: _Channel) -> None:
-        """Track a new connection. At the limit, abort the oldest one."""
+        """Track a new HTTP connection. If `CONNECTIONS_MAX` are already open, abort the oldest one."""
         if len(self.channels) >= CONNECTIONS_MAX:
             self.counters.add("monitoring_connections_displaced")
             oldest = next(iter(self.channels))

@@ -1,4 +1,4 @@
-"""Ends a session on any node: `POST /kill?session=ID[&message=TEXT]`.
+"""Ends a WAMP session on any node: `POST /kill?session=ID[&message=TEXT]`.
 
 The admin socket serves this route. The monitoring port serves it only to operators with `access: act`.
 """
@@ -32,7 +32,7 @@ _UNCONFIRMED: Final = text(
 
 @attrs.define(eq=False, repr=False)
 class Kills:
-    """Ends sessions through the replicated log, as `wamp.session.kill` does."""
+    """Serves `/kill`, which ends a WAMP session on any node through the replicated log, as `wamp.session.kill` does."""
 
     _ledger: Ledger
     _session_updates: SessionUpdates

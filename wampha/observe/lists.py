@@ -64,7 +64,7 @@ class Lists:
     def _with_rates(
         self, kind: str, ask: Callable[[ListQuery, _Callback, Rates], None], query: ListQuery, callback: _Callback
     ) -> None:
-        """Build a list of topics or procedures. Collect the rates first if the query asks for them."""
+        """Build a list of topics or procedures with `ask`. If the query wants message rates, collect them first."""
         if query.rates:
             self._rates.ask(lambda rates: ask(query, lambda found: callback(rates.added_to(kind, found)), rates))
         else:
@@ -84,7 +84,10 @@ class Lists:
         return handle
 
     def _build(self, ask: Callable[[Any, _Callback], None], list_query: ListQuery | int, callback: _Callback) -> None:
-        """Build a list, and replace the names of workers in it with the names of their nodes."""
+        """Call `ask` to build a list of sessions, topics or the like, and pass the list to `callback`.
+
+        Replace worker names in it with node names. While this node has no lease, mark the list as possibly outdated.
+        """
         if not self._ledger.serving():
             callback = partial(_mark_outdated, callback)
         if not has_workers(owner.name for owner in self._ledger.tables.up):

@@ -100,7 +100,7 @@ class Watch(OperatorSession):
         return count
 
     def take(self) -> dict[str, Any]:
-        """Return the kept events and the number of skipped ones, and start a new sample."""
+        """Return the events kept since the last call and the number of skipped ones, and reset both."""
         taken = {"events": self._sample, "skipped": self._skipped}
         self._sample, self._bytes, self._skipped, self.asked_at = [], 0, 0, self._host.clock.now()
         return taken
@@ -239,7 +239,7 @@ def _response(reply: Reply, *, is_call: bool = False) -> HttpResponse:
 
 
 def _error_text(error: Error) -> str:
-    """Return the message of one of the router's own errors."""
+    """Return the text of an ERROR from the router: its first argument, or else its `message` detail or its URI."""
     return str(next(iter(error.payload.args()), None) or error.details.get("message") or error.error)
 
 

@@ -40,7 +40,7 @@ def is_reactor_running() -> bool:
 
 
 class LogQueue(Generic[_Item]):
-    """A limited queue with a thread that writes its items in order.
+    """A queue of log output, limited to `UNREAD_BYTES_MAX`, with a thread that writes its items in order.
 
     Any thread may add items, and so may a signal handler that interrupts another `_put`. That is why this class uses
     `SimpleQueue` and `RLock`: both are reentrant.
@@ -110,7 +110,7 @@ class LogQueue(Generic[_Item]):
                 self._size -= entry[1]
 
     def _write_fully(self, item: _Item | None) -> None:
-        """Retry until the item is written, because a named pipe can get a new reader."""
+        """Write all of `item`. After an error, retry without end, because a named pipe can get a new reader."""
         while item is not None:
             try:
                 item, self._error = self._write(item), None

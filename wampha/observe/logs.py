@@ -125,7 +125,7 @@ Format = Callable[[LogEvent], str]
 
 
 class Logs:
-    """The log level and format of one process."""
+    """The log level, format and rate limit of one process. It turns Twisted's log events into lines."""
 
     def __init__(self, level: str, log_format: str = AUTO, node: str = "") -> None:
         """`level` is debug, info, warn, error or critical; any other raises `InvalidLogLevelError`.
@@ -191,7 +191,7 @@ class Logs:
         return self._lines
 
     def write(self, lines: str) -> bool:
-        """Write lines that are already formatted. Return False if `twistd` has not created our observer."""
+        """Write log lines that are already formatted. Return False and write nothing if `observer` was not called."""
         if self._lines is None:
             return False
         self._lines.add(lines)
@@ -345,7 +345,10 @@ class Audit:
     _timers: dict[str, Cancellable] = attrs.field(factory=dict, init=False)  # kind -> timer for its summary
 
     def record(self, kind: str, fields: Mapping[str, Any]) -> None:
-        """Log an event, such as `authentication_failed`, or only count it above the rate limit. Pass no secrets."""
+        """Write an audit record of `kind`, such as `authentication_failed`. `fields` must contain no secrets.
+
+        Beyond `AUDIT_LINES_MAX` records of one kind per second, only count them, and log the count afterwards.
+        """
         now = self._clock.now()
         if now - self._began.get(kind, -AUDIT_PERIOD_S) >= AUDIT_PERIOD_S:
             self._end_period(kind)
@@ -361,7 +364,7 @@ class Audit:
             )
 
     def stop(self) -> None:
-        """Log the pending summaries of suppressed events."""
+        """Log how many audit records the rate limit has suppressed in the current period, if any."""
         for kind in list(self._timers):
             self._end_period(kind)
 

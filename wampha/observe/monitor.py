@@ -133,7 +133,8 @@ class Monitor:
     ) -> None:
         """`static_fields` go into `/status`: node name, version, cluster name and voters.
 
-        `page` is the URL of this node's dashboard. With `show_clients`, the port also serves the lists.
+        `page` is the URL of this node's dashboard. With `show_clients` and no `monitoring.auth`, the port shows the
+        lists of sessions, topics and procedures to everyone.
         """
         self._node: Final = node
         self._static: Final = {**static_fields, "clients_shown": show_clients}
@@ -184,7 +185,7 @@ class Monitor:
     def report(self) -> dict[str, Any]:
         """Return this node's entry in the cluster status. Its size is a few kB.
 
-        All nodes ask for it at the same moment to record their history, so requests share a result for 50 ms.
+        All nodes ask for it at the same moment for their dashboard's charts, so the result is cached for 50 ms.
         """
         if self._clock.now() >= self._report_expires_at:
             self._report, self._report_expires_at = self._make_report(), self._clock.now() + _REPORT_CACHE_S
@@ -223,17 +224,17 @@ class Monitor:
         return {"/status": {"GET": self._on_status}, **self._history.routes()}
 
     def _private_routes(self) -> Routes:
-        """Return the routes that name clients or change something. `Operators` checks and audits each POST."""
+        """Return the HTTP routes that name clients or change something. `Operators` checks and audits each POST."""
         drains = self._controls.drains
         return {**self._lists.routes(), **self._kill.routes(), **self._history.admin_routes(), **drains.routes()}
 
     def socket_routes(self) -> Routes:
-        """Return the routes of the admin socket."""
+        """Return the admin socket's HTTP routes. They need no login, and omit watching, publishing and calling."""
         found = {**self._public_routes(), **self._overview_routes(), **self._private_routes()}
         return self._controls.operators.socket_routes(found)
 
     def port_routes(self) -> Routes:
-        """Return the routes of the monitoring port."""
+        """Return the HTTP routes of the monitoring port, with the login checks that `monitoring.auth` requires."""
         operators = self._controls.operators
         lists = self._lists.routes() if self._show_clients and not operators.has_login else {}
         return operators.port_routes(
@@ -243,7 +244,11 @@ class Monitor:
         )
 
     def listen(self, endpoint_string: str, reactor: Any, hosts: Collection[str]) -> None:
-        """Open the monitoring port and start the history. Raises StartError for an invalid or unavailable endpoint."""
+        """Open the monitoring port, and start recording the cluster's status for the dashboard's charts.
+
+        `hosts` holds patterns of the public host names that requests may use. Raises StartError for an invalid or
+        unavailable endpoint.
+        """
         server = Server(self.port_routes(), self._counters, reactor, hosts, self._controls.proxies)
         results: list[Any] = []
         try:
@@ -258,7 +263,7 @@ class Monitor:
         self._history.start()
 
     def stop(self) -> defer.Deferred[Any]:
-        """Close the port and its connections. The Deferred fires when the port is free."""
+        """Stop recording, and close the monitoring port and its connections. The Deferred fires when it is free."""
         self._cluster_status.stop()
         self._history.stop()
         if self._server is None:

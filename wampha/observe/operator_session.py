@@ -39,7 +39,7 @@ Reply = Published | Subscribed | Result | Error | HttpResponse  # an HttpRespons
 
 
 class SessionHost(NamedTuple):
-    """The parts of the node that an operator's session needs."""
+    """The router, ledger and clock that `OperatorSession`, a dashboard operator's WAMP session, needs."""
 
     router: Router
     ledger: Ledger
@@ -47,7 +47,10 @@ class SessionHost(NamedTuple):
 
 
 class _LoggedIn(Anonymous):
-    """The login method for an operator whose password the monitoring port has already checked."""
+    """The authentication method of a dashboard operator's WAMP session.
+
+    It admits the operator without a challenge, because the monitoring port has already checked the password.
+    """
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         return Grant(self._authid or "", self._role, "ticket", "dashboard")
@@ -58,7 +61,7 @@ class OperatorSession(Unconnected):
     """An operator's WAMP client inside the node, without a connection. It has at most one pending request."""
 
     def __init__(self, host: SessionHost, request: HttpRequest) -> None:
-        """Prepare a session for the operator who sent `request`. It joins the realm on the first call of `ask`.
+        """Prepare a WAMP session for the operator who sent `request`. It joins on the first call of `ask`.
 
         The operator must have a role, and `request` must have the query parameter `realm`.
         """
@@ -74,7 +77,11 @@ class OperatorSession(Unconnected):
         self._handler: Final = host.router.connected(self, auth)
 
     def ask(self, message: Any, on_reply: Callable[[Reply], None]) -> None:
-        """Send a request. Call `on_reply` once, in a later event-loop iteration and within `TIMEOUT_S`."""
+        """Send the WAMP request `message` to the router, and call `on_reply` once, in a later event-loop iteration.
+
+        The reply is an HTTP error if the WAMP session ends or this node has no lease. After `TIMEOUT_S` without a
+        reply, the session ends too.
+        """
         self._on_reply = on_reply
         self._timer = self._host.clock.call_later(TIMEOUT_S, self.close, _TIMED_OUT)
         if self.ended:
@@ -100,7 +107,7 @@ class OperatorSession(Unconnected):
         self._host.clock.call_later(_RETRY_S, self._try, message)
 
     def close(self, reason: HttpResponse = _CLOSED) -> None:
-        """End the session. A pending request gets `reason` as its reply."""
+        """End the WAMP session. A pending WAMP request gets `reason` as its reply."""
         if self.ended is None:
             self.ended = reason
             self._host.clock.call_later(0, self._handler.lost, Ending(EndReason.LEFT))  # not inside a router call

@@ -1,4 +1,4 @@
-"""The login to the monitoring port, and the permission check and audit record of every request.
+"""The login to the monitoring port, the permission checks of its requests, and the audit records of actions.
 
 GET  /login    says if a login is configured and possible, and names the operator if the request has a valid token
 POST /login    takes {"authid": ..., "ticket": ...} and returns a token for `Authorization: Bearer TOKEN`
@@ -73,7 +73,7 @@ class Operators:
         self.replace(self._rules)
 
     def replace(self, rules: LoginRules | None) -> None:
-        """Apply new settings. End the logins of operators who were changed or removed."""
+        """Apply new `monitoring.auth` settings. Log out the operators whose accounts were changed or removed."""
         self._rules = rules
         self._passwords.replace(rules.accounts if rules else {})
         self._logins = {key: login for key, login in self._logins.items() if self._is_valid(login)}
@@ -82,7 +82,7 @@ class Operators:
         """Return the routes of the monitoring port, wrapped in the checks that `monitoring.auth` requires.
 
         With `monitoring.auth`, the `overview` and `private` routes need a login; `public_overview` opens the former to
-        everyone. Without it, the port serves only the GET routes of `public` and `overview`.
+        everyone. Without `monitoring.auth`, the port serves only GET /login and the GETs of `public` and `overview`.
         """
         if self._rules is None:
             found = {path: {"GET": each["GET"]} for path, each in {**public, **overview}.items() if "GET" in each}
@@ -219,5 +219,5 @@ def _action_fields(path: str, request: HttpRequest) -> dict[str, str]:
 
 
 def _key(token: str) -> bytes:
-    """Hash a token, so that the time of a lookup reveals nothing about other tokens."""
+    """Hash a login token, so that the duration of a lookup reveals nothing about the valid tokens."""
     return hashlib.sha256(token.encode()).digest()

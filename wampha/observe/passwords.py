@@ -62,7 +62,10 @@ class Passwords:
         return self._random_source.bytes(32).hex()
 
     def check(self, name: str, password: str, peer: str, done: OnChecked) -> None:
-        """Call `done` with the account or a refusal, now or later. `peer` is an address like `tcp4:192.0.2.1:5000`."""
+        """Check an operator's password. Call `done` with the account or an HTTP error response, now or later.
+
+        `peer` is the sender's address, such as `tcp4:192.0.2.1:5000`. Failed logins are limited by name and address.
+        """
         # Operators have their own buckets, so that failing clients at the same address cannot lock them out.
         identity = hashlib.sha256(b"\0operator %b" % name.encode()).digest()
         address = "operator " + rate_limit_key(peer.partition(":")[2].rpartition(":")[0].strip("[]"))

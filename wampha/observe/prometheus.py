@@ -42,7 +42,7 @@ class SessionCounts:
     _callbacks: list[Callable[[Mapping[Kind, int]], None]] = attrs.field(factory=list, init=False)
 
     def ask(self, callback: Callable[[Mapping[Kind, int]], None]) -> None:
-        """Call `callback` with the counts: at once for few sessions, or else in a later event-loop iteration."""
+        """Call `callback` with the session counts: at once if there are few, or in a later event-loop iteration."""
         self._callbacks.append(callback)
         if len(self._callbacks) == 1:
             self._count_batch(self._router.open_sessions(), 0, Counter())

@@ -13,12 +13,12 @@ def absent_nodes(status: Mapping[str, Any]) -> list[str]:
 
 
 def _linked(status: Mapping[str, Any]) -> set[str]:
-    """Return the nodes that must be running, because some node has a link to them."""
+    """Return the nodes to which some node in the status has a working link. They are therefore running."""
     return {peer for node in status["nodes"] for peer, link in node.get("links", {}).items() if link.get("up")}
 
 
 def joining_nodes(status: Mapping[str, Any]) -> set[str]:
-    """Return the nodes that have a link but no entry in the status. They are not members yet, so were not queried."""
+    """Return the voters that another node has a link to, but that are not members yet, and so were not queried."""
     return _linked(status).intersection(absent_nodes(status)).difference(status.get("missing", ()))
 
 

@@ -1,4 +1,4 @@
-"""Sums the rates of topics and procedures over all nodes. `routing/traffic_meter.py` measures them."""
+"""Sums the messages per second of topics and procedures over all nodes. `routing/traffic_meter.py` measures them."""
 
 from __future__ import annotations
 
@@ -59,7 +59,10 @@ class ClusterRates:
         self._router.cluster_queries.answer(RatesOf, self._answer, answers=_ByKind | None)
 
     def ask(self, callback: Callable[[Rates], None]) -> None:
-        """Call `callback` with the rates, at once or later. Raises Unavailable if too many queries are pending."""
+        """Call `callback` with the message rates summed over all nodes, at once or later.
+
+        Raises Unavailable if too many queries are pending.
+        """
         self._router.cluster_queries.ask(RatesOf(), lambda result: callback(_summed(result)))
 
     def _answer(self, _: RatesOf) -> _ByKind | None:

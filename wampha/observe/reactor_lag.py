@@ -72,7 +72,10 @@ class ReactorLag:
         return distribution
 
     def end_iteration(self, wait_s: float = math.inf) -> None:
-        """Record the iteration that just ended. Called before a poll that waits for at most `wait_s`."""
+        """Record the duration of the event-loop iteration that just ended. Called before each poll.
+
+        `wait_s` is that poll's timeout.
+        """
         now = self._now()
         took = now - self._began
         self._due = now + wait_s
@@ -87,7 +90,8 @@ class ReactorLag:
     def start_iteration(self) -> None:
         """Record that an event-loop iteration starts. Called when the reactor's poll returns.
 
-        If the poll returned over 100 ms after its timeout, log a warning and increment the counter `standstills`.
+        If the poll returned over 100 ms after its timeout, increment the counter `standstills`. Above 250 ms, also log
+        a warning, at most every 10 s.
         """
         self._began = self._counters.turn_began = now = self._now()
         if now - self._due > LONG_S:

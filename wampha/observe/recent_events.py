@@ -12,7 +12,7 @@ EVENTS_MAX: Final = 40
 
 
 class RecentEvents:
-    """The last `EVENTS_MAX` events, oldest first."""
+    """The last `EVENTS_MAX` cluster events that this node saw, such as elections, oldest first."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock
@@ -20,11 +20,11 @@ class RecentEvents:
         self._watchers: Final[list[Callable[[Mapping[str, Any]], None]]] = []
 
     def watch(self, callback: Callable[[Mapping[str, Any]], None]) -> None:
-        """Call `callback` with each later event."""
+        """Call `callback` with each cluster event, such as an election, that is added from now on."""
         self._watchers.append(callback)
 
     def add(self, kind: str, **fields: Any) -> None:
-        """Record an event with the current wall-clock time."""
+        """Record a cluster event, such as an election, with the wall-clock time. Pass it to the `watch` callbacks."""
         self._events.append({"at_ms": self._clock.wall_ms(), "kind": kind, **fields})
         for callback in self._watchers:
             callback(self._events[-1])

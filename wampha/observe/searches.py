@@ -38,7 +38,7 @@ _Scan = Generator[None, None, SearchResult[Any]]
 
 
 class Searches:
-    """A queue that runs one search at a time."""
+    """A queue of searches for the dashboard's lists. It runs one at a time, in batches with pauses between them."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock
@@ -54,7 +54,7 @@ class Searches:
         limit: int,
         done: Callable[[SearchResult[_Row]], None],
     ) -> None:
-        """Call `done` with the first `limit` rows, sorted by `key`. A row whose key is None does not match.
+        """Sort the rows by `key`, and call `done` with the first `limit`. A row whose key is None does not match.
 
         A small search may call `done` before this returns. `rows` is called when the search starts, and its result
         must tolerate changes to the tables during the search.
@@ -78,7 +78,10 @@ class Searches:
 
 
 def _scan(get_rows: Callable[[], Iterable[_Row]], key: Callable[[_Row], tuple[Any, ...] | None], limit: int) -> _Scan:
-    """Scan the rows, and yield between batches."""
+    """Return the `limit` rows with the lowest keys, and the number of matches. Yield between batches of rows.
+
+    A row whose key is None does not match.
+    """
     rows, total = iter(get_rows()), 0
     first: list[tuple[tuple[Any, ...], _Row]] = []
     while True:

@@ -1,4 +1,4 @@
-"""Describes one session of the cluster, by asking the node that its client is connected to.
+"""Describes one WAMP session of the cluster. It asks all nodes, and the one that has the session gives the details.
 
 Only that node knows the session's subscriptions, queue and pending calls.
 """
@@ -25,7 +25,7 @@ _URIS_SHOWN_MAX: Final = 100  # a session's subscriptions that are listed, and a
 
 
 class DetailsOf(Question, frozen=True, tag="DetailsOf"):
-    """Asks a node about a session. It answers None if it does not have the session."""
+    """Asks a node for a WAMP session's details, such as its subscriptions. The answer is None if it is not there."""
 
     session: int
 
@@ -44,7 +44,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class SessionDetails:
-    """Finds a session on any node, and answers other nodes' questions about this node's sessions."""
+    """Gets the details of a WAMP session on any node, and answers other nodes' queries about local sessions."""
 
     _ledger: Ledger
     _router: Router

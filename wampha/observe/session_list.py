@@ -41,9 +41,9 @@ class SessionsHolding(SessionsOf, frozen=True, tag="SessionsHolding"):
 
 
 class Listed(msgspec.Struct, frozen=True, array_like=True):
-    """A row of the session list.
+    """One WAMP session in the session list of the dashboard and the command line.
 
-    If the session's node did not answer, the row comes from the replicated table, and its optional fields are None.
+    If the session's node did not answer, the data comes from the replicated table, and the optional fields are None.
     """
 
     id: int
@@ -117,7 +117,8 @@ class SessionList:
     def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
         """Call `callback` with the matching sessions. Raises Unavailable if too many queries are pending.
 
-        If a node runs an older release or does not answer in time, the replicated table supplies fewer details instead.
+        If a node runs an older release or does not answer in time, list its sessions from the replicated table, with
+        fewer details. A query with `holding` omits them instead.
         """
 
         def on_result(result: QueryResult) -> None:
@@ -190,7 +191,7 @@ class SessionList:
         return -meter.rate(PUBLICATIONS, session.id) - meter.rate(CALLS, session.id)
 
     def describe(self, session: Session) -> Listed:
-        """Return the row for one of this node's sessions."""
+        """Return the entry in the session list for one of this node's WAMP sessions."""
         transport, serializer = session.client.kind
         return Listed(
             id=session.id,

@@ -29,14 +29,14 @@ class StatusSource(Protocol):
 
 
 class MachineHolder(Protocol):
-    """A ledger, as the holder of the replicated tables. Its `machine` may be replaced at any time."""
+    """An object, normally the ledger, whose `machine` has the replicated tables and may be replaced at any time."""
 
     @property
     def machine(self) -> Machine: ...
 
 
 def table_sizes(tables: Tables) -> dict[str, Any]:
-    """Return the cluster's number of routes (subscribed topics) and registrations, without scanning the rows."""
+    """Return the cluster's numbers of routes (subscribed topics or patterns) and registrations, without a scan."""
     return {
         "routes": sum(len(index) for index in tables.routes.values()),
         "registrations": sum(len(index) for realm, index in tables.registrations.items() if realm != SINGLETONS),

@@ -38,7 +38,10 @@ class StoredList:
     _searches: Searches
 
     def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
-        """Call `callback` with the matching rows, at once or later."""
+        """Call `callback` with the retained events and event histories that match `query`, at once or later.
+
+        The list gives their URIs, counts, sizes and times, but no payloads.
+        """
         sort = STORED_SORTS[query.sort]
 
         def key(row: _Stored) -> tuple[Any, ...] | None:

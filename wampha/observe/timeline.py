@@ -1,4 +1,4 @@
-"""The last 24 hours of the cluster: each node's figures, the nodes that died, and the problems."""
+"""The dashboard's record of the last 24 hours: each node's chart values, the nodes that died, and the problems."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ class Sample(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class NodeRecord(msgspec.Struct):
-    """The past of one node. Each time is a Unix time, or 0 for never."""
+    """One node's chart values, and when it was last seen, declared dead and removed from the dashboard.
+
+    Each time is a Unix time in milliseconds, or 0 for never.
+    """
 
     samples: list[Sample] = []  # oldest first
     seen_ms: int = 0  # the node last reported its status
@@ -59,7 +62,10 @@ class PastProblem(msgspec.Struct):
 
 
 class Timeline(msgspec.Struct):
-    """The cluster's past as one node saw it. Nodes exchange and store it, so new fields need defaults."""
+    """One node's record of the cluster's last 24 hours: chart values, dead nodes and problems.
+
+    Nodes exchange and store it, so new fields need defaults.
+    """
 
     nodes: dict[str, NodeRecord] = {}
     problems: list[PastProblem] = []  # by start
@@ -85,7 +91,10 @@ class Timeline(msgspec.Struct):
         return ended or bool(texts)
 
     def merge(self, other: Timeline) -> None:
-        """Add the records of another node or an earlier run. Equal problems whose times overlap become one."""
+        """Add the records of another node or an earlier run. Problems with the same key that overlap become one.
+
+        The problems of `other` count as ended, unless they are ongoing here too.
+        """
         for name, record in other.nodes.items():
             self.node(name).merge(record)
         theirs = [msgspec.structs.replace(problem, ongoing=False) for problem in other.problems]
@@ -101,7 +110,10 @@ class Timeline(msgspec.Struct):
                 self.problems.append(problem)
 
     def trim(self, now_ms: int) -> None:
-        """Thin old samples, and drop everything that is older than a day or beyond the limits."""
+        """Thin old samples, and drop everything that is older than a day.
+
+        Beyond `NODES_MAX` nodes or `PROBLEMS_MAX` problems, drop the oldest.
+        """
         nodes = sorted(self.nodes.items(), key=lambda item: item[1].changed_ms)[-NODES_MAX:]
         self.nodes = {name: record for name, record in nodes if now_ms - record.changed_ms < DAY_MS}
         for record in self.nodes.values():
@@ -118,7 +130,7 @@ class Timeline(msgspec.Struct):
 def _is_kept(at_ms: int, now_ms: int) -> bool:
     """Return True if the sample taken at `at_ms` survives thinning: the older the samples, the fewer are kept.
 
-    Also drop samples that are older than a day, or lie in the future because a clock was wrong.
+    Return False for a sample that is older than a day, or lies in the future because a clock was wrong.
     """
     age_ms = now_ms - at_ms
     for age_max_ms, step_ms in _RESOLUTIONS_MS:

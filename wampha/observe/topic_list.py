@@ -32,7 +32,7 @@ class SubscribersOf(Question, frozen=True, tag="SubscribersOf"):
 
 
 class PopularTopics(Question, frozen=True, tag="PopularTopics"):
-    """Asks a node for the matching subscriptions that have the most subscribers there."""
+    """Asks a node for the subscriptions with the most local subscribers, among those that match the search."""
 
     search: str  # casefolded; empty matches everything
     realm: str | None
@@ -125,7 +125,10 @@ class TopicList:
             callback(_topics_json(found, QueryResult({}, tuple(owner.name for owner in nodes)), missing))
 
     def _ask_popular(self, query: ListQuery, total: int, callback: Callable[[dict[str, Any]], None]) -> None:
-        """Find the topics with the most subscribers. The ranking is approximate: it sums each node's top `ROWS_MAX`."""
+        """Ask all nodes for their topics with the most subscribers, and call `callback` with the finished list.
+
+        The ranking is approximate, because each node returns only its top `ROWS_MAX`.
+        """
 
         def on_result(result: QueryResult) -> None:
             counts = Counter[tuple[str, int]]()
@@ -211,12 +214,15 @@ class ProcedureList:
 
 
 def _rank(query: ListQuery, rates: Rates, kind: str, row_id: int) -> float:
-    """Return the first part of a sort key: it puts the busiest rows first if the list is sorted by rate."""
+    """Return the first part of a topic's or procedure's sort key: its negated rate if sorting by rate, or else 0."""
     return -(rates.of(kind, row_id) or 0) if query.sort == "rate" else 0
 
 
 def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> Iterator[_RealmRow]:
-    """Yield the routes or registrations of one realm or of all. Each realm's are copied only when it is reached."""
+    """Yield the routes or registrations of `realm`, or of all realms if it is None.
+
+    Copy a realm's entries only when the iteration reaches that realm.
+    """
     for name in list(tables) if realm is None else (realm,):
         for row in list(tables.get(name, ())):
             yield _RealmRow(name, row)

@@ -1,4 +1,4 @@
-"""Merges the statuses and list rows of a node's workers, so that operators see one entry per node.
+"""Merges the statuses of a node's workers, and replaces their names in lists, so that operators see only nodes.
 
 Each worker is a cluster member and reports separately (`wampha/names/workers.py`).
 """
@@ -20,7 +20,10 @@ _MAXIMA: Final = ("lag", "barrier_lag", "late", "late_s", "uptime_s", "started_s
 
 
 def merge_cluster_status(found: Status) -> dict[str, Any]:
-    """Return the cluster status with one entry per node. A cluster of one node's workers appears as standalone."""
+    """Return the cluster status with each node's workers merged into one entry.
+
+    If all voters are workers of this node, the result describes a standalone node.
+    """
     voters, local_name = found["voters"], found["node"]
     alone = has_workers(voters) and nodes_in(voters) == [node_of(local_name)]
     groups: dict[str, list[Status]] = {}

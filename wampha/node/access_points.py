@@ -28,9 +28,9 @@ class AccessSettings(NamedTuple):
 
 
 def access_settings(listener: ListenerSettings) -> dict[str | None, AccessSettings]:
-    """Return the listener's settings under the key None, and each WAMP path's settings under its path.
+    """Return the listener's authentication, origin and limit settings under None, and each WAMP path's by path.
 
-    A path inherits the values that it does not set.
+    A WAMP path is an HTTP path for WebSocket or long-poll. It inherits the values that it does not set.
     """
     own = AccessSettings(listener.auth, listener.origins, (listener.limits,), listener.compression, listener.get_status)
     paths = [section for section in listener.paths if isinstance(section, WebSocketPath | LongPollPath)]
@@ -54,7 +54,10 @@ def _path_settings(own: AccessSettings, section: WebSocketPath | LongPollPath) -
 
 
 class AccessPoint:
-    """The settings of a listener or WAMP path. A reload updates them in place, so others can keep references."""
+    """The authentication, allowed origins and limits of a listener, or of one of its WebSocket or long-poll paths.
+
+    A reload updates them in place, so other objects can keep references.
+    """
 
     def __init__(self, access: AccessSettings, limits: Limits, key: bytes) -> None:
         self.auth = access.auth
@@ -86,7 +89,7 @@ class AccessPoint:
 
 
 class AccessPoints:
-    """All access points of a node, with the certificates and trusted proxies of its listeners."""
+    """The reloadable settings of all of a node's listeners and WAMP paths, including certificates and proxies."""
 
     _log = Logger(namespace="wampha.node")
 

@@ -67,7 +67,7 @@ class ExpiryWatch:
             self._timer.cancel()
 
     def warnings(self) -> list[str]:
-        """Return at most two warnings about certificates that expire soon or have expired: for listeners and links."""
+        """Return a warning if a listener's certificate expires soon or has expired, and one if a node link's does."""
         now = self._clock.wall_ms() / 1000
         return [
             _warning(use, expiry.expires_at, now)

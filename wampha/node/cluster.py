@@ -60,7 +60,7 @@ class LedgerListener(Protocol):
         """Handle the election of a leader."""
 
     def member_changed(self, change: NodeUp | NodeGone) -> None:
-        """Handle a member that joined or left."""
+        """Handle that a member has joined the cluster, has left it, or was declared dead."""
 
     def serving_changed(self, serving: bool) -> None:
         """Handle that this node has started or stopped serving, as when it gains or loses its lease."""
@@ -130,7 +130,7 @@ class LedgerEventDispatcher(LedgerEvents):
         return [owner for owner in self._parts.ledger.tables.up if owner.name != self._name]
 
     def _update_address(self, name: str) -> None:
-        """Tell the links at which address to reach node `name`, or None if that node is not a member.
+        """Give the links the address of node `name`, or None if it is not a member. Do nothing for this node.
 
         If the cluster lists several incarnations (runs) of that node, use the address of the newest.
         """
@@ -247,7 +247,9 @@ class ClusterFiles(NamedTuple):
 
 @attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class ClusterLayer:
-    """A node's ledger and links. A standalone node has a local ledger and no links.
+    """A node's ledger (replicated log and lease), and its links to other nodes.
+
+    A standalone node has a local ledger, and no links unless a reload has added `cluster`.
 
     See `Node` for the arguments. The constructor raises CertificateError, or StartError for an unusable directory.
     """
@@ -300,7 +302,7 @@ class ClusterLayer:
         return self.links, self.raft
 
     def remove_cluster(self) -> None:
-        """Stop and drop what `add_cluster` has added to a standalone node."""
+        """Undo `add_cluster` on a node that is still standalone: stop links and Raft, and release the lock file."""
         assert self.raft is not None and self.links is not None and self.raft is not self.ledger
         self.raft.stop()
         self.links.stop()
@@ -329,7 +331,10 @@ class ClusterLayer:
 
     @property
     def flush(self) -> Callable[[], None]:
-        """The function to call after each chunk of input. It flushes the links, and a standalone node's ledger."""
+        """The function to call after each chunk of input. It sends the data that is queued for other nodes.
+
+        On a standalone node, it makes the ledger report its batched changes to the router.
+        """
         ledger, links = self.ledger, self.links
         if links is None:
             return ledger.flush

@@ -1,4 +1,4 @@
-"""Pass a node's events to its components. The `components` package is imported only if the node has any."""
+"""Notify a node's components when it serves, is fenced, reloads or stops. Import their package only if needed."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ def _import_if_needed(settings: Settings) -> None:
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class ComponentHost:
-    """Creates `Components` once the node serves and has components, and forwards events to it."""
+    """Starts and stops a node's components as the node serves, is fenced, reloads or stops.
+
+    It creates `Components` only once the node serves and its settings have components.
+    """
 
     _settings: Settings
     _listeners: PrivateListeners
@@ -92,7 +95,10 @@ class ComponentHost:
         return apply
 
     def stop(self) -> defer.Deferred[None]:
-        """Let the components finish their calls, and then stop them. The Deferred fires when they have exited."""
+        """Let the components finish their calls, and then stop them. The Deferred fires when they have exited.
+
+        The wait for their calls is limited by `node.drain`.
+        """
         self._stopped = True
         components, drain = self._components, self._settings.node.drain
         if components is None:

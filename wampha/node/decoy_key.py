@@ -3,7 +3,7 @@
 It must be secret, the same on all nodes, and outlive restarts and changes of principals. The first source that exists
 is used:
 
-1. The first `cluster.secret`. A reload that changes it also changes the key, so a leaked secret reveals no decoys.
+1. The first `cluster.secret`. A reload that changes it also changes the key, so the old secret then reveals no decoys.
 2. A file with a random key, which the node creates.
 3. All configured `wampcra` and `scram` secrets together, if the node can write no file.
 
@@ -39,7 +39,10 @@ Exchange = Callable[[bytes, AdoptableKey], DecoyExchange]
 
 
 class DecoyKey:
-    """The key for fake login challenges. The node keeps it in a file and agrees on it with the other nodes."""
+    """The secret key for fake login challenges, which hide whether an authid exists. It is equal on all nodes.
+
+    It is derived from `cluster.secret`. Without one, the node keeps it in a file and agrees on it with the other nodes.
+    """
 
     _log = Logger(namespace="wampha.node")
 
@@ -58,9 +61,10 @@ class DecoyKey:
         self._exchange: DecoyExchange | None = None
 
     def prepare(self, settings: Settings, exchange: Exchange) -> Callable[[], None]:
-        """Find the key, if a login method in `settings` needs one, and return a function that activates it.
+        """Derive or read the key for fake login challenges, and return a function that activates it.
 
-        This may be slow and access files, so a reload calls it in a thread.
+        Do nothing if no login method in `settings` needs the key. This may be slow and access files, so a reload calls
+        it in a thread.
         """
         auths = [access.auth for listener in settings.listeners for access in access_settings(listener).values()]
         secret = settings.cluster.secrets[0] if settings.cluster else b""
@@ -119,7 +123,7 @@ class DecoyKey:
 
 
 def _needs_key(auth: Auth) -> bool:
-    """Return True if the key affects how a login with an unknown authid is answered."""
+    """Return True if a login method in `auth` needs the decoy key to answer an unknown authid like a known one."""
     tickets = auth.ticket.principals.values() if auth.ticket else ()
     users = auth.wampcra.users.values() if auth.wampcra else ()
     return (

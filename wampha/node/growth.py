@@ -62,7 +62,7 @@ class ClusterGrowth:
 
     @property
     def standalone(self) -> bool:
-        """True if the node serves alone, even if it is already waiting for other voters."""
+        """True if the node is not a cluster member yet, even if it already waits for other voters to create one."""
         return isinstance(self._layer.ledger, LocalLedger)
 
     def prepare(self, settings: Settings) -> Callable[[], None]:

@@ -71,7 +71,7 @@ class Lifecycle(LedgerListener):
         return f"{self.stage.value} {self._router.sessions()} session(s)"
 
     def start(self) -> None:
-        """Start the timer that periodically logs the reason whenever this node does not serve."""
+        """Start a timer that logs every `WARNING_INTERVAL_S` why this node does not serve, unless it serves."""
         self._warning_timer = self._clock.call_later(WARNING_INTERVAL_S, self._warn_if_waiting)
 
     def on_handed_over(self, links: Links, voters: Sequence[str]) -> None:
@@ -96,7 +96,7 @@ class Lifecycle(LedgerListener):
         self._move(Event.EMPTIED)
 
     def drain_clients(self, drain: Drain) -> None:
-        """Close the client ports and disconnect the clients, but keep running. Do nothing if already drained."""
+        """Close the client ports and gradually disconnect the clients, but keep running. A second call does nothing."""
         if not self.drained:
             self.drained = True
             self._log.warn("{name} is drained: it accepts no clients until it is taken back", name=self._name)

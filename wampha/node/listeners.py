@@ -46,7 +46,10 @@ if TYPE_CHECKING:
 
 @attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class ClientListeners:
-    """A node's listeners, with their shared limits, thread pools and web programs. Can raise CertificateError."""
+    """A node's client listeners, with their shared limits, thread pools, and child processes such as WSGI apps.
+
+    The constructor can raise CertificateError.
+    """
 
     _log = Logger(namespace="wampha.node")
 
@@ -108,7 +111,7 @@ class ClientListeners:
         )
 
     def private(self, endpoint: str, listener_auth: ListenerAuth) -> Listener:
-        """Create a listener for a component's own connection to this node.
+        """Create a listener through which one of this node's components connects to it.
 
         It has its own count of connections, so the component can connect even when clients have reached the node's
         limit.
@@ -229,7 +232,7 @@ class ClientListeners:
             self._reactor.callWhenRunning(self._programs.start)
 
     def stop_programs(self) -> defer.Deferred[Any]:
-        """Stop the paths' thread pools and child processes. The Deferred fires when the processes have exited."""
+        """Stop the HTTP paths' thread pools and child processes. The Deferred fires when the processes have exited."""
         stop_all(self._threads)
         return defer.succeed(None) if self._programs is None else self._programs.stop()
 

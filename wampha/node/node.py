@@ -174,6 +174,8 @@ class Node:
 
         With `check_ports`, bind the client ports now to detect conflicts; a cluster member closes them again. Workers
         skip this: they share the ports, and a client that reached this process too early would be disconnected.
+
+        If `monitoring` is not configured and its default port is in use, only log a warning.
         """
         self._prepare_decoy_key(self.settings)()
         if self.settings.monitoring is not None:
@@ -196,7 +198,7 @@ class Node:
             self._expiry_watch.start()
 
     def stop(self) -> defer.Deferred[None]:
-        """Drain connections and leave the cluster. The Deferred fires when done, within `node.drain.deadline_s`.
+        """Drain the clients and leave the cluster. The Deferred fires when done, within `node.drain.deadline_s`.
 
         Components finish their calls and stop first, so that another node can take them over at once.
         """
@@ -262,7 +264,10 @@ class Node:
             self.router.configuration_check.set_fingerprint(*fingerprints)
 
     def on_links_changed(self) -> None:
-        """Switch all parts to the current links. Called when a reload adds or removes a standalone node's `cluster`."""
+        """Make all parts use the new links to other nodes, or none.
+
+        Called when a reload adds or removes a standalone node's `cluster` section.
+        """
         self.links, self._certificates.encryption = self.cluster.links, self.cluster.files.encryption
         self.delivery.use_links(self.links)
         self.delivery.write_batcher.flush_links = self.cluster.flush

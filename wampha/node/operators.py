@@ -1,4 +1,4 @@
-"""Derive the dashboard's operators from the configuration."""
+"""Derive the accounts of the dashboard's users (operators), and its trusted proxies, from the configuration."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def login_rules(settings: Settings) -> LoginRules | None:
-    """Return the rules for the dashboard's login, or None if it has none."""
+    """Return the dashboard's operator accounts and login settings, or None without `monitoring.auth`."""
     auth = settings.monitoring.auth if settings.monitoring else None
     if auth is None:
         return None
@@ -32,7 +32,7 @@ def login_rules(settings: Settings) -> LoginRules | None:
 
 
 def prepare_operators(operators: Operators, settings: Settings) -> Callable[[], None]:
-    """Return a function that applies the operators of a reloaded configuration."""
+    """Return a function that applies the reloaded `monitoring.auth`. It logs out changed or removed operators."""
     rules = login_rules(settings)
     return lambda: operators.replace(rules)
 

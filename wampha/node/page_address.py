@@ -16,7 +16,10 @@ _CHART_NAMES: Final = ("*.{0}-peers", "*.{0}-peers.{1}", "{0}-peers.{1}", "{0}-m
 
 
 def page_hosts(settings: Settings) -> tuple[str, ...]:
-    """Return patterns of the public host names that the monitoring port accepts in the Host header."""
+    """Return patterns of the public host names that the monitoring port accepts in the Host header.
+
+    It accepts any name if it is open to the network and has none of `hosts`, `show_clients` and `auth`.
+    """
     monitoring, cluster = settings.monitoring, settings.cluster
     if monitoring is None:
         return ()
@@ -32,9 +35,10 @@ def page_hosts(settings: Settings) -> tuple[str, ...]:
 
 
 def page_address(settings: Settings) -> str | None:
-    """Return the dashboard's URL, or None if it is unknown or monitoring is off.
+    """Return the URL of this node's dashboard, or None if it is unknown or hidden, or monitoring is off.
 
-    Without `monitoring.url`, only a cluster member with `show_clients` or `auth` reveals a URL that is not on loopback.
+    Use `monitoring.url` if set, or else the monitoring port's address if that is on loopback. Otherwise use the host in
+    `cluster.advertise`, but only with `monitoring.show_clients` or `monitoring.auth`.
     """
     monitoring = settings.monitoring
     if monitoring is None:

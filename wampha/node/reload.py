@@ -94,9 +94,10 @@ class Reloader:
     file_rejected: bool = attrs.field(default=False, init=False)  # the last read found the file invalid
 
     def reload(self) -> defer.Deferred[ReloadResult]:
-        """Read the file and apply what can change. The Deferred fires with the result and never fails.
+        """Read the configuration file, and apply the settings that can change without a restart.
 
-        If a read is in progress, the file is read again afterwards, and the caller gets that result.
+        The Deferred fires with the result and never fails. If a read is in progress, the file is read again afterwards,
+        and the caller gets that result.
         """
         waiter: defer.Deferred[ReloadResult] = defer.Deferred()
         self._waiters.append(waiter)

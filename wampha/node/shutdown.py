@@ -51,7 +51,10 @@ class Shutdown:
 
     @defer.inlineCallbacks
     def run(self) -> Any:
-        """Run all steps. The Deferred fires when everything is closed, at the deadline at the latest."""
+        """Stop the node: close the ports, drain the sessions, leave the cluster and close the links to other nodes.
+
+        The Deferred fires when everything is closed, at the deadline at the latest.
+        """
         sessions, deadline_s = self._router.sessions(), self._drain.deadline_s
         end = self._clock.now() + deadline_s
         self._log.info("{name} is stopping; draining {sessions} session(s)", name=self._name, sessions=sessions)

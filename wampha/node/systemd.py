@@ -49,7 +49,10 @@ class ServiceManager:
         return cls(address, int(watchdog_us) / 1e6 if watchdog_us.isdecimal() and watched == str(pid) else None)
 
     def send(self, *lines: str) -> bool:
-        """Send the lines as one datagram. Return False if the manager's queue is full or on an error, logged once."""
+        """Send the lines as one datagram. Return False if the manager's queue is full, or on any other error.
+
+        Log only the first such other error.
+        """
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
                 sock.setblocking(False)  # macOS has no SOCK_NONBLOCK
@@ -70,11 +73,11 @@ class ServiceState(Protocol):
         """Return True if the node serves clients."""
 
     def condition(self) -> str:
-        """Return a short status line."""
+        """Return a short status line for systemd, such as `serving 7 session(s)`."""
 
 
 class Notifier:
-    """Keeps a service manager informed about a node, and feeds its watchdog."""
+    """Sends a node's readiness, status line and watchdog pings to a service manager such as systemd."""
 
     def __init__(
         self,

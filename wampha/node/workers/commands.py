@@ -1,4 +1,4 @@
-"""Forward an operator's commands, reload and log level, from the first worker to all others."""
+"""Forward the operator's `reload` and `log-level` commands from a node's first worker to all its other workers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _POLL_S: Final = 0.5  # between checks whether this worker has joined
 
 
 class ReloadWorker(Question, frozen=True, tag="ReloadWorker"):
-    """A request to reload the configuration. The answer is the result as a dict."""
+    """Asks another worker of this node to reload the configuration. The answer is the result as a dict."""
 
 
 class LogLevelOfWorker(Question, frozen=True, tag="LogLevelOfWorker"):
@@ -28,7 +28,7 @@ class LogLevelOfWorker(Question, frozen=True, tag="LogLevelOfWorker"):
 
 
 class WorkerCommands:
-    """Runs an operator's commands in all workers, and answers such commands from another worker."""
+    """Reloads the configuration or sets the log level in all workers of a node, or here if another worker asks."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class WorkerCommands:
         return True
 
     def set(self, level: str) -> None:
-        """Set the log level of all workers, without waiting for the others.
+        """Set the log level in this worker, and ask the node's other workers to set it, without waiting for them.
 
         Raises InvalidLogLevelError, or Unavailable if too many queries are pending. No level changes then.
         """

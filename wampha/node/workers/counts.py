@@ -34,20 +34,23 @@ def memory_file(name: str) -> int:
 
 
 def create_tables(workers: int) -> int:
-    """Create shared memory with one empty table of counts per worker, and return its file descriptor."""
+    """Create shared memory in which each worker counts its connections and logins. Return its file descriptor."""
     descriptor = memory_file("wampha-counts")
     os.ftruncate(descriptor, workers * _TABLE_BYTES)
     return descriptor
 
 
 def clear_table(descriptor: int, worker: int) -> None:
-    """Drop the counts of a worker that has ended. Workers are numbered from 1."""
+    """Reset the shared connection and login counts of a worker that has exited. Workers are numbered from 1."""
     with mmap.mmap(descriptor, _TABLE_BYTES, offset=(worker - 1) * _TABLE_BYTES) as table:
         table.write(bytes(_TABLE_BYTES))
 
 
 class WorkerCounts:
-    """A worker's access to the counts of all workers in shared memory; implements `throttle.SharedCounts`."""
+    """A worker's access to all workers' counts of connections and logins in progress, which are in shared memory.
+
+    It implements `throttle.SharedCounts`.
+    """
 
     def __init__(self, descriptor: int, worker: int, secret: str) -> None:
         """`secret` salts the hash of keys, so that clients cannot choose colliding ones. All workers use the same."""

@@ -29,7 +29,11 @@ _DIVIDED: Final = ("clients_queue_bytes_max", "detached_sessions_max", "detached
 
 
 def divided(settings: Settings, workers: int) -> Settings:
-    """Return the settings with the limits on memory and on outgoing requests divided among `workers`."""
+    """Return the settings with one worker's share of the node's limits: each is divided by `workers`, rounded up.
+
+    These are the limits on queued bytes, resumable sessions, waiting logins, and requests to proxied servers or
+    programs.
+    """
     limits = settings.limits
     part = {name: _share(getattr(limits, name), workers) for name in _DIVIDED}
     part["clients_queue_bytes_max"] = max(part["clients_queue_bytes_max"], limits.client_queue_bytes_max)
@@ -66,13 +70,16 @@ def _share(whole: int, workers: int) -> int:
 
 
 class FailedLogins(Question, frozen=True, tag="FailedLogins"):
-    """A report of the sending worker's failed logins, which the receiver counts too. The answer only confirms it."""
+    """Reports failed logins to another worker, so that it counts them against its login limits too.
+
+    The answer only acknowledges receipt.
+    """
 
     who: list[tuple[bytes | None, str]]  # identity, address
 
 
 class SuccessfulLogins(Question, frozen=True, tag="ProvedAt"):
-    """A report of the sending worker's successful logins, which the receiver records too. The answer is ignored."""
+    """Reports successful logins to another worker, for its login limits. The answer is ignored."""
 
     who: list[tuple[bytes | None, str]]  # identity, address
 

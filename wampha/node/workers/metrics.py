@@ -56,9 +56,9 @@ class NodeMetrics:
         cluster_queries.answer_later(MetricsRequest, answer, answers=WorkerMetrics)
 
     def watch(self) -> None:
-        """Check periodically for workers that this process has not seen yet, and record their counters.
+        """Every second, fetch the counters of the node's workers that this process has not seen yet.
 
-        If such a worker started long before this process, the node's sum leaves out what it has counted until now.
+        If such a worker started over 10 s before this process, the node's sum leaves out what it has counted until now.
         """
         self._clock.call_later(_POLL_S, self.watch)
         if new := [owner for owner in other_workers(self._ledger) if owner not in self._last]:

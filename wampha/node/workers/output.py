@@ -18,7 +18,7 @@ from wampha.observe.logs import AUTO, JSON, TEXT, Logs
 
 
 class SharedLogs(Logs):
-    """The parent's log, which also takes the workers' lines."""
+    """The log of the workers' parent process. The workers' output is written to it too."""
 
     out: IO[Any] | None = None
     _log = Logger(namespace="wampha.node")

@@ -29,7 +29,10 @@ VARIABLE: Final = "WAMPHA_WORKER"  # holds the `Worker` as JSON
 
 @dataclass(frozen=True)
 class Worker:
-    """The description of a worker process. Keep the field names: the parent may run an earlier release."""
+    """The data that the parent passes to a worker process, such as its number, socket directory and log format.
+
+    Keep the field names, because the parent may run an earlier release.
+    """
 
     number: int  # from 1
     count: int  # the number of workers that serve clients
@@ -49,7 +52,7 @@ class Worker:
         return None if encoded is None else cls(**json.loads(encoded))
 
     def as_environment(self) -> Mapping[str, str]:
-        """Return the environment variable that passes this description to the worker."""
+        """Return the environment variable that passes this object to the worker process, as JSON."""
         return {VARIABLE: json.dumps(asdict(self))}
 
     @property
@@ -72,7 +75,10 @@ def processes(count: int, *, standalone: bool) -> int:
 
 
 def settings_of(worker: Worker, node: Settings) -> Settings:
-    """Return one worker's settings, derived from the node's."""
+    """Return one worker's settings: the node's, but with the worker's own name and cluster address.
+
+    Only worker 1 keeps the monitoring port and the components.
+    """
     own: dict[str, Any] = {
         "node": node.node.model_copy(
             update={

@@ -90,7 +90,7 @@ class WorkerProcess:
         share(reactor, endpoints, self.worker.paths)
 
     def endpoints(self, reactor: Any) -> WorkerEndpoints:
-        """Return the link endpoints that reach the other workers."""
+        """Return the endpoints for this worker's links: Unix sockets to its node's workers, and TCP to other nodes."""
         assert self._node is not None, "`initial_settings` was called"
         return WorkerEndpoints(
             reactor,
@@ -107,7 +107,10 @@ class WorkerProcess:
     def join(
         self, node: Node, reactor: Any, *, reload: Callable[[], defer.Deferred[dict[str, Any]]], logs: Logs
     ) -> None:
-        """Share metrics, admin commands and limits with the other workers. `reload` reloads this process only."""
+        """Connect `node` to the other workers' metrics, admin commands, limits and drained state.
+
+        `reload` reloads this process only. A worker that only votes ignores SIGINT and SIGTERM from now on.
+        """
         monitor, queries, clock = node.monitor, node.router.cluster_queries, ReactorClock(reactor)
         monitor.workers = self.worker.count
         metrics = NodeMetrics(ledger=node.ledger, cluster_queries=queries, monitor=monitor, clock=clock)

@@ -65,7 +65,7 @@ class WorkerReports:
         self.condition = "it is starting"
 
     def listen(self, reactor: Any) -> None:
-        """Bind the socket and start the watchdog."""
+        """Bind the socket, and start the timer that calls `Supervisor.on_silent` if the worker stops sending."""
         self._reactor = reactor
         self._socket = self._bind()
         reactor.addReader(self)
@@ -127,7 +127,7 @@ class WorkerReports:
         self._socket.close()
 
     def doRead(self) -> None:  # noqa: N802 - Twisted's name
-        """Read one message, which consists of lines such as READY=1."""
+        """Read one sd_notify message, and apply its readiness, status line, log levels and stop timeout."""
         try:
             datagram = self._socket.recv(_MESSAGE_BYTES_MAX)
         except OSError:

@@ -1,7 +1,7 @@
 """Supervise a node's workers from the parent process: start them, forward signals, collect their logs and stop them.
 
 The parent serves no clients and holds no state, so it is unlikely to fail. If it dies, its workers die too. It restarts
-a worker that exits, with exponential backoff.
+a worker that exits, with exponential backoff. If a worker exits with status 1 before it ever served, the node stops.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def make_socket_directory(run_dir: str | None) -> str:
 
 
 class _SupervisedWorker(ChildOwner):
-    """The parent's side of one worker, across its restarts."""
+    """The parent process's supervisor for one worker, across its restarts. It kills the worker if it hangs."""
 
     _log = Logger(namespace="wampha.node")
 
@@ -134,15 +134,15 @@ class _SupervisedWorker(ChildOwner):
     def on_stopping(self, within_s: float) -> None:
         """Reschedule the worker's SIGKILL to `within_s` from now, and pass that time on to systemd.
 
-        Called when the worker reports that it is stopping. Its figure counts, because a reload of `node.drain` reaches
-        only the workers, not the parent.
+        Called when the worker reports that it is stopping. Its time replaces the parent's, because a reload of
+        `node.drain` reaches only the workers.
         """
         self.child.set_stop_deadline(within_s)
         self._service.report_stopping(within_s)
 
 
 class WorkersService(Service):
-    """Runs all workers of a node as one Twisted service."""
+    """The Twisted service of the parent process, which starts, restarts and stops all workers of a node."""
 
     _log = Logger(namespace="wampha.node")
 

@@ -119,8 +119,8 @@ class ProcessRun(ProcessProtocol):
     def begin(self, stdin: str, output: Output, on_exit: Callable[[str], None], *, exclusive: bool) -> None:
         """Write `stdin` to the process and close its input. On exit, call `on_exit` with a description of the exit.
 
-        An `exclusive` process may run on only one node. The guard process kills it if this node does not serve for 2.5
-        s, before another node starts its own instance.
+        `output` gets what the process prints. An `exclusive` process may run on only one node. The guard process kills
+        it once this node has not served for 2.5 s, before another node starts its own instance.
         """
         if exclusive:
             self.make_exclusive()
@@ -242,7 +242,7 @@ class Guard(ProcessProtocol):
                 self._send("")
 
     def remove(self, group: int) -> None:
-        """Remove a process group that has exited from the guard's lists."""
+        """Make the guard process forget a process group that has exited, so that it never kills that group id."""
         self._groups.discard(group)
         self._exclusive.discard(group)
         if self._running:

@@ -58,7 +58,7 @@ class Component(ChildOwner):
     # ---- events from the node
 
     def on_serving(self) -> None:
-        """Start the component, or with `run: one` request its cluster-wide lock. Called when serving starts."""
+        """Start the component, or with `run: one` request its cluster-wide lock. Called once the node serves."""
         if self.settings.run != ONE:
             self._begin()
         elif not self._wants_name and self._retry_timer is None:
@@ -97,7 +97,7 @@ class Component(ChildOwner):
 
     @property
     def on_standby(self) -> bool:
-        """Return True for a `run: one` class or function component that waits to take over from another node."""
+        """Return True if this is a `run: one` class or function component that waits for its cluster-wide lock."""
         return self._wants_name and not self._may_run and self.settings.command is None
 
     def status(self) -> dict[str, Any]:
@@ -153,7 +153,11 @@ class Component(ChildOwner):
             self._watch = None
 
     def on_failure(self) -> None:
-        """Count an unexpected exit. After repeated quick exits, offer a `run: one` component to the other nodes."""
+        """Count an unexpected exit or a failed start. Give up a `run: one` component that keeps failing.
+
+        After `TRIES` quick exits in a row, release its cluster-wide lock so that another node can run it, and request
+        the lock again after `RETRY_S`. A node that is alone keeps the lock.
+        """
         self._group.counters.add("component_ends")
         if self._wants_name and not self._singletons.serving:
             self._log.warn(
@@ -343,7 +347,10 @@ class Components:
         return gone.addCallback(lambda _: self.sockets.remove())
 
     def update_spare(self) -> None:
-        """Keep a Python process started in advance while a class or function component may fail over to this node."""
+        """Keep a Python process started in advance while a class or function component may fail over to this node.
+
+        Otherwise kill that spare process.
+        """
         on_standby = any(component.on_standby for component in self._components.values())
         self.children.keep_spare(RUN_CLASS if on_standby and not self._stopped else ())
 

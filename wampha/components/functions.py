@@ -1,4 +1,4 @@
-"""Build sessions from plain functions, like Crossbar.io's component type `function`."""
+"""Build a component's WAMP session from plain functions, like Crossbar.io's component type `function`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _INVOCATION_POLICY: Final = "roundrobin"  # every node may run this component, a
 
 
 def callback_session(config: ComponentConfig, callbacks: Mapping[str, Function]) -> Any:
-    """Return a session that calls `callbacks` on session events, such as `join`. Their errors are only logged."""
+    """Return a WAMP session that calls `callbacks` on its events, such as `join`. Their errors are only logged."""
     session: Any = cast(Any, ApplicationSession)(config)
     for event, function in callbacks.items():
         session.on(event, function)

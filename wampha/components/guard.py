@@ -4,8 +4,8 @@ Linux kills a direct child with its node (`launch.py`), but not the child's desc
 a shell script. Other systems kill neither. The guard reads process groups and directories from stdin. At end of file,
 it kills the groups and deletes the directories.
 
-The guard kills exclusive groups earlier, when the node's heartbeats stop. The node may be partitioned or blocked, and
-another node is about to start the same component.
+An exclusive group is a `run: one` component. The guard kills it as soon as the node has sent no heartbeat for 2.5 s.
+The node may be partitioned or blocked, and another node is about to start the same component.
 
 This file runs as a script, so it may import only the standard library.
 """
@@ -75,7 +75,10 @@ def _kill(groups: set[int]) -> None:
 
 
 def main() -> None:
-    """Read from the node until it closes the pipe or dies, then clean up."""
+    """Run the guard: read lines from the node until it closes the pipe or dies.
+
+    Then kill the process groups and delete the directories that it has named.
+    """
     os.setsid()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # a service manager signals all processes at once
         signal.signal(number, signal.SIG_IGN)

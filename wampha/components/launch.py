@@ -1,7 +1,7 @@
 """Execute a command so that it dies with its node: `python -I -S launch.py NODE_PID DIRECTORY COMMAND [ARGUMENT...]`.
 
-The process gets its own session and process group, so that the node can stop it together with its descendants. This
-file runs as a script, so it may import only the standard library.
+The process gets its own Unix session and process group, so that the node can stop it together with its descendants.
+This file runs as a script, so it may import only the standard library.
 """
 
 from __future__ import annotations

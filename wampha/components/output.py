@@ -24,7 +24,7 @@ _CONTROLS: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029\u202a-\
 class Output(Protocol):
     @property
     def last(self) -> deque[str]:
-        """Return the last non-empty lines."""
+        """Return the last non-empty lines that the child process printed, for the log message about its exit."""
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
         """Handle data from the child's stdout (1) or stderr (2). Call `pause(seconds)` to stop reading for a while."""
@@ -48,7 +48,11 @@ class OutputLog:
         self.last: Final[deque[str]] = deque(maxlen=LAST_LINES)
 
     def add(self, descriptor: int, data: bytes, pause: Callable[[float], None]) -> None:
-        """Log complete lines, up to a limit per period. Above the byte limit, pause reading until the period ends."""
+        """Log the complete lines in a chunk of the child's output, and keep an unfinished line for the next call.
+
+        Per `PERIOD_S`, only count the lines beyond `PRINTED_LINES_MAX`. Beyond `PRINTED_BYTES_MAX`, call `pause` to
+        stop reading until the period ends.
+        """
         self._roll_period()
         self._bytes += len(data)
         *lines, rest = (self._unfinished.pop(descriptor, b"") + data).split(b"\n")

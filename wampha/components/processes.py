@@ -69,7 +69,7 @@ class ChildOwner:
         """Clean up after any run that has ended or could not start."""
 
     def on_failure(self) -> None:
-        """React to an unexpected exit or a failed start. The restart is already scheduled."""
+        """React to the child's unexpected exit or failed start. Its restart is already scheduled."""
 
 
 class ChildProcesses:
@@ -205,7 +205,10 @@ class ChildProcess:
         return self._run.pid if self._run else None
 
     def start(self) -> None:
-        """Start the child and restart it as needed. Do nothing if started; if stopping, start after it has exited."""
+        """Start the child, and restart it with backoff when it exits. Without `always`, status 0 is final.
+
+        Do nothing if the child was already started. If it is stopping, start it after it has exited.
+        """
         if self._wanted:
             return
         self._wanted = True
@@ -216,7 +219,10 @@ class ChildProcess:
             self._start_run()
 
     def stop(self, within_s: float | None = None) -> defer.Deferred[None]:
-        """Send SIGTERM, and SIGKILL after `within_s` (default: `stop_s`); don't restart. The Deferred fires on exit."""
+        """Send SIGTERM, and SIGKILL after `within_s` (default: `stop_s`); don't restart. The Deferred fires on exit.
+
+        If the child is already stopping, keep its earlier deadline.
+        """
         gone: defer.Deferred[None] = defer.Deferred()
         was_wanted, self._wanted = self._wanted, False
         self._finished = False
@@ -293,7 +299,7 @@ class ChildProcess:
         self._log.info("{component} was started, pid {pid}", component=self.name, pid=run.pid)
 
     def make_exclusive(self) -> None:
-        """Have the guard process kill this child if the node stops serving, because another node may then run it.
+        """Have the guard process kill this child once the node has not served for 2.5 s, as another may then run it.
 
         This applies to the current run and to all later ones.
         """

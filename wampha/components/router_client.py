@@ -1,4 +1,4 @@
-"""Connect a class component with a `router` setting to that router, as an ordinary client."""
+"""Connect a component with a `router` setting to that router, as an ordinary client."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ _PROBES: Final = 3  # TCP keepalive probes within that time
 
 
 class Router(TypedDict):
-    """The JSON form of `config.components.RouterSettings`."""
+    """The URL, address and TLS files of the router that a component connects to.
+
+    This is the JSON form of `config.components.RouterSettings`.
+    """
 
     url: str
     place: Sequence[Any] | str  # host and port, or the path of a socket

@@ -108,7 +108,7 @@ class Runner:
         self.status = FAILED  # exit status
 
     def start(self, router: Router | None) -> None:
-        """Connect to `router`, or to the node's private socket if it is None."""
+        """Connect the component to `router`, or to its private socket on the node if `router` is None."""
         self._reactor.addSystemEventTrigger("before", "shutdown", self._leave)
         if router is None:
             endpoint = cast(Any, UNIXClientEndpoint)(self._reactor, os.environ[SOCKET])
@@ -241,7 +241,10 @@ def _log_plainly() -> None:
 
 
 def main() -> None:
-    """Run the component until its session ends. Exit with 0 if the session left voluntarily."""
+    """Run the component that stdin describes, until its WAMP session ends.
+
+    Exit with 0 if the session called `leave`, and otherwise with 1. If stdin is empty, return at once.
+    """
     given = sys.stdin.read()
     if not given:  # this spare process was never used
         return

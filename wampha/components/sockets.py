@@ -1,4 +1,4 @@
-"""Give each component a private Unix socket, which logs it in with its configured identity.
+"""Give each component that has a `role` a private Unix socket, which logs it in with its configured identity.
 
 Only the node's user can enter the sockets' directory. Each run of a component gets a new socket, so processes left from
 an earlier run cannot connect.
@@ -118,7 +118,7 @@ class ComponentSockets:
         return made
 
     def remove(self) -> None:
-        """Create no more sockets, and delete the directory in a thread. Don't wait, because the disk may hang."""
+        """Create no more sockets, and delete their directory in a thread. Don't wait, because the disk may hang."""
         self._workers.run(self._remove, lambda _: None)
 
     def _remove(self) -> None:

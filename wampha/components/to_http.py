@@ -43,7 +43,7 @@ class Response(NamedTuple):
 
 
 class _Body(Protocol):
-    """Reads a response body, and fails if it exceeds the size limit."""
+    """Reads an HTTP response body. Above `_ANSWER_BYTES_MAX`, it aborts the connection and `complete` fails."""
 
     transport: Any
 
@@ -104,6 +104,8 @@ class Forwarder(ApplicationSession):
 
     `extra.subscriptions` is a list of objects with `topic`, `url` and optionally `match`. `extra.method` defaults to
     POST. If `extra.expectedcode` is set, a response with another status is logged as an error.
+
+    If `_WAITING_EVENTS_MAX` events are already queued, it drops a new event and logs an error.
     """
 
     def __init__(self, config: Any = None) -> None:
@@ -151,7 +153,7 @@ class Callee(ApplicationSession):
     """Turns each call into an HTTP request, and returns `{"code": ..., "content": ..., "headers": ...}` for any status.
 
     `extra` needs `procedure` and `baseurl`. A call takes the keyword arguments `method`, `url`, `body`, `headers` and
-    `params`. `url` is relative to `baseurl` and must stay on the same server.
+    `params`. `url` is relative to `baseurl` and must stay on the same server. Redirects of a GET or HEAD are followed.
     """
 
     def __init__(self, config: Any = None) -> None:

@@ -25,7 +25,7 @@ def watch(directories: Iterable[str], changed: Callable[[], None], *, clock: Clo
 
 class _DirectoryWatch(FileWatch):
     def fingerprints(self, files: Iterable[Path]) -> Fingerprints:
-        """Return one fingerprint per directory, which covers all files below it."""
+        """Return one fingerprint for each directory in `files`. It covers only the first `FILES_MAX` files below it."""
         return {directory: _fingerprint(directory) for directory in files}
 
 
@@ -35,7 +35,10 @@ def _fingerprint(directory: Path) -> tuple[int, int, int]:
 
 
 def _files(directory: str) -> Iterator[tuple[str, int, int]]:
-    """Yield each file's path, size and modification time. Skip hidden and inaccessible ones, and `_IGNORED`."""
+    """Yield the path, size and modification time of each file below `directory`.
+
+    Skip hidden and inaccessible files, and directories that are hidden or in `_IGNORED`.
+    """
     for parent, directories, names in os.walk(directory):
         directories[:] = [name for name in directories if not name.startswith(".") and name not in _IGNORED]
         for name in names:

@@ -91,7 +91,10 @@ def write(directory: Path, name: str, key: ec.EllipticCurvePrivateKey, certifica
 
 
 def write_new(path: Path, content: bytes) -> None:
-    """Create a file that only its owner can read, and delete it if writing fails. Raises FileExistsError."""
+    """Create a file that only its owner can read, and delete it if writing fails.
+
+    Raises FileExistsError if the file exists, or another OSError.
+    """
     _write(path, os.O_EXCL, 0o600, content)
 
 

@@ -198,7 +198,7 @@ class TooFast(RetryLater):
 
 
 class LinkRefused(WamphaError):
-    """A link's handshake failed: the peer is not the expected member of this cluster, or is incompatible."""
+    """The handshake between two nodes failed: the peer is not the expected cluster member, or is incompatible."""
 
 
 class ConfigError(WamphaError):

@@ -1,6 +1,6 @@
 """Poll files for changes, for deployments that cannot send a signal (a Kubernetes ConfigMap or Secret).
 
-Each poll calls `stat` in a worker thread, so a hanging file system blocks nothing else. A change counts only when two
+Each poll calls `stat` in a separate thread, so a hanging file system blocks nothing else. A change counts only when two
 polls in a row see the same result, so a file is not read while it is being written.
 """
 
@@ -51,11 +51,11 @@ class FileWatch:
             self._next = None
 
     def report_again(self) -> None:
-        """Treat all existing files as changed, so that `changed` runs again. Call this to retry a reload."""
+        """Treat all existing files as changed, so that a later poll calls `changed` again, to retry a reload."""
         self._known = dict.fromkeys(self._known)
 
     def fingerprints(self, files: Iterable[Path]) -> Fingerprints:
-        """Return values for each file that change when the file does. Runs in a worker thread; may be overridden."""
+        """Return values for each file that change when the file does. Runs in a thread; may be overridden."""
         return stat_fingerprints(files)
 
     def _poll(self) -> None:

@@ -25,14 +25,15 @@ class Limits(BaseModel):
         64,
         ge=4,
         le=256,
-        description="maximum nesting depth of a payload; deeper nesting could overflow a receiver's stack",
+        description="maximum nesting depth of a payload; a deeper one is refused, because it could overflow a "
+        "receiver's stack",
     )
     message_elements_max: int = Field(
         1_000_000,
         ge=1000,
         le=16 * MIB,
-        description="maximum number of lists, objects, keys and scalars in a message; each needs far more memory "
-        "after decoding than on the wire",
+        description="maximum number of lists, objects, keys and scalars in a message; a message with more is refused, "
+        "because each needs far more memory after decoding than on the wire",
     )
     uri_bytes_max: int = Field(1024, ge=64, le=65535, description="maximum length of a URI, in bytes of UTF-8")
     uri_components_max: int = Field(
@@ -69,8 +70,8 @@ class Limits(BaseModel):
     connections_max: int = Field(
         100_000,
         ge=1,
-        description="maximum number of client connections to this node; the open file limit may allow fewer. An idle "
-        "connection needs about 10 kB, plus its queued data",
+        description="maximum number of client connections to this node; further ones are refused. The open file limit "
+        "may allow fewer. An idle connection needs about 10 kB, plus its queued data",
     )
     address_connections_max: int = Field(
         0,
@@ -176,20 +177,22 @@ class Limits(BaseModel):
         1000,
         ge=1,
         le=100_000,
-        description="maximum number of realms from `realm_templates` in the whole cluster. A realm counts while it "
-        "holds sessions or data; each needs about 20 kB on a node where it has sessions",
+        description="maximum number of realms from `realm_templates` in the whole cluster; beyond it, clients of new "
+        "realms are rejected and can retry. A realm counts while it holds sessions or data; each needs about 20 kB "
+        "on a node where it has sessions",
     )
     options_bytes_max: int = Field(
         1 * MIB,
         ge=1 * KIB,
-        description="maximum size of a message's options, in bytes; parsing them blocks other clients. It also limits "
-        "a whole HELLO or AUTHENTICATE, but 16 KiB are always allowed for those",
+        description="maximum size of a message's options, in bytes; larger options are a protocol violation, because "
+        "parsing them blocks other clients. It also limits a whole HELLO or AUTHENTICATE, but 16 KiB are always "
+        "allowed for those",
     )
     publish_receivers_max: int = Field(
         10_000,
         ge=1,
-        description="maximum number of entries in all `exclude` and `eligible` lists of one publication; each node "
-        "checks them",
+        description="maximum number of entries in all `exclude` and `eligible` lists of one publication; a PUBLISH "
+        "with more is refused, because each node checks them",
     )
     session_calls_max: int = Field(10_000, ge=1, description="maximum number of pending calls per session")
     session_messages_per_s: float = Field(
@@ -206,21 +209,21 @@ class Limits(BaseModel):
     realm_topics_max: int = Field(
         500_000,
         ge=1,
-        description="maximum number of subscribed topics and patterns per realm; each needs about 600 bytes on every "
-        "node",
+        description="maximum number of subscribed topics and patterns per realm; a SUBSCRIBE to a further one fails. "
+        "Each needs about 600 bytes on every node",
     )
     realm_procedures_max: int = Field(
         200_000,
         ge=1,
-        description="maximum number of registered procedures and patterns per realm; each needs about 500 bytes on "
-        "every node",
+        description="maximum number of registered procedures and patterns per realm; a REGISTER of a further one "
+        "fails. Each needs about 500 bytes on every node",
     )
     call_attempts_max: int = Field(
         32,
         ge=1,
         le=1000,
-        description="maximum number of callees to try for one call until one accepts it; each attempt may be a round "
-        "trip to another node",
+        description="maximum number of callees to try for one call; if none accepts it, the call fails. Each attempt "
+        "may be a round trip to another node",
     )
     call_held_s: float = Field(
         1.5,
@@ -265,7 +268,7 @@ class Limits(BaseModel):
         gt=0,
         le=300,
         description="timeout for the cluster to commit a request that changes its state, such as SUBSCRIBE or "
-        "REGISTER, in seconds",
+        "REGISTER, in seconds; after it, the client gets an error",
     )
     kept_event_bytes_max: int = Field(
         64 * KIB,
@@ -276,12 +279,16 @@ class Limits(BaseModel):
         "stores up to 4 MiB, unless this limit is below its default",
     )
     retained_topics_max: int = Field(
-        10_000, ge=1, description="maximum number of topics with a retained event, per realm"
+        10_000,
+        ge=1,
+        description="maximum number of topics with a retained event, per realm; a PUBLISH that would exceed it is "
+        "refused and not delivered",
     )
     retained_bytes_max: int = Field(
         8 * MIB,
         ge=128 * KIB,
-        description="maximum total size of one realm's retained events, in bytes; every node keeps them in memory",
+        description="maximum total size of one realm's retained events, in bytes; a PUBLISH that would exceed it is "
+        "refused and not delivered. Every node keeps these events in memory",
     )
     retained_events_sent_max: int = Field(
         1000,
@@ -292,25 +299,26 @@ class Limits(BaseModel):
     history_events_answered_max: int = Field(
         1000,
         ge=1,
-        description="maximum number of events in one result of `wamp.subscription.get_events`; building the result "
-        "blocks other clients",
+        description="maximum number of events in one result of `wamp.subscription.get_events`; a longer result is "
+        "truncated and has `more: true`, because building it blocks other clients",
     )
     history_bytes_answered_max: int = Field(
         1 * MIB,
         ge=1 * KIB,
-        description="maximum payload in one result of `wamp.subscription.get_events`, in bytes; the first event is "
-        "always included",
+        description="maximum payload in one result of `wamp.subscription.get_events`, in bytes; a larger result is "
+        "truncated, but always includes the first event",
     )
     meta_list_max: int = Field(
         100_000,
         ge=1,
-        description="maximum number of ids in a meta API list of subscriptions or registrations; building the list "
-        "blocks other clients",
+        description="maximum number of entries in a meta API list of subscriptions, registrations or retained topics; "
+        "with more, the call fails, because building the list blocks other clients",
     )
     gathers_max: int = Field(
         1000,
         ge=1,
-        description="maximum number of pending queries from this node to other nodes, such as for meta API calls",
+        description="maximum number of pending queries from this node to other nodes, such as for meta API calls; "
+        "further ones fail and can be retried",
     )
     gather_timeout_s: float = Field(
         2.0,
@@ -322,7 +330,8 @@ class Limits(BaseModel):
         4 * MIB,
         ge=1 * KIB,
         le=16 * MIB,
-        description="maximum size of one node's response to a meta API query, in bytes",
+        description="maximum size of one node's response to a meta API query, in bytes; a larger response is left out "
+        "of the result",
     )
     link_frame_bytes_max: int = Field(
         17 * MIB,
@@ -408,7 +417,7 @@ def overridden(limits: Limits, *overrides: ConnectionLimits | None) -> Limits:
 
 
 class SessionLimits(NamedTuple):
-    """The limits of one session: its numbers of subscriptions, registrations and pending calls, and its rate."""
+    """The limits of one WAMP session on subscriptions, registrations, pending calls and messages per second."""
 
     subscriptions: int
     registrations: int

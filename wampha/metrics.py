@@ -102,7 +102,7 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "config_reloads": "successful configuration reloads, even if some settings still need a restart",
     "config_reload_failures": "configuration reloads that failed and changed nothing",
     "config_differences": "times that another node's configuration differed from this node's for more than 10 s",
-    "component_ends": "unexpected exits of a component, or of a program that serves a web path",
+    "component_ends": "unexpected exits and failed starts of a component, or of a program that serves a web path",
     # template realms
     "dynamic_realms_opened": "realms that this node created from a template",
     "dynamic_realms_closed": "realms from a template that this node removed after their last session on this node "
@@ -112,7 +112,8 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "sessions_opened": "sessions opened with WELCOME",
     "sessions_closed": "sessions that ended, for any reason",
     "hello_refused": "HELLOs refused, either with ABORT or, for a temporary failure, by closing the connection",
-    "work_refused": "password checks and other background tasks refused because no thread was available",
+    "work_refused": "password checks and other background tasks refused because the thread pool was full or had no "
+    "thread",
     "protocol_violations": "connections closed because the client violated the protocol",
     "requests_refused": "requests that the router answered with ERROR",
     "publishes_refused_silently": "unacknowledged PUBLISH messages that were refused; WAMP sends no ERROR for them",
@@ -166,7 +167,7 @@ CATALOGUE: Final[Mapping[str, str]] = {
     # resumable sessions
     "sessions_detached": "times that a resumable session lost its connection and was kept for resumption",
     "sessions_resumed": "sessions resumed on a new connection",
-    "sessions_moved": "sessions that migrated to another node, because their client reconnected there",
+    "sessions_moved": "sessions that migrated from this node to another, because their client reconnected there",
     "sessions_revived": "sessions of a dead node that were resumed on this node, with their identity but no other "
     "state",
     "sessions_not_kept": "resumable sessions ended at disconnect, because the realm or node had too many detached ones",
@@ -201,8 +202,8 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "history",
     "events_not_kept": "PUBLISH messages refused because retained_topics_max or retained_bytes_max was reached",
     "events_too_large_to_keep": "retained or history events that were delivered, but were too large to store",
-    "keeps_repeated": "times that retained or history events were resubmitted to the Raft log, as the first attempt "
-    "was unconfirmed",
+    "keeps_repeated": "times that retained or history events were resubmitted to the Raft log, as the first attempt's "
+    "outcome was unknown",
     "retained_events_omitted": "retained events not sent to a new subscriber because of retained_events_sent_max",
     "subscriptions_revoked": "subscriptions revoked by the meta API, or because the subscriber lost its permission",
     "meta_calls": "calls to the router's own procedures",
@@ -214,13 +215,14 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "history_answers_cut": "results of wamp.subscription.get_events that were truncated by a count or size limit",
     "gathers_unanswerable": "queries from other nodes whose type this node does not know, or whose answer exceeded "
     "gather_answer_bytes_max",
-    "rows_doubted": "subscription or registration changes that the Raft log did not confirm; the node retries them",
+    "rows_doubted": "subscription or registration changes with an unknown outcome in the Raft log; the node retries "
+    "them",
     "wants_timed_out": "SUBSCRIBE, REGISTER, UNREGISTER or meta calls that the cluster did not commit in "
     "decide_timeout_s",
     "marks_missed": "times that a session's end was announced before its last events arrived over a slow link from its "
     "node",
-    "reports_repeated": "times that session joins and ends were resubmitted to the Raft log, as the first attempt was "
-    "unconfirmed",
+    "reports_repeated": "times that session joins and ends were resubmitted to the Raft log, as the first attempt's "
+    "outcome was unknown",
     "testaments_refused": "testaments refused because of a limit per testament, session or realm",
     "session_bounds_reached": "requests refused by a session's limit on subscriptions, registrations, calls or details",
     "realm_bounds_reached": "requests refused because realm_topics_max or realm_procedures_max was reached",

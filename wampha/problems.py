@@ -23,7 +23,7 @@ class Problem(NamedTuple):
 
 
 class Problems:
-    """The current problems of one process. Use it only in the reactor's thread."""
+    """The conditions in one process that now need an operator's attention. Use it only in the reactor's thread."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now: Final = now
@@ -31,9 +31,10 @@ class Problems:
         self._sources: Final[list[Callable[[], Iterable[Problem]]]] = []
 
     def report(self, kind: str, message: str, subject: str = "", *, for_s: float = math.inf) -> None:
-        """Show a problem until `clear` is called or `for_s` seconds have passed. A repeated report replaces it.
+        """Show a problem in the node's status until `clear` is called or `for_s` seconds have passed.
 
-        Above `PROBLEMS_MAX` subjects of one kind, the oldest report is dropped.
+        It replaces an earlier problem with the same `kind` and `subject`. Above `PROBLEMS_MAX` subjects of one kind,
+        the oldest problem is dropped.
         """
         subjects = self._reported.setdefault(kind, {})
         subjects.pop(subject, None)
@@ -47,7 +48,7 @@ class Problems:
     def watch(self, source: Callable[[], Iterable[Problem]]) -> None:
         """Register a function that returns current problems. It is called each time the node builds its status.
 
-        `source` must be quick and never block.
+        `source` must be quick and never block. Only its first `PROBLEMS_MAX` problems are shown.
         """
         self._sources.append(source)
 

@@ -24,7 +24,7 @@ class Stage(enum.Enum):
 
 
 class Event(enum.Enum):
-    """An event that moves a node to another stage."""
+    """A cause for a node to change its stage, such as a new lease or a request to stop."""
 
     LEASED = "the node got a lease"
     LAPSED = "the lease expired"

@@ -68,7 +68,7 @@ class Options(usage.Options):
     ]
 
     def postOptions(self) -> None:  # noqa: N802 - Twisted's name
-        """Make paths absolute, so that a reload still finds them after `twistd --rundir` changes directory."""
+        """If `twistd --rundir` will change the directory, make the paths absolute, so that a reload finds them."""
         for name in ("config", "crossbar", "cbdir"):
             if self[name] and getattr(self, "parent", {}).get("rundir", ".") != ".":
                 self[name] = os.path.abspath(self[name])
@@ -267,11 +267,14 @@ class NodeService(Service):
             self._notifier.start()
 
     def _log_lines_lost(self) -> int:
-        """Return the number of log lines that could not be written. For a worker, include those lost by its parent."""
+        """Return how many log lines were lost since the last successful write. A worker adds its parent's count."""
         return self._logs.lost + (self._worker.worker.log_lines_lost if self._worker else 0)
 
     def _install_signal_handlers(self, reactor: Any) -> None:
-        """Handle SIGUSR1 (debug log), SIGUSR2 (status) and SIGHUP. A signal before the reactor runs is queued."""
+        """Install handlers: SIGUSR1 toggles debug logging, SIGUSR2 logs the status, and SIGHUP reloads.
+
+        With `--logfile`, SIGUSR1 keeps rotating the log instead. A signal before the reactor runs is queued.
+        """
         if signal.getsignal(signal.SIGUSR1) is signal.SIG_DFL:  # with --logfile, twistd uses SIGUSR1 to rotate the log
             signal.signal(signal.SIGUSR1, lambda *_: reactor.callFromThread(self._toggle_debug))
         signal.signal(signal.SIGUSR2, lambda *_: reactor.callFromThread(self._log_status))
@@ -303,7 +306,7 @@ class NodeService(Service):
         self._reload().addCallback(retry_if_unread)
 
     def _reload_with_result(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload only this process, and return the result as a dict for the admin socket or the parent process."""
+        """Reload only this process. The Deferred gives the result as a dict, for the admin socket or worker 1."""
         return self._reload().addCallback(lambda reloaded: reloaded.as_dict())
 
     def _watch_files(self, reactor: Any) -> None:
@@ -348,7 +351,7 @@ class NodeService(Service):
             os.kill(os.getpid(), signal.SIGTERM)
 
     def reload(self) -> defer.Deferred[dict[str, Any]]:
-        """Reload this process, or all workers if there are several. The Deferred fires with the result as a dict."""
+        """Reload the configuration in this process, or in all workers. The Deferred fires with the result as a dict."""
         return self._worker.commands.reload() if self._worker else self._reload_with_result()
 
     def _log_status(self) -> None:

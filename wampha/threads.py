@@ -24,7 +24,10 @@ _Task = tuple[Callable[[], Any], Callable[[Any], None]]
 
 
 class Threads:
-    """A thread pool for `routing.ports.Workers`. Unlike Twisted's and Python's, it cannot block the process's exit."""
+    """A small thread pool for slow work such as password hashes (`routing.ports.Workers`).
+
+    Unlike Twisted's and Python's pools, it cannot block the process's exit.
+    """
 
     def __init__(self, *, reactor: Any, counters: Counters) -> None:
         """`reactor` must provide Twisted's IReactorFromThreads by the first call of `run`."""
@@ -39,7 +42,8 @@ class Threads:
     def run(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
         """Run `work` in a thread, then pass its result to `done` in the reactor's thread.
 
-        Return False if the pool is stopped, already has WAITING_MAX tasks, or cannot start a thread.
+        Return False if the pool is stopped, already has WAITING_MAX tasks, or has no thread and cannot start one.
+        If `work` raises an exception, it is raised again in the reactor's thread, and `done` is not called.
         """
         if self._stopped or self._waiting >= WAITING_MAX or not self._has_thread():
             self._counters.add("work_refused")

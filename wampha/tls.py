@@ -1,4 +1,4 @@
-"""Load certificates and build TLS contexts, both for clients and for links between nodes."""
+"""Load certificates and build TLS contexts, both for client connections and for links between nodes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class CertificateError(WamphaError):
 def context(method: int, minimum_version: int, files: Any) -> SSL.Context:
     """Build a TLS context with the certificate and key that the `tls` section `files` names.
 
-    It verifies no peer, and has no session resumption. Raises CertificateError.
+    It verifies no peer, and has no TLS session resumption. Raises CertificateError.
     """
     tls_context = SSL.Context(method)
     tls_context.set_min_proto_version(minimum_version)

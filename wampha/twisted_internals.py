@@ -102,8 +102,9 @@ class NewConnections:
     """A separate poller for new connections, so that they do not delay established ones.
 
     When a node dies, thousands of its clients connect to another node at once. epoll reports sockets in rotation, so
-    each message of an established client would wait for all of them. Instead, each iteration reads only a few new
-    connections, in their order. Before `watch`, and without epoll, all connections are treated alike.
+    each message of an established client would wait for all of them. Instead, each iteration reads at most 32 new
+    connections, in their order. A connection counts as new for its first three socket events. Before `watch`, and
+    without epoll, all connections are treated alike.
     """
 
     def __init__(self) -> None:
@@ -272,7 +273,7 @@ def stop_listening(port: Any) -> defer.Deferred[Any]:
 
 
 class TlsTransport(TLSMemoryBIOProtocol):
-    """Twisted's TLS layer, except that it drops the traceback of its closing error, which would keep it in memory."""
+    """Twisted's TLS layer, except that it drops its closing error's traceback, which would keep the layer in memory."""
 
     def _tlsShutdownFinished(self, reason: Failure | None) -> None:  # noqa: N802 - Twisted's name
         if reason is not None and reason.value is not None:

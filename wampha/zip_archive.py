@@ -39,7 +39,7 @@ _DAMAGED: Final = "the archive is damaged or was overwritten"
 
 
 class ArchiveError(Exception):
-    """An archive cannot be used. The message is written to follow the archive's file name."""
+    """A ZIP archive cannot be used. The message omits its subject: put the archive's file name in front of it."""
 
     def __init__(self, message: str, key: str = "archive") -> None:
         """`key` names the setting that the error is about."""
@@ -79,7 +79,7 @@ class _Version(NamedTuple):
 
 
 class _ListReader(io.FileIO):
-    """An archive file that refuses large reads, so that `zipfile` cannot load a huge file list."""
+    """An archive file whose reads raise ArchiveError above 4 MiB, so that `zipfile` cannot load a huge file list."""
 
     def read(self, size: int | None = -1, /) -> bytes:
         if size is not None and size > _LIST_BYTES_MAX:
@@ -158,7 +158,7 @@ class ZipArchive:
 
     @property
     def unreadable(self) -> str:
-        """A warning about the archive's encrypted or unsupported files, worded to follow the archive's name.
+        """A warning about the archive's encrypted or unsupported files. Put the archive's name in front of it.
 
         Use it only if `left_out` lists at least one such file.
         """
@@ -188,7 +188,10 @@ class ZipArchive:
 
 
 class Unpacked:
-    """A file from an archive, inflated into a temporary file for fast seeking. Garbage collection deletes that."""
+    """A file from an archive, inflated into a temporary file for fast seeking.
+
+    The temporary file is deleted once this object is garbage-collected and its readers are closed.
+    """
 
     def __init__(self, archive: ZipArchive, path: str) -> None:
         """Inflate the archived file into a temporary file. This blocks, and raises OSError, as on a full disk."""

@@ -156,7 +156,7 @@ class Component(ChildOwner):
         """Count an unexpected exit or a failed start. Give up a `run: one` component that keeps failing.
 
         After `TRIES` quick exits in a row, release its cluster-wide lock so that another node can run it, and request
-        the lock again after `RETRY_S`. A node that is alone keeps the lock.
+        the lock again after `RETRY_S`. The cluster's only member keeps the lock.
         """
         self._group.counters.add("component_ends")
         if self._wants_name and not self._singletons.serving:

@@ -20,7 +20,7 @@ class ApplyLag:
         self._since = 0.0
 
     def update(self, applied: int, safe: int) -> None:
-        """Record the delay of the sampled log entry once `safe` has reached it, or start to sample the next entry.
+        """Record the delay of the sampled log entry once `safe` has reached it. Then start a new sample.
 
         `applied` is this node's applied log index. `safe` is the index that all nodes with a lease have applied.
         """

@@ -20,7 +20,7 @@ class NodeLedger(Ledger, Protocol):
         """Return the ledger's part of the node's status."""
 
     def start(self) -> None:
-        """Start the ledger. It calls `LedgerEvents.serving_changed(True)` when this node may serve."""
+        """Start the ledger. It calls `LedgerEvents.serving_changed(True)` when this node may serve clients."""
 
     def transfer_leadership(self, done: Callable[[], None]) -> None:
         """Try to make another node the leader. A leader that shuts down calls this before `leave`.
@@ -29,7 +29,10 @@ class NodeLedger(Ledger, Protocol):
         """
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Stop serving for good, commit a `Leave` command, and call `done()` within two seconds (protocol rule 5)."""
+        """Stop serving clients for good, and remove this node from the cluster with a `Leave` command (rule 5).
+
+        Call `done()` when that command is applied, or else after two seconds.
+        """
 
     def stop(self) -> None:
         """Cancel all timers immediately. Also close the journal, if any, which may block for 3 s."""

@@ -1,8 +1,9 @@
 """Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-56, 63-67).
 
-A voter is *recovering* while it has no Raft state. Recovering voters create (*found*) a cluster: one of them, the
-*founder*, proposes it, and the others promise (*pledge*) to join it. Each may pledge once per Raft state. If all voters
-are recovering, as at the first start, they found the cluster immediately.
+A voter starts with empty Raft state, and is *recovering* until it may vote. Recovering voters create (*found*) a
+cluster: one of them, the *founder*, proposes it, and the others promise (*pledge*) to join it. Each may pledge only
+once, until it discards its Raft state again. If all voters are recovering, as at the first start, they found the
+cluster immediately.
 
 If a majority has lost its state, the old cluster can never commit again. That majority founds a new cluster after a
 grace period. The voters that remember the old cluster detect this too, and discard their state as if they had crashed.
@@ -84,10 +85,10 @@ class Bootstrap:
         self.settled = False  # all voters are in one cluster and have reported that to each other
 
     def tick(self, cluster: int | None, leaderless_s: float, now: float) -> None:
-        """Send this voter's `State` to the voters that need it, then create or abandon a cluster if that is due.
+        """Send this voter's `State` to the other voters, then create or abandon a cluster if that is due.
 
-        Call this once per ping period (protocol rule 50). `leaderless_s` is the time since this voter last heard from a
-        leader.
+        Call this once per ping period (protocol rule 50). It skips a voter once both have reported that they vote in
+        the same cluster. `leaderless_s` is the time since this voter last heard from a leader.
         """
         self._cluster, self.leader_at = cluster, max(self.leader_at, now - leaderless_s)
         if self.pledge is not None and self._storage.progress != self._disk_progress:
@@ -151,8 +152,9 @@ class Bootstrap:
     def on_found(self, voter: str, found: Found, cluster: int | None, now: float) -> None:
         """Answer a proposal for a new cluster: promise to join it, unless this voter has promised already (rule 52).
 
-        Only a voter without Raft state promises. Ignore a proposal that was meant for this voter's earlier Raft state,
-        that names its current `cluster`, or that `Storage.accepts` rejects, for example because its data is older.
+        Only a voter that started with empty Raft state and may not vote yet promises. Ignore a proposal that was meant
+        for this voter's earlier Raft state, that names its current `cluster`, or that `Storage.accepts` rejects, for
+        example because its data is older.
         """
         if not (self.recovering and self.pledge is None and found.life == self._life and found.cluster != cluster):
             return
@@ -199,7 +201,7 @@ class Bootstrap:
         self.recovering = False
 
     def voter_states(self, now: float) -> dict[str, State]:
-        """Return the current state of this voter, and of each voter that has reported one recently, by name."""
+        """Return the `State` frame of this voter, and of each voter that has sent one recently, by voter name."""
         return {**self._fresh_states(now), self._name: self._state(self._cluster, now)}
 
     def waiting_reason(self, now: float) -> str | None:
@@ -214,7 +216,7 @@ class Bootstrap:
             missing = ", ".join(sorted(set(self._voters) - set(free)))
             return (
                 f"waiting up to {LONG_WAIT_S:.0f} s for {missing}, which may have the newest stored data, because the "
-                f"disk of another voter is new or damaged; then the data of {_newest(free)} is used"
+                f"disk of a running voter is new or damaged; then the data of {_newest(free)} is used"
             )
         return None
 
@@ -223,7 +225,7 @@ class Bootstrap:
     def _may_propose(self, leaderless_s: float, now: float) -> bool:
         """Return True if this voter should propose a new cluster (protocol rules 51, 63).
 
-        It must have the newest stored data among the voters that have no Raft state and have not promised to join a
+        It must have the newest stored data among the voters that may not vote yet and have not promised to join a
         cluster. Those must be either all voters, or a majority that has waited the whole grace period for a leader and
         for the other voters.
         """
@@ -246,7 +248,8 @@ class Bootstrap:
         """Return True if the voters with these states may create a cluster without the missing voters (rule 63).
 
         They must be a majority. A voter with an empty or damaged disk counts only after `LONG_WAIT_S`, because a
-        missing voter may now have the only copy of the newest data. If none of them has any data, they need not wait.
+        missing voter may now have the only copy of the newest data. They need not wait if no voter is missing, or if
+        none of them has any data.
         """
         return self._is_majority(len(states)) and (
             len(states) == len(self._voters)
@@ -258,7 +261,7 @@ class Bootstrap:
     def _may_have_newer_data(self, state: State) -> bool:
         """Return True if the voter that sent `state` may have newer stored data than this voter.
 
-        It either reports newer data, or it stores data and is still in a cluster, so that its report is outdated.
+        It either reports newer data, or it stores data and still votes in a cluster, so its report may be outdated.
         """
         return state.position is not None and (not state.recovering or _position(state) > self._storage.offer.position)
 
@@ -273,7 +276,7 @@ class Bootstrap:
     def _is_stuck(self, leaderless_s: float, now: float) -> bool:
         """Return True if there was no leader for `LONG_WAIT_S`, although a majority was connected (protocol rule 67).
 
-        Time in a partition does not count, because the voters need a moment to elect a leader after it.
+        Time without links to a majority of the voters does not count, because an election after a partition needs time.
         """
         passed_s, self._ticked_at = min(now - self._ticked_at, FRESH_PINGS * self._timing.ping_s), now
         connected = self._is_majority(1 + len(self._received_states))
@@ -350,7 +353,7 @@ class Bootstrap:
         self._host.on_founded(self.pledge, held_until, data)
 
     def _learn_origin(self, origin: tuple[str, int, int]) -> None:
-        """Record which voter's stored data the cluster started with. Called if this voter has joined only later.
+        """Record which voter's stored data the cluster started with. Called if this voter joined it later.
 
         Log a warning if this voter's own stored data was newer than that data.
         """
@@ -391,7 +394,8 @@ class Bootstrap:
     def _state(self, cluster: int | None, now: float) -> State:
         """Build the `State` frame that this voter sends to the other voters.
 
-        It reports a promise to join a cluster, and that cluster's initial data, only once they are on disk (rule 64).
+        It reports a promise to join a cluster, and the receipt of that cluster's initial data, only once they are on
+        disk (rule 64). Without a working disk, it reports them at once.
         """
         storage = self._storage
         return State(

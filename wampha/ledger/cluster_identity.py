@@ -23,7 +23,7 @@ from wampha.logger import Logger
 from wampha.state.commands import Owner
 from wampha.state.machine import Machine
 
-SUPERSEDED: Final = "a new cluster has replaced this node's cluster"
+SUPERSEDED: Final = "this node left its cluster, which failed or was replaced by a new one"
 PREDECESSORS_MAX: Final = 20  # dead incarnations that `Up` lists; the leader removes older ones by rule 26
 
 
@@ -31,20 +31,29 @@ class ControlLinks(Protocol):
     """The links to the other nodes, as the ledger uses them."""
 
     def send_control(self, name: str, data: bytes, /) -> bool:
-        """Queue a frame for a peer, and never call the ledger synchronously. Return False if the peer has no link."""
+        """Queue a frame for a peer, and never call the ledger synchronously. Return False if it was not queued."""
 
     def identity_changed(self) -> None:
         """Close and reconnect every link, so that peers learn this node's new incarnation or Raft state id."""
 
 
 class IdentityEvents(Protocol):
-    """Notifications for the ledger. Each is called synchronously, while the change is still in progress."""
+    """Notifies the ledger of changes in this node's cluster membership, and of the log index that all nodes applied.
+
+    Each method is called synchronously, while the change is still in progress.
+    """
 
     def entered(self) -> None:
-        """Reset the ledger's per-cluster state, and announce the new tables. Called when this node enters a cluster."""
+        """Reset the ledger's per-cluster state, and notify the rest of this node that its tables were replaced.
+
+        Called when this node enters a cluster.
+        """
 
     def exited(self) -> None:
-        """Abandon pending proposals and leadership transfers. Called when this node leaves, before `fenced`."""
+        """Abandon pending proposals and leadership transfers.
+
+        Called before `fenced`, when this node discards its state of a cluster. A shutdown does not call it.
+        """
 
     def fenced(self, reason: str) -> None:
         """Stop serving, and notify the node that its incarnation (its identity as a cluster member) has ended.
@@ -57,7 +66,7 @@ class IdentityEvents(Protocol):
 
 
 class ClusterIdentity:
-    """This process's current cluster, incarnation and life id (the random id of its Raft state)."""
+    """This process's current cluster, and its random ids: as a member (incarnation), and of its Raft state (life)."""
 
     _log = Logger(namespace="wampha.ledger")
 
@@ -123,7 +132,8 @@ class ClusterIdentity:
     def on_other_cluster(self, reply: Reply) -> None:
         """Switch to the cluster whose leader sent `reply`, if that cluster has a quorum (protocol rule 55).
 
-        Do nothing while this node still hears a leader of its own cluster.
+        Do nothing while this node hears a leader of its own cluster, is shutting down, still serves as a standalone
+        node, or has promised to join a new cluster.
         """
         member, bootstrap, timing = self.member, self.bootstrap, self._context.timing
         if self.leaving or not reply.quorate or (member and member.engine.heard_leader(timing.election_max_s)):
@@ -162,7 +172,7 @@ class ClusterIdentity:
         self._links.identity_changed()
 
     def tick_journal(self) -> None:
-        """Do the periodic work of the journal on disk, if this node has one.
+        """Let the journal on disk, if this node has one, report disk faults and start or continue a rewrite.
 
         The journal records the cluster's tables only while this voter has the right to vote (protocol rule 62).
         """

@@ -18,7 +18,7 @@ _SLOW_START_S: Final = 15.0  # loading takes about a second for 50 MB
 
 class Writer(Protocol):
     def step(self, now: float, *, wait: bool) -> bool:
-        """Run the next file operation. With `wait`, block until one is due. Return False after the last one."""
+        """Run the next file operation. With `wait`, block until one is due. Return False once the writer is closed."""
 
 
 class DataDirectory:
@@ -37,7 +37,7 @@ class DataDirectory:
         """Create the directory if necessary, and lock it until `unlock` or the end of the process.
 
         Also start a timer that logs a warning unless `start` is called within 15 s, because the disk may hang. Raises
-        RuntimeError if the timer's thread cannot start.
+        OSError if another process has the lock, and RuntimeError if the timer's thread cannot start.
         """
         self._slow_start.start()
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -99,7 +99,7 @@ class DataDirectory:
                 self.sync(copy)
 
     def start(self, writer: Writer) -> None:
-        """Run the writer in a new thread, or raise RuntimeError."""
+        """Run the writer in a new thread. Raise RuntimeError if the thread cannot start."""
 
         def run() -> None:
             while writer.step(time.monotonic(), wait=True):
@@ -110,7 +110,7 @@ class DataDirectory:
         self._thread.start()
 
     def join(self, within_s: float) -> bool:
-        """Wait until the writer has ended. Return False on timeout."""
+        """Wait up to `within_s` seconds until the writer thread has ended. Return False on timeout."""
         assert self._thread is not None
         self._thread.join(within_s)
         return not self._thread.is_alive()

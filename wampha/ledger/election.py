@@ -45,7 +45,7 @@ class Election:
     def on_pre_vote(self, peer: str, request: PreVote) -> None:
         """Tell `peer` that this voter would vote for it, if this voter has no live leader and no newer log than `peer`.
 
-        Otherwise send no reply.
+        Otherwise send no reply. If both ask at once with equal logs, only the one whose name sorts last agrees.
         """
         engine = self._engine
         if peer not in self._voters or not engine.may_vote or engine.has_live_leader(self._timing.election_min_s):

@@ -1,7 +1,7 @@
 """Drive pysyncobj's Raft implementation, and work around its defects.
 
 The library is passive here: it has no thread, socket or clock of its own, and runs only when the engine calls it. Tests
-can switch off each of these repairs (README.md describes the defects D1 to D20):
+can switch off each of these workarounds, which the code calls repairs (README.md describes the defects D1 to D20):
 
     known        A follower does not truncate and re-append entries that it already has (D1, D2).
     next         An answer never lowers the leader's nextIndex needlessly, or raises it beyond the log (D1).
@@ -205,7 +205,7 @@ class Engine:
 
     @property
     def busy(self) -> bool:
-        """True if entries remain to be applied or sent, so that another tick is needed soon."""
+        """True if log entries can be applied or sent now, so that another tick is needed soon."""
         return (self.applied < self.committed and self.may_apply()) or self._leader.has_unsent
 
     def uncommitted(self) -> set[ResultCallback]:
@@ -216,7 +216,10 @@ class Engine:
         return self._replica.uncommitted() if self.has_live_leader(self._timing.election_max_s) else set()
 
     def propose(self, command: bytes, on_result: ResultCallback) -> None:
-        """Queue a command for the log. A later `tick` or `received` calls `on_result`, unless the result is lost."""
+        """Queue a command for the log. A later call of the engine passes the result or an error to `on_result`.
+
+        If the queue is full, `on_result` gets an error at once. If a message is lost, it may never be called.
+        """
         assert len(command) < COMMAND_BYTES_MAX, "a command must fit into one message"
         self._replica.append(COMMAND + command, on_result)
 
@@ -303,7 +306,7 @@ class Engine:
         return [name for name, peer in self._others.items() if self._leader.is_caught_up(peer)]
 
     def step_down(self) -> None:
-        """Give up leadership, because no majority has confirmed this leader for too long (protocol rule 17)."""
+        """Give up leadership, because no majority of the voters has answered this leader for too long (rule 17)."""
         self._install_clock()
         self._replica.become_follower()
         self._replica.election_deadline = self._now() + self.election_timeout()

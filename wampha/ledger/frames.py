@@ -145,9 +145,9 @@ class Ping(Frame, frozen=True, tag=2):
 
 
 class Reply(Frame, frozen=True, tag=3):
-    """The leader's response to a `Ping`. It grants a lease that ends `left` seconds after the ping was sent.
+    """The leader's response to a `Ping`. It lets the node serve clients until `left` seconds after the ping was sent.
 
-    If `left` is 0, it grants no lease (protocol rule 13).
+    That permission is the node's lease. If `left` is 0, the reply grants none (protocol rule 13).
     """
 
     cluster: Count
@@ -175,8 +175,7 @@ class Claim(Frame, frozen=True, tag=4):
 class State(Frame, frozen=True, tag=5):
     """A voter's report to the other voters, from which they decide whether to create a new cluster (protocol rule 50).
 
-    It says whether the sender has Raft state, which cluster it is in or has promised to join, and how new its stored
-    data is.
+    It says whether the sender may vote, which cluster it is in or has promised to join, and how new its stored data is.
     """
 
     life: Count

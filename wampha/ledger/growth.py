@@ -36,9 +36,9 @@ class Growth:
         self._node: Final = node
 
     def offer(self) -> StoredData:
-        """Return the node's current tables as the data for a new cluster, with the position that says how new they are.
+        """Return the node's current tables as the data for a new cluster, with their version (`Position`).
 
-        The position's generation is 0 if the node was never a voter in a cluster.
+        The version's cluster number (generation) is 0, unless the node's journal comes from a cluster's voter.
         """
         journal, index = self._local.journal, self._local.applied
         generation = journal.generation if journal else None

@@ -47,7 +47,8 @@ class IncarnationLock:
     def __init__(self, directory: Path, name: str) -> None:
         """Lock the file of node `name`. Raises StartError if the file cannot be opened.
 
-        If locking fails, `predecessors` is empty and `add` does nothing.
+        The file lists the member ids of the node's earlier processes. If locking fails, this logs a warning,
+        `predecessors` is empty, and `add` does nothing.
         """
         path = directory / f"{name}.incarnations"
         try:
@@ -105,7 +106,7 @@ class IncarnationLock:
         return True
 
     def _read(self) -> tuple[int, ...]:
-        """Return the last 20 recorded incarnations, oldest first, and keep only those in the file. Skip bad lines."""
+        """Return the last 20 recorded member ids, oldest first, and delete all other lines from the file."""
         length = self._file.seek(0, os.SEEK_END)
         self._file.seek(max(0, length - INCARNATIONS_KEPT * LINE_BYTES))
         lines = self._file.read(INCARNATIONS_KEPT * LINE_BYTES).split(b"\n")

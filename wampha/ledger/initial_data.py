@@ -42,7 +42,7 @@ class InitialDataSender:
         self._receivers: list[str] = []
 
     def stop(self) -> None:
-        """Do nothing when the last transfer ends, so that the snapshot remains for a voter that joins later."""
+        """Keep the snapshot for a voter that joins later, by doing nothing. Called when no transfer is running."""
 
     def send(self, receivers: Iterable[str], now: float) -> None:
         """Start or continue the transfers to `receivers`, and cancel all others."""
@@ -64,7 +64,10 @@ class InitialDataReceiver:
         self.pieces = 0  # the number of pieces added
 
     def add(self, piece: Piece, now_ms: int) -> StoredData | None:
-        """Add a piece if it is the next in order. Return the data after the last one. Raises UnreadableError."""
+        """Add a snapshot piece if it is the next in order. Return the data after the last piece, and otherwise None.
+
+        Raises UnreadableError if the snapshot cannot be decoded.
+        """
         if piece.number != self.pieces:
             return None
         if not piece.ends:

@@ -75,7 +75,7 @@ class Journal:
     def __init__(
         self, directory: DataDirectory, machine: Machine, wall_ms: Callable[[], int], voter: VoterRecord | None = None
     ) -> None:
-        """Create the directory if necessary, and load the journal into the empty `machine`. Raises StartError.
+        """Create and lock the directory, and load the journal into the empty `machine`. Raises StartError.
 
         A standalone node passes no `voter`, and appends to the existing file. With `voter`, the file stays unchanged
         until `restart` is called.
@@ -212,14 +212,14 @@ class Journal:
     # ---- writing
 
     def add(self, index: int, command: Command) -> None:
-        """Queue an applied command if it changes persistent tables. This never blocks or raises."""
+        """Queue an applied command for writing if it changes stored events or cookies. This never blocks or raises."""
         if type(command) in _PERSISTED:
             self.add_encoded(index, encode(command))
 
     def add_encoded(self, index: int, command: bytes) -> None:
-        """Queue an applied, encoded command for writing if it changes persistent tables.
+        """Queue an applied, encoded command for writing if it changes stored events or cookies.
 
-        If the queue is full, skip the command. A later rewrite of the whole file then saves its effect.
+        If the queue is full, skip this and all later commands, until a rewrite of the whole file saves their effect.
         """
         if command[_TAG_OFFSET] not in _PERSISTED_TAGS:
             return
@@ -297,7 +297,10 @@ class Journal:
             self._directory.unlock()
 
     def problems(self) -> Iterator[Problem]:
-        """Yield the disk faults for `wampha status`. Damage is reported until the node restarts."""
+        """Yield a problem for `wampha status` if the journal cannot be written, and one if it was damaged at startup.
+
+        The second one remains until the node restarts.
+        """
         if self.damage:
             yield Problem("journal_damaged", f"{self.damage}. Restart this node to clear this report")
         if self.failure:
@@ -326,7 +329,8 @@ class Journal:
         """Queue the next snapshot pieces for the new file. After the last, add newer commands and replace the old file.
 
         The more commands have arrived since the snapshot, the more pieces one call writes. Otherwise a rewrite might
-        never finish under load.
+        never finish under load. Abandon the rewrite after a write error, or if those commands exceed
+        `WAITING_BYTES_MAX`.
         """
         writer = self._writer
         if writer.failure or len(self._frames_since_snapshot) > WAITING_BYTES_MAX:

@@ -10,7 +10,8 @@ bytes):
     END       log index (8)          log index (8), generation (8)
     COMMAND   a command              log index (8), a command
 
-END closes the snapshot, and the commands follow it. A standalone node writes format 1, and a voter writes format 2.
+END closes the snapshot, and the commands follow it. A voter writes format 2. A standalone node writes format 1, unless
+it continues a voter's file.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class FrameReader:
     """
 
     def __init__(self, file: IO[bytes]) -> None:
-        """Start at the file's current offset."""
+        """Start reading at the file's current offset."""
         self._file: Final = file
         self.offset = file.tell()  # the end of the last frame before any unreadable bytes
         self.torn_bytes = 0  # the size of an incomplete last write

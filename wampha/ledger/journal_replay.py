@@ -33,7 +33,10 @@ class Replay:
         self.snapshot_ends = 0  # file offset of the end of the snapshot
 
     def load(self, frames: FrameReader) -> StoredData:
-        """Apply all readable frames, and return the data. Raises UnreadableError for unknown content before any damage.
+        """Apply all readable journal records (frames), and return the stored data.
+
+        Raises UnreadableError if a record has a correct checksum but cannot be decoded. After a damaged part of the
+        file, such records are skipped instead.
 
         If the file is damaged, all login cookies are dropped, because a lost record may be a logout.
         """

@@ -30,7 +30,7 @@ class JournalWriter:
     def __init__(
         self, directory: DataDirectory, file: IO[bytes] | None, snapshot_bytes: int, generation: int | None
     ) -> None:
-        """Start the writer thread, or raise RuntimeError.
+        """Start the writer thread. Raise RuntimeError if it cannot start.
 
         `file` is the open journal, positioned at its end, or None if the first write is a rewrite. `generation` is the
         number of the cluster whose data the existing file holds, or None for a standalone node's file (format 1).
@@ -93,7 +93,10 @@ class JournalWriter:
     # ---- in the writer thread
 
     def step(self, now: float, *, wait: bool) -> bool:
-        """Sync the journal if that is due, or else run the next queued operation. Return False after `close`."""
+        """Sync the journal to disk if that is due, or else run the next queued operation.
+
+        With `wait`, block until there is work. Return False once all operations queued before `close` have run.
+        """
         left_s = None if self._unsynced_since is None else self._unsynced_since + _SYNC_S - now
         if left_s is not None and left_s <= 0:
             self.syncing = True

@@ -20,7 +20,7 @@ from wampha.state.tables import Tables
 
 @dataclass
 class LeaseRecord:
-    """The leader's record of one node: when its lease ends, its applied log index, and its last ping (rule 14)."""
+    """The leader's record of one node: its applied log index, when its lease ends and when it last pinged (rule 14)."""
 
     end: float  # end of the lease, with a margin (factor K) so that it has expired on every clock
     applied: int
@@ -86,7 +86,7 @@ class LeaseBook:
         return min(now, self._echoed_by_majority)
 
     def _majority_of_echoes(self) -> float:
-        """Return the latest of this leader's timestamps that a majority of the voters has confirmed.
+        """Return the latest time such that a majority of the voters has sent back a leader's timestamp at least as new.
 
         The leader counts toward the majority. If it is the only voter, the result is infinity.
         """
@@ -96,13 +96,16 @@ class LeaseBook:
         return self.quorum_time(now) + self._timing.lease_s > now
 
     def must_step_down(self, now: float) -> bool:
-        """Return True if no majority has confirmed this leader for the longest lease time (protocol rule 17)."""
+        """Return True if no majority of the voters is known to have followed this leader for `lease_s` (rule 17)."""
         return now - max(self.quorum_time(now), self.since) > self._timing.lease_s
 
     # ---- leases
 
     def may_grant(self, now: float) -> bool:
-        """Return True if this leader may grant leases and announce what all nodes applied (protocol rules 12, 54)."""
+        """Return True if this leader may grant leases and announce the log index that all nodes have applied.
+
+        It must have applied its term's first command, and a previous cluster's leases must have expired (rules 12, 54).
+        """
         return self.start is not None and now >= self._held_until
 
     def own_lease_end(self, now: float) -> float:
@@ -120,7 +123,7 @@ class LeaseBook:
         record.out_of_contact = now - heard > self._timing.election_max_s
 
     def has_ample_lease(self, owner: Owner, now: float) -> bool:
-        """Return True if more than half of the incarnation's lease is left."""
+        """Return True if more than half of a normal lease (the right to serve clients) is left for the node `owner`."""
         record = self.records.get(owner)
         return record is not None and record.end - now > self._timing.granted_s / 2
 
@@ -218,8 +221,9 @@ class LeaseBook:
                 record.seen = min(now, record.seen + seconds)
 
     def mark_dying(self, own: Owner, tables: Tables, now: float, hung_up: Mapping[str, float]) -> list[Owner]:
-        """Return the incarnations to declare dead, and deny them leases for the rest of this term (protocol rule 26).
+        """Return the members to declare dead, and deny them leases for the rest of this term (protocol rule 26).
 
+        Those are the members without a lease that have restarted, or have been silent or disconnected for too long.
         `hung_up` maps each peer that has closed its link and not reconnected to the time at which it closed the link.
         """
         if self.start is None or now - self.since <= self._timing.stretched_lease_s:
@@ -244,7 +248,7 @@ class LeaseBook:
         return now - since >= self._timing.lease_s and not (record and self._was_partitioned(record, since))
 
     def _was_partitioned(self, record: LeaseRecord, since: float) -> bool:
-        """Return True if the node had already lost contact when its link closed, so that its process may still run.
+        """Return True if the node had lost contact with this leader before its link closed, so that it may still run.
 
         Such a node gets time to disconnect its clients (protocol rule 4). Until then, events are still forwarded to it.
         """

@@ -74,8 +74,8 @@ class LocalLedger:
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
         """Apply a command, and call `LedgerEvents.applied` and `outcome` before returning.
 
-        Changes of routes and registrations can be numerous, so they are reported in batches instead: by `flush`, or
-        together with the next change of another kind.
+        Changes of subscriptions and registrations can be numerous, so `LedgerEvents.applied` gets them later, in
+        batches: from `flush`, or with the next command of another kind. `outcome` is never delayed.
         """
         self.applied = self.safe = index = self.applied + 1
         result = self.machine.execute(index, command)
@@ -88,7 +88,7 @@ class LocalLedger:
         outcome(result)
 
     def add_route(self, add: AddRoute) -> int:
-        """Record that this node has a subscriber for a topic. Return the subscription id, or 0 if it no longer serves.
+        """Record that this node has a subscriber for a topic. Return the subscription id, or 0 if it is not serving.
 
         This is a faster form of `propose` that skips the check of the command's sequence number.
         """
@@ -115,7 +115,7 @@ class LocalLedger:
             self._report_timer = self._clock.call_later(0, self._on_report_timer)
 
     def flush(self) -> None:
-        """Report the batched changes of routes and registrations. Errors are logged, not raised.
+        """Pass the batched changes of subscriptions and registrations to `LedgerEvents.applied`. Only log its errors.
 
         If nothing else calls this method, a timer does so in the next event-loop iteration.
         """
@@ -146,7 +146,7 @@ class LocalLedger:
         done()
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Stop serving, apply `Leave`, and call `done()` before returning."""
+        """Stop serving, remove this node's sessions and other data from the tables, and call `done()` at once."""
         if self._serving:
             self._serving = False
             self.propose(Leave(self.owner), _assert_ok)

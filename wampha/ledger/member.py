@@ -65,7 +65,7 @@ class Proposals:
         return bool(self._open)
 
     def expire(self, now: float, engine: Engine | None) -> None:
-        """Give overdue proposals the outcome UNKNOWN, and remove settled ones.
+        """Give overdue proposals the outcome UNKNOWN, and stop tracking those that have an outcome.
 
         A proposal that is in a live leader's log gets a new deadline instead. It is only slow, and proposing it again
         would make the log slower still (protocol rule 32).
@@ -174,7 +174,7 @@ class RaftMember:
         self.sync_lease_book()
 
     def leaderless_s(self) -> float:
-        """Return the seconds since this node last led, heard a leader, or joined (protocol rules 51, 56)."""
+        """Return the seconds since this node last led, heard a leader, or entered this cluster (rules 51, 56)."""
         return self._now() - max(self._leader_at, self.engine.last_append_at)
 
     def propose(self, command: Command, settled: ResultCallback) -> None:
@@ -202,7 +202,10 @@ class RaftMember:
         return LeadershipTransfer(self._context, self._sender, self.engine, self._now())
 
     def sync_lease_book(self) -> None:
-        """Start recording leases if this node now leads, and drop them if it no longer does (protocol rule 12)."""
+        """Start a record of granted leases if this node now leads, and discard it if it no longer does (rule 12).
+
+        A new leader also proposes its `Lead` command here, until that is applied.
+        """
         engine, book = self.engine, self.book
         if not engine.is_leader:
             self.book = None
@@ -235,7 +238,7 @@ class RaftMember:
     # ---- leases and the barrier
 
     def supervise(self, own: Owner) -> bool:
-        """Renew the leader's own lease, or step down without a quorum. A follower does nothing (rules 16, 17, 20).
+        """Renew the leader's own lease, or step down if it has no quorum. A follower does nothing (rules 16, 17, 20).
 
         Also update `safe`, the log index that all lease holders have applied. Return True if it rose.
         """
@@ -340,7 +343,8 @@ class RaftMember:
     def on_reply(self, reply: Reply, owner: Owner) -> bool:
         """Extend this node's lease from the leader's reply to a ping (protocol rule 15).
 
-        Return True if it is the first reply that this node has accepted in the current term.
+        Ignore a reply for another term or member id. Return True if it is the first reply that this node has accepted
+        in the current term.
         """
         if reply.term != self.engine.term or reply.incarnation != owner.incarnation or self.book:
             return False

@@ -37,17 +37,24 @@ class MembershipProposals:
     _in_flight: set[tuple[type[Command], Owner]] = attrs.field(init=False, factory=set)
 
     def propose_up(self, owner: Owner, succeeds: Sequence[int], tables: Tables) -> None:
-        """Propose that `owner` joins, unless it is a member. A voter joins even before it may vote (rule 25)."""
+        """Propose that this node, `owner`, joins the cluster, unless it is a member or that proposal is pending.
+
+        `succeeds` lists its earlier member ids, which are dead. A voter joins even before it may vote (rule 25).
+        """
         if owner not in tables.up:
             self._propose_once(Up(owner, tuple(succeeds), self._address, self._version, self._reads), owner)
 
     def propose_down(self, owners: Iterable[Owner], term: int) -> None:
-        """Propose that these incarnations are dead. Only the leader of `term` calls this (protocol rule 26)."""
+        """Propose to declare these cluster members dead. Only the leader of `term` calls this (protocol rule 26)."""
         for owner in owners:
             self._propose_once(Down(owner, term), owner)
 
     def leave(self, owner: Owner, tables: Tables, done: Callable[[], None]) -> None:
-        """Propose a member's `Leave`, and call `done()` later: on its outcome, or after `leave_s` (protocol rule 5)."""
+        """Propose to remove this node, `owner`, from the cluster, and retry while the outcome is unknown (rule 5).
+
+        Call `done()` once the outcome is known, or after `leave_s`. If `owner` is not a member, propose nothing, and
+        call `done()` in the next event-loop iteration.
+        """
         self._on_left = done
         wait_s = self._leave_s if owner in tables.up else 0.0
         self._leave_timer = self._clock.call_later(wait_s, self._finish)

@@ -1,7 +1,7 @@
 """Exchange control frames with connected nodes: lease requests and replies, applied indexes and voter states.
 
-Frames with an unexpected life id or cluster are ignored (protocol rules 15, 40, 55). A node pings its leader to get a
-lease (rule 10). A node without a leader pings all voters to find a cluster.
+Raft messages from another cluster, or from a peer's earlier Raft state, are ignored (protocol rules 15, 40, 55). A node
+pings its leader to get a lease (rule 10). A node without a leader pings all voters to find a cluster.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ REPAIRS: Final = frozenset({"known", "next", "answer-term", "tail", "recovering"
 
 @dataclass(frozen=True)
 class Options:
-    """The enabled repairs of pysyncobj's defects, and the size limits of the log."""
+    """The enabled workarounds for pysyncobj's defects, and the size limits of the Raft log and of its messages."""
 
     repairs: frozenset[str] = REPAIRS
     log_entries_max: int = 50_000  # above this, the older half is dropped; a peer that needs it gets a snapshot

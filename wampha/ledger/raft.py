@@ -1,7 +1,7 @@
 """The ledger of a cluster node: a log replicated with Raft, plus leases (docs/development/protocol.md).
 
     RaftLedger                    timers, proposals, and notifications to `LedgerEvents`
-      Peers                       incoming frames, pings and claims
+      Peers                       incoming frames, pings, and announcements of the index that all nodes applied
       ClusterIdentity             the current cluster and incarnation
         Bootstrap                 founding a cluster
         RaftMember                Engine, Election, LeaseBook and Machine of one cluster
@@ -182,7 +182,7 @@ class RaftLedger:
         return sorted(name for name, each in states.items() if each.cluster is not None or (each.position or own) > own)
 
     def serving(self) -> bool:
-        """Return True if this node is a member, is not leaving, and holds a lease at this instant (protocol rule 1)."""
+        """Return True if this node may serve clients now: it is a member with a lease, and is not leaving (rule 1)."""
         identity = self._cluster_identity
         member = identity.member
         return (
@@ -194,7 +194,10 @@ class RaftLedger:
         )
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
-        """Propose a command. `outcome` is called once, never synchronously. UNKNOWN means that it was possibly lost."""
+        """Propose a command for the log. `outcome` is called once, never synchronously.
+
+        The outcome UNKNOWN means that the command may be lost, already applied, or applied later.
+        """
         settled = self._proposals.add(outcome, self._clock.now())
         member = self._cluster_identity.member
         if member is not None:
@@ -217,7 +220,7 @@ class RaftLedger:
         self._schedule_processing()
 
     def leave(self, done: Callable[[], None]) -> None:
-        """Stop serving, give up the lease, commit the `Leave` command, and then call `done()`.
+        """Stop serving, give up the lease, and propose `Leave`. Call `done()` when it is applied, or after `leave_s`.
 
         The order matters. Otherwise a stopping node could rejoin and get a new lease, and after its exit the other
         nodes would have to wait for that lease to expire (protocol rule 5).
@@ -406,9 +409,10 @@ class RaftLedger:
         self._settled = self._is_settled()
 
     def _is_settled(self) -> bool:
-        """Return True if this node is idle, and has no pending frames, proposals or leadership transfer.
+        """Return True if all serving nodes have applied this node's whole log, and this node has no pending work.
 
-        On a voter, all voters must also have told each other that they are in the same cluster.
+        It must be serving under a live leader, without pending frames, proposals or a leadership transfer. On a voter,
+        all voters must also have told each other that they are in the same cluster.
         """
         return (
             self._processing_call is None
@@ -542,7 +546,7 @@ class RaftLedger:
         The node then disconnects its clients, and rejoins under a new identity (incarnation).
         """
         if self._suspension.timed_out(awake_s, lambda: not (self.serving() or self._cluster_identity.leaving)):
-            self._cluster_identity.fence("this node had no contact with the cluster for too long")
+            self._cluster_identity.fence("this node had no contact with the cluster, or lagged behind it, for too long")
 
     def on_safe_advanced(self) -> None:
         self._settled = False

@@ -67,7 +67,7 @@ class Replica:
         self._lib._SyncObj__raftLeader = None
 
     def lose_leader(self) -> None:
-        """Forget the leader. Commands forwarded to it but not yet confirmed get the outcome UNKNOWN (defect D7)."""
+        """Forget the leader. Forwarded commands that it has not answered get the outcome UNKNOWN (defect D7)."""
         self._lib._SyncObj__onLeaderChanged()
         self._lib._SyncObj__raftLeader = None
 
@@ -159,7 +159,7 @@ class Replica:
         return bool(lib._SyncObj__raftMatchIndex[peer] == end == lib._SyncObj__raftNextIndex[peer] - 1)
 
     def receivers(self) -> list[Peer]:
-        """Return the peers that get AppendEntries messages, in the order that the library uses."""
+        """Return the connected voters and observers, in the order in which pysyncobj sends them AppendEntries."""
         lib = self._lib
         connected = lib._SyncObj__connectedNodes
         return [peer for peer in lib._SyncObj__otherNodes | lib._SyncObj__readonlyNodes if peer in connected]

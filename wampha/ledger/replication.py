@@ -203,7 +203,7 @@ class Follower:
             self._answer_override = None
 
     def answer_heartbeat(self, leader: str, heartbeat: Append) -> None:
-        """Restart the election timer, and tell `leader` that this node has its whole log.
+        """Restart the election timer, and tell `leader` that this node has the leader's whole log.
 
         The caller must have checked that the heartbeat matches this node's leader, term and log.
         """

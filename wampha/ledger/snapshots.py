@@ -116,7 +116,10 @@ class SnapshotSender:
             progress.taken, progress.progressed_at = count, now
 
     def needed(self) -> int | None:
-        """Return the first log index that receivers need after their snapshots, or None if no transfer is running."""
+        """Return the log index at which the oldest snapshot being sent ends, or None if none is being sent.
+
+        The log must keep its entries from that index on, because the receiver needs them next.
+        """
         return min((progress.snapshot.index for progress in self._to.values()), default=None)
 
     def on_link_lost(self, name: str) -> None:

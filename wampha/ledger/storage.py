@@ -51,7 +51,7 @@ class Storage:
 
     @property
     def position(self) -> Position | None:
-        """The position of this voter's stored data; a greater one is newer. None without a journal or data."""
+        """The version of this voter's stored data; a greater one is newer. None if it has neither journal nor data."""
         return self.offer.position if self.journal or self.offer.position > NO_DATA else None
 
     @property
@@ -100,7 +100,7 @@ class Storage:
         return self.offer
 
     def on_entered(self) -> None:
-        """Forget that this voter was a standalone node. Called when it has entered a cluster.
+        """Forget that this voter was a standalone node, if it was one. Called when it has entered a cluster.
 
         Without a journal, also drop the data that it kept for starting a cluster.
         """
@@ -156,7 +156,7 @@ class Storage:
             self.offer = StoredData(tables=tables, position=position, last_index=position.log_index, time_ms=now_ms)
 
     def status(self) -> dict[str, Any] | None:
-        """Return the journal's path, position and faults for status reports, or None without a journal."""
+        """Return the journal's path, data version (position) and faults for the status, or None without a journal."""
         journal = self.journal
         if journal is None:
             return None

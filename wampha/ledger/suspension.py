@@ -23,11 +23,14 @@ class Suspension:
         self._lasted_s = None
 
     def start(self, *, extra_s: float) -> None:
-        """Start the timer before the node's first lease, with a timeout that is `extra_s` seconds longer than usual."""
+        """Start the timer before the node's first lease, with a timeout that is `extra_s` seconds longer than usual.
+
+        The timer limits how long the node may keep its clients without a lease.
+        """
         self._lasted_s = -extra_s
 
     def on_serving(self, *, leading: bool) -> None:
-        """Restart the timer, because the node holds a lease now.
+        """Restart the timer that measures the time without a lease, because the node holds one now.
 
         The timer starts below zero, so that the timeout counts from the time at which the longest possible lease would
         end.
@@ -36,7 +39,7 @@ class Suspension:
         self._lasted_s = lease_s - self._timing.lease_s
 
     def timed_out(self, awake_s: float, suspended: Callable[[], bool]) -> bool:
-        """Add `awake_s` to the timer if the node is suspended. Return True if the suspension has lasted too long.
+        """Add `awake_s` to the timer if the node has no lease (is suspended). Return True above `Timing.suspended_s`.
 
         Call this on every tick. `awake_s` excludes time in which the process was paused, because it could not ask for a
         lease then. If the cluster has declared the node dead meanwhile, the leader reports that.

@@ -1,4 +1,4 @@
-"""All timeouts of the cluster protocol, derived from the election timeout (protocol section 2)."""
+"""All timeouts of the cluster protocol. Some are derived from the election timeout (protocol section 2)."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Timing:
 
     @classmethod
     def of(cls, election_timeout_s: float = 0.5) -> Timing:
-        """Derive all durations from the shortest election timeout (at least 0.35 s, to exceed three heartbeats)."""
+        """Build the timing for this shortest election timeout (at least 0.35 s, to exceed three heartbeats)."""
         longest = 2 * election_timeout_s
         lease = longest + 0.5
         return cls(
@@ -64,9 +64,9 @@ class Timing:
 
     @cached_property
     def horizon_s(self) -> float:
-        """The longest time that any lease lasts after a majority last confirmed the leader (H in protocol rule 13).
+        """The longest time that a lease lasts after a majority was last known to follow the leader (H in rule 13).
 
-        The confirmation is normally at most one ping old, so this limit does not shorten a lease. Earlier releases use
+        That knowledge is normally at most one ping old, so this limit does not shorten a lease. Earlier releases use
         the longer `lease_s` instead.
         """
         return min(self.lease_s, self.granted_s + self.ping_s)

@@ -18,8 +18,8 @@ class RecoveryRequest:
 class VoterRecoveries:
     """The recovery requests that a leader has received in its term. A voter may vote again on two conditions.
 
-    First, a majority without that voter has confirmed the leader since the request. A vote that the voter cast before
-    it lost its state can then no longer elect another leader.
+    First, a majority without that voter has shown since the request that it still follows the leader. A vote that the
+    voter cast before it lost its state can then no longer elect another leader.
 
     Second, the voter has applied everything that the leader's log held at the request. It then cannot help to overturn
     an entry that it helped to commit earlier.
@@ -31,10 +31,10 @@ class VoterRecoveries:
     def on_request(
         self, voter: str, life: int, applied: int, *, last_index: int, quorum_time: float, now: float
     ) -> int | None:
-        """Handle a restarted voter's request to vote. Return `life`, its Raft state's id, if it may, or else None.
+        """Decide whether a restarted voter may vote again. Return `life`, its Raft state's id, if so, or else None.
 
         `applied` is the voter's applied index, and `last_index` is the end of the leader's log. `quorum_time` is when a
-        majority last confirmed the leader, not counting voters that may not vote yet.
+        majority was last known to follow the leader, not counting voters that may not vote yet.
         """
         request = self._requests.get(voter)
         if request is None or request.life != life:

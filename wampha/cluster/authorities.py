@@ -41,7 +41,10 @@ class Admission:
 
     @classmethod
     def of(cls, settings: Any) -> Admission:
-        """Build the check from a node's `Settings`. With `cluster.secret` or without TLS, it rejects nothing."""
+        """Build the check that rejects clients' certificates on links between nodes, from a node's `Settings`.
+
+        With `cluster.secret` or without `cluster.tls`, it rejects nothing.
+        """
         cluster = settings.cluster
         if cluster is None or cluster.tls is None or all(cluster.secrets):
             return cls()
@@ -52,13 +55,13 @@ class Admission:
     def is_client(self, certificate: x509.Certificate, names: Collection[str]) -> bool:
         """Return True if the certificate is a client's, so that its holder must not join the cluster as a node.
 
-        That is the case if a client CA signed it, and none of its DNS `names` is a voter's name.
+        That is the case if the client CA from `wampha certs` signed it, and none of its DNS `names` is a voter's name.
         """
         return self.voters.isdisjoint(map(canonical_host, names)) and _signed([certificate], self.client_cas)
 
 
 def warning(settings: Any) -> str | None:
-    """Return a warning if these settings let a client's or server's certificate join the cluster, or else None."""
+    """Return a warning if a client or server might join the cluster as a node with its certificate, or else None."""
     cluster = settings.cluster
     if all(cluster.secrets):
         return None

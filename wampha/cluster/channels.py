@@ -137,7 +137,7 @@ class DataReceiver(Protocol):
 
 class StreamEvents(Protocol):
     def on_chunk_end(self) -> None:
-        """Flush the output that the messages of one read from a link caused."""
+        """Send the output for clients and other nodes that the messages of one socket read from a peer have caused."""
 
     def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
         """Report lost messages and start sending. Called when the peer's `Resume`, a data link's first frame, arrives.
@@ -146,7 +146,7 @@ class StreamEvents(Protocol):
         """
 
     def on_missing(self, peer: Owner, loss: Loss) -> None:
-        """Report that messages from `peer` were lost."""
+        """Count and log that messages from `peer` were lost, and notify the rest of this node."""
 
 
 class DataCarrier:
@@ -191,7 +191,10 @@ class DataCarrier:
         return encode_frame(ack) if ack is not None else b""
 
     def keep_alive(self) -> None:
-        """Queue an acknowledgement, so that the peer can free the messages kept for resending, or else a keep-alive."""
+        """Queue an acknowledgement if new messages have arrived, and otherwise a keep-alive.
+
+        The acknowledgement lets the peer free the messages kept for resending. Do nothing while a frame is partly sent.
+        """
         if not self._stream.offset and not self._extra:
             self._extra = self._ack() or KEEP_ALIVE
 

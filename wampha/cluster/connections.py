@@ -136,7 +136,10 @@ class Connections:
         return self._encryption.wrap(factory, dials=dials)
 
     def new_link(self, expects: str = "", channel: Channel | None = None) -> Link | None:
-        """Create the link for a new connection, or return None while closing. Pass no arguments for an accepted one."""
+        """Create the link for a new connection to another node, or return None after `close`.
+
+        For a dialled connection, pass the peer's name (`expects`) and the channel. For an accepted one, pass nothing.
+        """
         if self.closing:
             return None
         handshake = Handshake(

@@ -23,7 +23,10 @@ class Flusher(Protocol):
 
 
 class _Peer:
-    """A peer's current control link. It buffers received frames until the peer's data link is up too."""
+    """A peer's current control link. It buffers received frames until the peer's data link is up too.
+
+    Above `_EARLY_MAX` buffered frames, it resets the link.
+    """
 
     def __init__(self, name: str, link: Link) -> None:
         self.link: Final = link

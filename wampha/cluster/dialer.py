@@ -136,8 +136,8 @@ class Contacts:
 
     After a node restarts at a new address, DNS may cache the old address, or a negative answer, for up to 30 s. So a
     node that waits to be dialled sends a dial request: it connects to the peer, which refuses the connection and dials
-    the source address. This needs certificates. A dialer sends its proof of the secret first, and an unauthenticated
-    peer must not be able to request that proof.
+    the source address. This needs certificates, because a dialer sends its proof of the secret first. An
+    unauthenticated peer must not be able to request that proof.
 
     Without certificates the peer only refuses the request. That still reveals settings that differ, such as a voter
     list in which this node is missing, so that the peer would never dial.
@@ -164,7 +164,7 @@ class Contacts:
         self._last_addresses = LastAddresses(self._connections, self._clock)
 
     def peers(self) -> KeysView[str]:
-        """Return the names of all voters and other members."""
+        """Return the names of all voters, possibly including this node, and of the observers with a known address."""
         return self._addresses.keys()
 
     def on_linked(self, name: str, ip_address: str) -> None:
@@ -173,7 +173,7 @@ class Contacts:
             self._last_addresses.remember(self._addresses[name], ip_address)
 
     def describe_missing(self, name: str) -> str:
-        """Return a message for the operator about a peer without a link."""
+        """Tell the operator why the peer `name` has no link: return the last dial error, or that the peer must dial."""
         own = self._membership
         if not own.dials(own.name, name):
             return f"has no link to {name}, which must connect to this node at {own.address}"

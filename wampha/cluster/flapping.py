@@ -54,7 +54,7 @@ class Flapping:
                 del self._series[key]
 
     def fault(self, name: str) -> str | None:
-        """Return a message for the operator if a link to this peer keeps breaking and reconnecting, or else None."""
+        """Return a message for the operator if a link to this peer broke and reconnected 3 times in a row, or None."""
         for channel in Channel:
             series = self._series.get((name, channel))
             if series is not None and series.breaks >= _BREAKS:

@@ -1,17 +1,17 @@
-"""Checks versions, cluster settings and membership when two nodes connect, before they exchange anything else.
+"""Checks versions, cluster settings and credentials when two nodes connect, before they exchange anything else.
 
     dialer                                     acceptor
     Hello: own name, wanted peer, channel  ->  checks the hello
     checks the hello                       <-  Hello: own name
-    Proof(dialer)                          ->  verifies that the dialer is a member
-    verifies that the acceptor is a member <-  Proof(acceptor)
+    Proof(dialer)                          ->  checks the dialer's proof
+    checks the acceptor's proof            <-  Proof(acceptor)
 
 A proof is an HMAC-SHA256 over the exact bytes of both hellos, keyed with the cluster secret. A nonce in each hello
 prevents replay, and a prefix for each role prevents reflection. A node that finds a problem sends `Refused` and closes
 the connection. Its text is fixed, so it reveals nothing to an unauthenticated peer.
 
-While the secret is rotated, a node has several. The dialer proves all of them, and the acceptor answers with the first
-of its own that fits. Earlier releases read only the dialer's first proof.
+While the secret is rotated, a node has several. The dialer sends a proof for each, and the acceptor answers with a
+proof for the first of its own that fits. Earlier releases read only the dialer's first proof.
 
 The proof authenticates the peer, but does not protect later traffic. That needs TLS (`encryption.py`) or a trusted
 network. With TLS, the peer's certificate must contain the node name in its hello.
@@ -182,7 +182,7 @@ def is_certified(name: str, dns_names: Collection[str]) -> bool:
 
 @dataclass(kw_only=True)
 class Membership:
-    """A node's cluster settings for the handshake. A reload replaces `secrets`; the others never change."""
+    """This node's name and cluster settings, for handshakes with other nodes. A reload changes only `secrets`."""
 
     cluster: str
     name: str

@@ -105,7 +105,7 @@ _IS_CLOSED: Final = State.CLOSED
 
 
 class LinkEvents(typing.Protocol):
-    """The receiver of a link's events. While it flushes, a link calls none of these methods except `on_broken`."""
+    """Handles the opening, failure and closing of links. During `Link.flush`, only `on_broken` may be called."""
 
     def admit(self, link: Link) -> None:
         """Decide whether an authenticated peer may connect, and raise HandshakeRefused if not.
@@ -131,7 +131,7 @@ class LinkEvents(typing.Protocol):
 
 @implementer(IHandshakeListener)
 class Link(Protocol):
-    """A connection to a peer. After the handshake it carries frames in order. It delivers nothing once closed."""
+    """A connection to another node. After the handshake it carries frames in order. It delivers nothing once closed."""
 
     transport: Any  # mypy cannot check Twisted's interfaces
     _log = Logger(namespace="wampha.cluster")
@@ -167,7 +167,7 @@ class Link(Protocol):
 
     @property
     def channel(self) -> Channel:
-        """The link's channel. An accepted link knows it only after the peer's hello."""
+        """The link's channel: control or data. On an accepted link, read it only after the peer's hello has arrived."""
         channel = self.handshake.channel
         assert channel is not None, "no hello was accepted yet"
         return channel

@@ -218,7 +218,10 @@ class Links:
     # ---- sending
 
     def send_control(self, name: str, data: bytes) -> bool:
-        """Queue a frame for the peer's ledger. Return False if the link is down or full, or the frame too large."""
+        """Queue a frame for the peer's ledger. Return False if the link is down or the frame is too large.
+
+        If the link's queue exceeds its limit, reset the link and also return False.
+        """
         return self._control.send(name, data)
 
     def flush(self) -> None:
@@ -249,15 +252,19 @@ class Links:
         return sorted(self._up)
 
     def refusal(self) -> str | None:
-        """Describe a recent refusal between this node and a disconnected voter, such as `is refused by n1: ...`."""
+        """Describe a handshake with a disconnected voter that either side refused in the last 20 s, or return None.
+
+        An example is `is refused by n1: ...`.
+        """
         down = sorted(self._membership.voters - {self._membership.name, *self._up})
         return next(filter(None, map(self._refusals.recent_refusal, down)), None)
 
     def status(self) -> dict[str, dict[str, Any]]:
         """Return the link status of each voter, member and connected peer, by name.
 
-        For a peer that is down, `refusal` describes a recent refusal in either direction. `fault` describes a link
-        that is missing, or that is up but flapping or stalled. `round_trip_s` is the shortest round-trip time.
+        For a peer that is down, `refusal` describes a handshake that either side has recently refused. `fault`
+        describes a link that is missing, keeps breaking, or delivers no messages. `round_trip_s` is the shortest
+        round-trip time.
         """
         queued = self._streams.queued_bytes()
         behind = {owner.name for owner in self.behind}
@@ -281,14 +288,15 @@ class Links:
         return self._round_trips
 
     def owner_up(self, owner: Owner) -> None:
-        """Queue messages for a new cluster member from now on, even before its first link is up."""
+        """Queue messages for a new cluster member from now on. Drop them if its link is not up within `WAIT_MAX_S`."""
         self._streams.set_incarnation(self._identity()[1])
         self._streams.expect(owner)
 
     def replace_members(self, up: Collection[Owner]) -> None:
         """Set the other cluster members to `up`, after this node has installed a snapshot of the tables.
 
-        Former members that are missing from `up` are treated as dead, and their queued messages are discarded.
+        Former members that are missing from `up` are treated as dead. Their queued messages are discarded once their
+        data link is closed.
         """
         self._streams.set_incarnation(self._identity()[1])
         self._streams.replace_members(up)
@@ -306,8 +314,9 @@ class Links:
     def admit(self, link: Link) -> None:
         """Raise HandshakeRefused if the new link's peer must not replace a connected peer with the same node name.
 
-        The new peer is refused if the cluster has declared it dead, or if it is a second process while the first still
-        responds. Otherwise the two would keep replacing each other, and messages for both would be lost.
+        This applies only while a peer with that name but another identity is connected. The new peer is then refused if
+        the cluster has declared it dead, or if it is a second process while the first still responds. Otherwise the two
+        would keep replacing each other, and messages for both would be lost.
         """
         hello = link.handshake.peer
         assert hello is not None, "the handshake is complete"
@@ -407,7 +416,7 @@ class Links:
             self._node.on_down(name, hung_up)
 
     def on_refused(self, link: Link, error: LinkRefused) -> None:
-        """Count and log a failed handshake. A dial request is no failure: it only makes this node dial the peer."""
+        """Count and log a failed handshake. If the peer connected only to ask to be dialled, dial it instead."""
         own, dialled = self._membership, link.handshake.expects
         if isinstance(error, DialRequested):
             self._contacts.on_dial_request(error.name, link.host)
@@ -453,9 +462,9 @@ class Links:
         self.flush()
 
     def on_ledger_tick(self) -> None:
-        """Run the links' 0.5 s timer work early if it is due within 0.1 s, then flush. Called after each ledger tick.
+        """Run the links' keep-alives and timeout checks early if they are due within 0.1 s, then write queued data.
 
-        This saves an idle process a separate wake-up for the links' timer.
+        Called after each ledger tick. This saves an idle process a separate wake-up for the links' timer.
         """
         if self._tick_at - self._clock.now() < _EARLY_S:
             self._tick()

@@ -1,8 +1,8 @@
 """Measures whether the messages to a peer get through, by its acknowledgements and not by the connection's state.
 
-A slow connection that stays open loses nothing, however long it takes. Only a connection that breaks can be *futile*:
-it delivered little or none of its backlog, and the backlog is no smaller now. A path that drops large packets causes a
-series of futile connections. Each may still deliver a few small frames, before TCP combines the others.
+A connection that stays open never counts as failed here, however slow it is. Only a connection that breaks can be
+*futile*: it delivered little or none of its backlog, and the backlog is no smaller now. A path that drops large packets
+causes a series of futile connections. Each may still deliver a few small frames, before TCP combines the others.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Progress:
 
     @property
     def waited_s(self) -> float:
-        """The time for which messages have waited while the peer acknowledged none of them."""
+        """The seconds for which messages have been pending while the peer acknowledged none of them, or 0."""
         return self._now_s - self._acked_at if self._acked == self._stream.acked else 0.0
 
     def tick(self) -> None:

@@ -50,7 +50,7 @@ class RefusalLog:
         return self._errors.get(name)
 
     def clear_errors(self, name: str, host: str) -> None:
-        """Forget a peer's last error and refusal. Call this when the peer has connected."""
+        """Forget the last dial error and refused handshake of a peer. Call this when the peer has connected."""
         self._errors.pop(name, None)
         self._refusals.pop(name, None)
         self._refusals.pop(host, None)
@@ -63,7 +63,7 @@ class RefusalLog:
             del self._refusals[next(iter(self._refusals))]
 
     def recent_refusal(self, name: str) -> str | None:
-        """Return the refusal that was recorded for this peer in the last 20 s, if any."""
+        """Return why either side refused a handshake with this peer, if that happened in the last 20 s, or None."""
         refused = self._refusals.get(name)
         return refused.message if refused else None
 

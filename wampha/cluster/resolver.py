@@ -41,7 +41,10 @@ class _RejectedLookup:
 
 @implementer(IHostnameResolver)
 class Lookups:
-    """A resolver that returns no addresses if the wrapped one is too slow, or has too many lookups for a name."""
+    """A DNS resolver that returns no addresses if the wrapped one is too slow, or is still busy with the same name.
+
+    The limits are `LOOKUP_TIMEOUT_S`, and `LOOKUPS_MAX` concurrent lookups per name.
+    """
 
     def __init__(self, resolver: Any, *, reactor: Any, counters: Counters) -> None:
         self._resolver: Final = resolver

@@ -75,7 +75,10 @@ class Stream:
     """
 
     def __init__(self, *, peer: Owner, new_id: Callable[[], int], frame_bytes_max: int, ring_bytes_max: int) -> None:
-        """`new_id` returns a unique positive number. `ring_bytes_max` limits the sent data kept for resending."""
+        """`new_id` returns a unique positive number. `ring_bytes_max` limits the sent data kept for resending.
+
+        Above that limit, the oldest data is dropped, and is lost if the connection breaks before it arrives.
+        """
         self.peer: Final = peer
         self._target: Final = peer.incarnation
         self.state = State.DOWN
@@ -253,8 +256,8 @@ class Stream:
     def resume(self, resume: Resume) -> tuple[Loss | None, Loss | None]:
         """Handle the peer's `Resume`, and start sending. Return the outgoing and the incoming loss, or None for each.
 
-        `Loss(0)` means that a node gave up the stream while no message was in flight. Raise FrameError if the peer
-        resumes twice, or acknowledges a message that was never sent.
+        `Loss(0)` means that a node stopped waiting for a reconnect, but no message was lost. Raise FrameError if the
+        peer resumes twice, or acknowledges a message that was never sent.
         """
         if self.state is not State.CONNECTING:
             raise FrameError("the peer sent a second Resume frame")

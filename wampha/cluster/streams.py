@@ -1,7 +1,8 @@
 """Manages a node's data streams: forwards messages, detects slow peers, and reports lost messages.
 
-A stream starts when the ledger lists the peer, or with the first link. Without a link it waits for `WAIT_MAX_S`. Then
-it drops its messages, and the calls that use it fail. It ends when either incarnation ends (protocol rule 29).
+A stream starts when the peer becomes a cluster member, or with the first link. Without a link it waits for
+`WAIT_MAX_S`. Then it drops its messages, and the calls that use it fail. It ends when either incarnation ends (protocol
+rule 29).
 
 A link only counts as restored when the peer acknowledges data. If it reconnects but keeps breaking before it has
 delivered its backlog, the stream drops its messages after `WAIT_MAX_S` too (`progress.py`).
@@ -43,7 +44,7 @@ GONE_MAX: Final = 200  # abandoned streams whose numbers are kept; the ledger re
 class Gap:
     """A loss of messages between two live nodes. `frames` is their number, or None if it is unknown.
 
-    The receiver knows the exact number. The sender counts all unacknowledged messages, which may be too many.
+    The receiver's number is exact. The sender counts all unacknowledged messages, which may be too many.
     """
 
     source: str
@@ -61,7 +62,7 @@ class MessageReceiver(DataReceiver, Protocol):
         """Flush the output for clients, after the `on_data` calls for one read from a link."""
 
     def on_gap(self, gap: Gap) -> None:
-        """Report that messages between two live nodes were lost."""
+        """Notify this node's router that messages to or from another live node were lost."""
 
     def on_owner_lost(self, owner: Owner) -> None:
         """Fail the calls and requests that are pending between this node and the peer `owner`.
@@ -139,8 +140,8 @@ class Streams:
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
         """Queue a message for the peer `owner`. Return False if the peer is unreachable or the message cannot be sent.
 
-        While the data link is down, the message stays queued for up to `WAIT_MAX_S`. Events are only encoded in
-        `flush`, so an event that is too large or cannot be encoded returns True, and is dropped later.
+        While the data link is down, the message stays queued for up to `WAIT_MAX_S`, and is then dropped. Events are
+        only encoded in `flush`, so an event that is too large or cannot be encoded returns True, and is dropped later.
         """
         stream = self._streams.get(owner)
         if stream is None or stream.state is _BROKEN:
@@ -183,7 +184,7 @@ class Streams:
             self._clock.call_later(0, self._report_given_up, entry, Loss(None), "there is no link to that node")
 
     def _on_high_water(self, stream: Stream) -> None:
-        """Mark a peer with a long send queue as slow. Above the queue's limit, discard it and reset the link."""
+        """Mark a peer with a long send queue as slow. Above the queue's limit, discard the queue and reset the link."""
         bytes_max = self._limits.link_queue_bytes_max
         if stream.queued_bytes <= bytes_max or stream.unsent_bytes() <= bytes_max:  # resent data has its own limit
             self.behind[stream.peer] = None
@@ -278,7 +279,7 @@ class Streams:
     # ---- connections
 
     def expect(self, peer: Owner) -> None:
-        """Create a stream for the cluster member `peer`, so that messages are queued until its first link is up."""
+        """Create a stream for the cluster member `peer`. Without a link, it queues messages for up to `WAIT_MAX_S`."""
         self._entry(peer).member = True
 
     def _entry(self, peer: Owner) -> _Entry:
@@ -473,7 +474,8 @@ class Streams:
     def replace_members(self, up: Collection[Owner]) -> None:
         """Set the other cluster members to `up`, after this node has installed a snapshot of the tables.
 
-        Former members that are missing from `up` are treated as dead, and their queued messages are discarded.
+        Former members that are missing from `up` are treated as dead. Their queued messages are discarded once their
+        data link is closed.
         """
         for owner, entry in tuple(self._entries.items()):
             if entry.member and owner not in up:

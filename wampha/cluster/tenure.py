@@ -49,7 +49,8 @@ class TenureTracker:
     def sample(self, cluster_id: int | None) -> Tenure | None:
         """Record that this node now holds a lease of the cluster `cluster_id`, or no lease if that is None.
 
-        Return the period in which it has held leases of its latest cluster, or None if it had none for five minutes.
+        Return the period in which it has held leases of its latest cluster, or None if it has held none in the last
+        five minutes.
         """
         now = self._clock.now()
         if cluster_id is not None:

@@ -1,4 +1,4 @@
-"""Holds the state that the rules of all tables share while they apply commands."""
+"""Holds the state that the command handlers of all replicated tables share."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _OK: Final = Outcome.OK
 
 
 class RowRules(Protocol):
-    """The rules for one replicated table: how commands change it, and which rows are removed when a node dies."""
+    """The handlers that apply one replicated table's commands, and remove a node's data when that node is gone."""
 
     @property
     def handlers(self) -> Mapping[type[Command], Handler]:
         """The function that applies each command type of this table."""
 
     def remove_node(self, owner: Owner) -> None:
-        """Remove all rows of the dead node `owner` in one step, however many there are (protocol rule 28)."""
+        """Remove all data of the node `owner`, which died or left, from this table in one step (protocol rule 28)."""
 
 
 class ApplyContext:
@@ -63,8 +63,8 @@ class ApplyContext:
     def reports(self, owner: Owner, realm: str) -> bool:
         """Return True if a change to a subscription or callee of the node `owner` must be added to `changes`.
 
-        It must if `owner` is this node, or if a client in `realm` subscribes to the meta events for such changes.
-        Otherwise only count the change in `unreported`.
+        It must if `owner` is this node, if a client in `realm` subscribes to the meta events for such changes, or if
+        `Machine.report_for` was never called. Otherwise only count the change in `unreported`.
         """
         if self.local_name in (None, owner.name) or realm in self.tables.watched:
             return True

@@ -1,7 +1,7 @@
 """Applies the commands for login cookies.
 
-A cookie belongs to the first identity that logs in with it, and stays invalid after a logout. So a late, repeated or
-reordered command, which can follow a leader change, never logs a user back in.
+A cookie belongs to the first identity that logs in with it, and stays in the table as invalid after a logout. So a
+late, repeated or reordered command, which can follow a leader change, does not log a user back in.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class CookieRules:
         return Outcome.OK
 
     def _forget(self, index: int, command: ForgetCookie) -> Outcome:
-        """Mark the cookie as logged out. It stays in the table until it expires, to block a late `RememberCookie`."""
+        """Mark the cookie as logged out. It stays until it expires or is evicted, to block a late `RememberCookie`."""
         context, cookies = self._apply_context, self._apply_context.tables.cookies
         if command.owner not in context.tables.up:
             return context.dead()

@@ -32,7 +32,7 @@ FORCED: Final = "wampha.revoked.by_force_reregister"  # must be a URI, or Autoba
 
 
 class RegistrationRules:
-    """Updates the registration table. It replaces rows instead of changing them, because snapshots share them."""
+    """Updates the registration table. It replaces registrations instead of changing them, as snapshots share them."""
 
     def __init__(self, context: ApplyContext) -> None:
         self._apply_context: Final = context
@@ -42,7 +42,10 @@ class RegistrationRules:
         }
 
     def remove_node(self, owner: Owner) -> None:
-        """Remove the incarnation's callees. Empty registrations are dropped in bulk, because there can be many."""
+        """Remove all callees of the node `owner`, which died or left. Delete the registrations that have no others.
+
+        Those are deleted in bulk, because there can be many.
+        """
         tables = self._apply_context.tables
         gone: dict[str, list[Registration]] = {}  # by realm
         for realm, row in list(tables.registrations_of(owner)):
@@ -91,7 +94,10 @@ class RegistrationRules:
 
     @staticmethod
     def _refusal(existing: Registration, add: AddRegistration) -> Outcome | None:
-        """Return None if the session can be added as a callee, or else the outcome: OK if it is a callee already."""
+        """Return None if the session must be added as a callee, or else the command's final outcome.
+
+        That is OK if the session is already a callee as requested, and otherwise TAKEN, CONFLICT or FULL.
+        """
         own = existing.callee(add.owner, add.session)
         if add.renews:
             return Outcome.OK if own is not None and existing.id == add.renews else Outcome.TAKEN

@@ -1,8 +1,9 @@
 """Applies the session updates that each node reports about its clients, such as joins and leaves (rules 28, 30).
 
-Each run (incarnation) of a node numbers its reports from 1. It has one report in flight, and proposes it again until it
-is applied. So each report takes effect exactly once and in order, and updates need not be idempotent. A session that
-joins and ends within one report produces both changes.
+A *report* is a log command with a batch of such updates. Each run (incarnation) of a node numbers its reports from 1.
+It has one report in flight, and proposes it again until it is applied. So each report takes effect exactly once and in
+order, and updates need not be idempotent. A session that joins and ends within one report causes both a join and a
+leave.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ class SessionRules:
         self._apply_context.changes.append(SessionJoined(row))
 
     def _come(self, report: Report, place: int, come: Come) -> None:
-        """Move a resumed session to the reporting node, without a join or leave event.
+        """Move a resumed session to the node that sent this update, without a join or leave event.
 
         If the session is not in the table, add it as a newly joined one.
         """
@@ -128,9 +129,9 @@ class SessionRules:
             table.locks.lock(lock)
 
     def _revive(self, report: Report, place: int, revive: Revive) -> None:
-        """Resume a dead node's session at the reporting node, if the digest of the resume token matches.
+        """Resume a dead node's session at the node that sent this update, if the digest of the resume token matches.
 
-        If two nodes try this, the one whose report comes first in the log gets the session.
+        If two nodes try this, the one whose update comes first in the log gets the session.
         """
         table = self._session_table
         lost = table.locks.lost(revive.realm, revive.session)

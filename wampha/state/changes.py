@@ -110,7 +110,7 @@ class TestamentsDue(Change, frozen=True, gc=False):
 
 
 class SessionsMatched(Change, frozen=True, gc=False):
-    """The result of a request to kill, modify or resume sessions: the ids of the sessions that it affected.
+    """The ids of the sessions that a request has killed, modified, or resumed after their node died.
 
     `place` is the request's position in its batch of session updates (`Report`).
     """

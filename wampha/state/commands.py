@@ -82,7 +82,11 @@ class RemoveRoute(Command, frozen=True, gc=False, tag=6):
 
 
 class AddRegistration(Command, frozen=True, gc=False, tag=7):
-    """Adds a session of the node `owner` as a callee of (realm, match, procedure)."""
+    """Adds a session of the node `owner` as a callee of (realm, match, procedure).
+
+    With `force`, it replaces all other callees. With `takes`, it moves the callee here from that node. With `renews`,
+    it only checks that the session is still a callee of the registration with that id.
+    """
 
     owner: Owner
     number: int
@@ -111,7 +115,7 @@ class RemoveRegistration(Command, frozen=True, gc=False, tag=8):
 
 
 class Report(Command, frozen=True, gc=False, tag=9):
-    """A batch of one node's session updates, such as joins and leaves. Each run of a node numbers them from 1."""
+    """A batch of one node's session updates, such as joins and leaves. Each run of a node starts with batch 1."""
 
     owner: Owner
     number: int
@@ -160,10 +164,10 @@ class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class Keep(Command, frozen=True, gc=False, tag=10):
-    """A batch of one node's requests (`wishes`) to store or delete events. Each run of a node numbers them from 1.
+    """A batch of one node's requests (`wishes`) to store or delete events.
 
-    `topics_max` and `bytes_max` limit the retained events per realm. The command carries them so that all nodes apply
-    the same limits.
+    Each run of a node numbers its batches from 1. `topics_max` and `bytes_max` limit the retained events per realm; an
+    event that would exceed them is not stored. The command carries them so that all nodes apply the same limits.
     """
 
     owner: Owner
@@ -174,7 +178,7 @@ class Keep(Command, frozen=True, gc=False, tag=10):
 
 
 class Identity(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The login that a cookie stands for."""
+    """The realm, authid and authentication method of the WAMP login that a cookie lets a client repeat."""
 
     realm: str
     name: str  # the authid that the client claimed; the session may have been given another one
@@ -183,7 +187,10 @@ class Identity(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RememberCookie(Command, frozen=True, gc=False, tag=11):
-    """Stores the digest of a new cookie, so that a client with that cookie can log in as `identity`."""
+    """Stores the digest of a new cookie, so that a client with that cookie can log in as `identity`.
+
+    Above `cookies_max` cookies in all, or 32 for one identity, the oldest is dropped.
+    """
 
     owner: Owner
     digest: bytes
@@ -256,7 +263,7 @@ class UnreadableError(ValueError):
 
 
 class UnsupportedError(UnreadableError):
-    """A command or snapshot has a format version that this release cannot read."""
+    """A snapshot has a format version that this release cannot read, or needs a newer log format."""
 
 
 def encode(command: Command) -> bytes:

@@ -41,7 +41,7 @@ class Cookies:
         return self._by_digest.get(digest)
 
     def identity(self, digest: bytes) -> Identity | None:
-        """Return the login for the cookie with this digest, or None if the cookie is unknown or logged out."""
+        """Return the identity that the cookie with this digest logs in, or None if it is unknown or logged out."""
         cookie = self._by_digest.get(digest)
         return None if cookie is None or cookie.void else cookie.identity
 

@@ -33,7 +33,7 @@ class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The sequence number and result of a node's last applied batch of events to store (a `Keep` command)."""
+    """A node's last applied batch of events to store (`Keep`): its number, its log index, and the refused events."""
 
     number: int
     index: int
@@ -85,6 +85,7 @@ class Archive:
         """Retain an event for its topic. Return False, and change nothing, if that would exceed a limit of the realm.
 
         It replaces the topic's retained events, unless it has `exclude` or `eligible` lists: then it is added to them.
+        Above `RESTRICTED_MAX` events with such lists, the oldest of those is dropped.
         """
         topic = stored.event.topic
         former = self.retained.get(topic, ())
@@ -183,7 +184,7 @@ class EventTable:
 
 
 def weight(event: KeptEvent) -> int:
-    """Estimate an event's memory use in bytes. The result is also an upper limit for its size in the log."""
+    """Estimate an event's memory use in bytes. With an ASCII topic, this also exceeds its size in the log."""
     return _OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)
 
 

@@ -35,7 +35,7 @@ class SnapshotRestore:
         self._decoder: Final = Decoder(machine.reads)
 
     def add(self, piece: bytes) -> None:
-        """Decode the next piece, or raise UnreadableError. If its format is too new, set `Machine.unsupported`."""
+        """Decode the next piece, or raise UnreadableError. For an unknown format, also set `Machine.unsupported`."""
         try:
             self._decoder.add(piece)
         except UnsupportedError as error:
@@ -75,7 +75,8 @@ class Machine:
         """Make `take_changes` omit the changes to other nodes' subscriptions and callees. `name` is this node.
 
         They are still returned for realms in which a client subscribes to their meta events. Such a client misses
-        nothing, because its subscription is in the tables before it gets SUBSCRIBED.
+        nothing, because its subscription is in the tables before it gets SUBSCRIBED. The removal of a callee by
+        `force_reregister` or by a move to another node is always returned.
         """
         self._apply_context.local_name = name
 
@@ -137,7 +138,7 @@ class Machine:
         return SnapshotRestore(self)
 
     def snapshot(self) -> list[bytes]:
-        """Encode a whole snapshot at once, for checks. Equal tables give equal bytes."""
+        """Encode a whole snapshot at once, for comparing tables. Equal tables give equal bytes."""
         return snapshot.encode(self.tables)
 
     def restore(self, pieces: Iterable[bytes]) -> None:

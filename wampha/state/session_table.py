@@ -1,4 +1,4 @@
-"""Stores the replicated sessions, with their realms, testaments, resume tokens and home nodes.
+"""Stores the replicated sessions, with their realms, testaments, resume token digests and home nodes.
 
 A session's *home node* is the node that its client is connected to. Rows are replaced instead of changed, so readers
 may keep references.
@@ -33,7 +33,7 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
 
     @staticmethod
     def of(join: Join, owner: Owner) -> SessionRow:
-        """Build the row for a session that the node `owner` reports as joined."""
+        """Build the replicated details of a session that has joined at the node `owner`."""
         return SessionRow(
             id=join.session,
             realm=join.realm,
@@ -207,7 +207,7 @@ class SessionTable:
         return former
 
     def move(self, row: SessionRow) -> None:
-        """Replace a session's row with `row`, which names the node it has moved to. It then comes last in log order."""
+        """Replace a session's details with `row`, which names its new node. It then comes last in log order."""
         former = self._rows.pop(row.id)
         _drop(self._realms, former.realm, former.id)
         _drop(self._owned, former.owner, former.id)
@@ -255,7 +255,7 @@ LOST_MAX: Final = 10_000  # the most lost sessions to remember; about 3 MB
 
 
 class LostSession(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A resumable session whose node died. Only its identity survives (docs/guide/resumable-sessions.md)."""
+    """A resumable session whose node died. Only its id and login details survive (docs/guide/resumable-sessions.md)."""
 
     id: int
     realm: str

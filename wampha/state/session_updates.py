@@ -1,7 +1,7 @@
 """Defines the session updates ("facts"), such as joins and leaves, that a node batches into one `Report` command.
 
-Updates are applied in order. `End`, `Detach`, `Bequeath`, `Flush` and `Lock` change only sessions of the reporting
-node. `Kill`, `Modify`, `Come` and `Revive` may name a session of any node.
+Updates are applied in order. `End`, `Detach`, `Bequeath`, `Flush` and `Lock` change only sessions of the node that sent
+them. `Kill`, `Modify`, `Come` and `Revive` may name a session of any node.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Testament(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Fact(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The base class of all session updates."""
+    """The base class of the updates to the replicated session table, such as a join or a leave."""
 
 
 class Join(Fact, frozen=True, gc=False, tag=1):
@@ -103,7 +103,7 @@ class Kill(Fact, frozen=True, gc=False, tag=6):
 
 
 class Modify(Fact, frozen=True, gc=False, tag=7):
-    """Adds or changes extra details of a session on any node. A value of None removes the key."""
+    """Applies `wamp.session.modify_details` to a session on any node. A value of None removes the key."""
 
     realm: str
     session: int
@@ -120,7 +120,7 @@ class Subscribing(Fact, frozen=True, gc=False, tag=8):
 
 
 class Come(Join, frozen=True, gc=False, tag=11):
-    """A session was resumed over a new connection, and now belongs to the reporting node.
+    """A session was resumed over a new connection, and now belongs to the node that sent this update.
 
     If the session is not in the table, it is added as a newly joined one.
     """
@@ -146,7 +146,7 @@ class Lock(Fact, frozen=True, gc=False, tag=9):
 
 
 class Revive(Join, frozen=True, gc=False, tag=10):
-    """Resumes a dead node's session at the reporting node, if `digest` matches that of its resume token.
+    """Resumes a dead node's session at the node that sent this update, if `digest` matches that of its resume token.
 
     If several nodes try this, the first in the log gets the session.
     """

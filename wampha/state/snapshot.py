@@ -1,8 +1,8 @@
 """Encodes and decodes snapshots of the tables in pieces, while the log keeps being applied.
 
 Each piece is a version byte followed by MessagePack. The first piece is a header with the list of members. The rows
-follow in order, section by section (`snapshot_sections.py`), and refer to an owner by its position in that list. The
-rows per piece are limited, so no piece blocks the event loop for long.
+follow in order, section by section (`snapshot_sections.py`), and refer to a node by its position in that list. The rows
+per piece are limited, so no piece blocks the event loop for long.
 """
 
 from __future__ import annotations
@@ -171,7 +171,7 @@ class Decoder:
 
 
 def encode(tables: Tables) -> list[bytes]:
-    """Encode all pieces at once, for checks. Tables built from the same log give equal bytes."""
+    """Encode all pieces at once, for comparing tables. Tables built from the same log give equal bytes."""
     encoder = Encoder(tables)
     return list(iter(encoder.piece, None))
 

@@ -309,7 +309,10 @@ class HistoriesPiece(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class HistorySection(Section):
-    """The event histories. An event is written once for each history that holds it, even if it is also retained."""
+    """The snapshot section with the event histories.
+
+    An event is written once for each history that holds it, even if it is also retained.
+    """
 
     piece = HistoriesPiece
 
@@ -341,7 +344,7 @@ class HandledPiece(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class HandledSection(Section):
-    """For each node, the result of its last applied `Keep`, the command that stores events."""
+    """The snapshot section with the number and refused events of each node's last applied batch of events to store."""
 
     piece = HandledPiece
 

@@ -1,7 +1,7 @@
 """Holds a node's copy of the replicated tables (protocol section 1).
 
-Only the rules that `machine.py` calls may write to them. Dictionaries keep log order, so nodes that applied the same
-log have equal tables in the same order, even if they used a snapshot.
+In a running cluster, only the command handlers that `machine.py` calls may write to them. Dictionaries keep log order,
+so nodes that applied the same log have equal tables in the same order, even if they used a snapshot.
 """
 
 from __future__ import annotations
@@ -160,7 +160,7 @@ class Tables:
         owned[route.id] = route
 
     def remove_route_owner(self, owner: Owner, routes: Sequence[Route]) -> None:
-        """Remove the node `owner` from these routes, and drop those that no other node has."""
+        """Remove the node `owner` from these routes, and delete the routes that no other node has."""
         owned = self._owned_routes[owner]
         for route in routes:
             del owned[route.id]

@@ -174,7 +174,10 @@ class PatternIndex(Generic[T]):
             self._prune(uri)
 
     def match(self, uri: str) -> tuple[T, ...]:
-        """Return the values of all patterns that match a concrete URI, most specific first. The result is cached."""
+        """Return the values of all patterns that match a concrete URI. The result is cached.
+
+        The exact match comes first, then prefixes from longest to shortest, then wildcards.
+        """
         matches = self._cache.get(uri)
         if matches is None:
             matches = tuple(self._search(uri))
@@ -184,18 +187,24 @@ class PatternIndex(Generic[T]):
         return matches
 
     def matching(self, uri: str) -> tuple[T, ...]:
-        """Like `match`, but without caching, so that rarely used URIs don't fill the cache."""
+        """Return the values of all patterns that match `uri`, in the same order as `match`.
+
+        The result is not cached, so that rarely used URIs don't fill the cache.
+        """
         return tuple(self._search(uri))
 
     def first(self, uri: str) -> T | None:
-        """Return the value of the most specific pattern that matches the URI, or None. The result is not cached."""
+        """Return the value of the exact match, or else of the longest matching prefix, or else of a wildcard, or None.
+
+        Among wildcards, the longest literal prefix wins. The result is not cached.
+        """
         return next(self._search(uri), None)
 
     def narrowest(self, uri: str) -> list[T]:
         """Return the values of the patterns that match `uri`, but omit a pattern if a narrower one matches too.
 
-        A pattern is narrower if it matches a strict subset of the other's URIs. The most specific pattern comes first.
-        The result is not cached.
+        A pattern is narrower if it matches a strict subset of the other's URIs. An exact match comes first, then a
+        prefix, then wildcards. The result is not cached.
         """
         exact = self._tables[EXACT].get(uri)
         wildcards = self._narrowest_wildcards(uri) if self._tables[WILDCARD] else ()

@@ -79,7 +79,8 @@ class UriRules:
     def check_pattern(self, match: str, uri: str, loose: bool = False) -> None:
         """Raise InvalidUri unless the URI is valid under the match policy, which must be exact, prefix or wildcard.
 
-        With `loose`, apply the loose URI rules even if the realm uses the strict ones.
+        This also checks the limits on its bytes and components. With `loose`, apply the loose URI rules even if the
+        realm uses the strict ones.
         """
         grammar = _GRAMMARS[False] if loose else self._grammar
         try:
@@ -116,7 +117,7 @@ def is_reserved(uri: str) -> bool:
 
 
 def check_not_reserved(uri: str) -> None:
-    """Raise InvalidUri if the URI is reserved for the protocol or the router."""
+    """Raise InvalidUri if the URI's first component is `wamp` or `wampha`, which are reserved."""
     if "wamp" in uri and is_reserved(uri):  # the first test saves the hot path a call
         head = uri.partition(".")[0]
         raise InvalidUri(f"{uri!r} is reserved: names that begin with {head!r} belong to {_RESERVED[head]}.")

@@ -1,4 +1,4 @@
-"""Name a node's workers: the processes that share its clients, each of which is a member of the cluster.
+"""Name a node's workers: the processes that each serve some of its clients, and are each a cluster member.
 
 The first worker has the node's name. Worker N is called `worker-N.NODE`, which is also valid in a certificate.
 """

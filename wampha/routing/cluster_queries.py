@@ -1,4 +1,4 @@
-"""Ask other nodes for what only they know, such as their sessions, and collect the answers within a timeout.
+"""Ask other nodes for what only they know, such as their subscribers, and collect the answers within a timeout.
 
     class Subscribers(Question, frozen=True, tag="Subscribers"): ...  # each question has its own struct
     cluster_queries.answer(Subscribers, handler, answers=list[int])  # once on each node
@@ -34,7 +34,7 @@ class Question(msgspec.Struct, frozen=True, array_like=True, tag="Question"):
 
 
 class _Unheard(Question, frozen=True, tag="_Unheard"):
-    """A placeholder that gives the decoder a type before any question is registered. It is never sent."""
+    """A placeholder that gives the decoder a type before any `Question` type is registered. It is never sent."""
 
 
 _Asked = TypeVar("_Asked", bound=Question)
@@ -78,7 +78,7 @@ class _PendingQuery:
 
 
 class ClusterQueries:
-    """Sends this node's queries and answers those of other nodes."""
+    """Sends requests to the cluster's nodes and collects their answers. It also answers other nodes' requests."""
 
     def __init__(self, ports: Ports) -> None:
         self._limits: Final = ports.limits
@@ -96,7 +96,7 @@ class ClusterQueries:
     # ---- registering and asking
 
     def answer(self, kind: type[_Asked], handler: Callable[[_Asked], _Answer], *, answers: Any) -> None:
-        """Register the handler for one type of question, whichever node asks, including this one.
+        """Register the handler for one type of request between nodes. It also answers this node's own requests.
 
         The handler must not raise. It returns a value of the type `answers` that MessagePack can encode.
         """
@@ -105,9 +105,9 @@ class ClusterQueries:
     def answer_later(
         self, kind: type[_Asked], handler: Callable[[_Asked, Callable[[_Answer], None]], None], *, answers: Any
     ) -> None:
-        """Register a handler that answers by calling its second argument once, now or later.
+        """Register a handler for requests between nodes that answers by calling its second argument, now or later.
 
-        Keep the answer short: it is sent even if the queue for the asking node is full.
+        It must answer once. Keep the answer short: it is sent even if the send queue for the asking node is full.
         """
         self._add(kind, handler, answers, later=True)
 
@@ -149,10 +149,10 @@ class ClusterQueries:
     # ---- events from the router
 
     def asked(self, source: Owner, query: Query) -> None:
-        """Run the handler for another node's question and send the answer.
+        """Run the handler for another node's request and send the answer.
 
-        Reply "cannot answer" if the question is unknown or the answer is too long. Except for `answer_later` handlers,
-        do so too if the send queue for that node is full: there is no client here to slow down.
+        Reply "cannot answer" if the request's type is unknown or the answer is too long. Except for `answer_later`
+        handlers, do so too if the send queue for that node is full: there is no client here to slow down.
         """
         try:
             question = self._decoder.decode(query.question)
@@ -200,14 +200,14 @@ class ClusterQueries:
         return list(dict.fromkeys(owner for pending in self._pending.values() for owner in pending.waiting))
 
     def clear(self) -> None:
-        """Drop all pending queries without calling their callbacks."""
+        """Drop this node's pending requests to other nodes without calling their callbacks."""
         for pending in self._pending.values():
             if pending.timer is not None:
                 pending.timer.cancel()
         self._pending.clear()
 
     def stop(self) -> None:
-        """Drop all pending queries at shutdown. Later questions are still sent, but their answers are ignored."""
+        """Drop the pending requests to other nodes at shutdown. Later ones are sent, but their answers are ignored."""
         self.stopped = True
         self.clear()
 

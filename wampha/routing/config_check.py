@@ -1,7 +1,7 @@
 """Detect nodes that run a different configuration.
 
 A *fingerprint* has one hash for each part of the configuration. A node asks another for its fingerprint when that node
-comes up, and when its own fingerprint changes. The question carries the sender's fingerprint, so both learn. Brief
+comes up, and when its own fingerprint changes. The request carries the sender's fingerprint, so both learn. Brief
 differences are not reported, because operators change one node after the other.
 
 Nodes of the first release compute the fingerprint differently (`config/difference.py`) and know only their own format.
@@ -39,7 +39,7 @@ class ConfigurationOf(Question, frozen=True, tag="ConfigurationOf"):
 
 
 class ConfigurationCheck:
-    """Compares the configuration hashes of all nodes, and reports differences that last for `DIFFERS_S`."""
+    """Compares other nodes' configuration hashes with this node's, and warns if they differ for `DIFFERS_S`."""
 
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
         self._ledger: Final = ports.ledger
@@ -57,7 +57,7 @@ class ConfigurationCheck:
         cluster_queries.answer(ConfigurationOf, self._asked, answers=dict[str, str])
 
     def set_fingerprint(self, fingerprint: Mapping[str, str], first: Mapping[str, str]) -> None:
-        """Store this node's configuration hashes, and ask all other nodes for theirs again.
+        """Store this node's configuration hashes, and schedule a new request for those of all other nodes.
 
         `first` has the hashes as Wampha's first release computes them, for comparing with nodes that run that release.
         """
@@ -93,7 +93,7 @@ class ConfigurationCheck:
         ]
 
     def ticked(self) -> None:
-        """Ask other nodes for their configuration hashes where needed, and report lasting differences."""
+        """Ask other nodes for their configuration hashes where needed. Warn once of a difference that lasts."""
         now = self._clock.now()
         if not self._own or now < self._check_at:
             return

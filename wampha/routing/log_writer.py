@@ -1,4 +1,4 @@
-"""Write facts, such as session updates or stored events, to the log in batches: in order and exactly once.
+"""Write items, such as session updates or stored events, to the replicated log: batched, in order and exactly once.
 
     queue -> one numbered batch at a time -> the tables show its number -> `_took_effect`
                   ^             |
@@ -24,7 +24,7 @@ _Fact = TypeVar("_Fact")
 
 
 class LogWriter(ABC, Generic[_Fact]):
-    """The base class for batched log writes. Each subclass writes one kind of item (*fact*) for this node."""
+    """The base class for batched writes to the replicated log. Each subclass writes one kind of item (*fact*)."""
 
     def __init__(self, ports: Ports, *, repeats: str, bytes_max: int, facts_max: float = math.inf) -> None:
         """Create a writer whose batches hold at most `facts_max` items and `bytes_max` bytes.
@@ -60,11 +60,11 @@ class LogWriter(ABC, Generic[_Fact]):
 
     @abstractmethod
     def _took_effect(self, batch: Sequence[_Fact]) -> None:
-        """Handle a batch that the replicated tables have now applied."""
+        """Let the subclass finish a batch that this node's tables have now applied. Other nodes may still lack it."""
 
     @abstractmethod
     def _answered(self) -> None:
-        """Run when the outcome of a proposal arrives, even an unknown one. A subclass may propose again here."""
+        """Let the subclass react to a proposal's outcome, even an unknown one, for example with the next batch."""
 
     def _write(self) -> bool:
         """Propose the next batch to the log, or repeat one that was not applied. Return True if this proposed one.

@@ -20,7 +20,7 @@ class Adoption(PendingRequest):
     moves = True  # publish no meta events: the subscription is not new
 
     def __init__(self, session: Session, decided: Callable[[bool], None]) -> None:
-        """Create a request whose outcome goes to `decided`: True if the cluster confirms it, False if it is refused.
+        """Create a request whose outcome goes to `decided`: True once all serving nodes know it, False if refused.
 
         `decided` is never called if the session ends first.
         """
@@ -53,14 +53,14 @@ class PendingRequests:
         self._queue: Final[deque[PendingRequest]] = deque()  # ordered, because all have the same timeout
 
     def enter(self, pending_request: PendingRequest) -> None:
-        """Start the request's timeout, unless it is already answered. On timeout it is refused and withdrawn."""
+        """Start the timeout of a client's unanswered request. On timeout, send ERROR and undo the request."""
         if pending_request.open:
             pending_request.deadline = self._clock.now() + self._limits.decide_timeout_s
             pending_request.session.pending_requests[pending_request] = None
             self._queue.append(pending_request)
 
     def ticked(self) -> None:
-        """Send ERROR for the requests whose deadline has passed, and undo them."""
+        """Send ERROR for the clients' requests that have timed out, and undo each such SUBSCRIBE or REGISTER."""
         while self._queue and (not self._queue[0].open or self._queue[0].deadline <= self._clock.now()):
             pending_request = self._queue.popleft()
             if pending_request.open:

@@ -1,4 +1,4 @@
-"""The interfaces (ports) through which routing reaches clients, other nodes, the ledger and the clock."""
+"""The interfaces (ports) through which routing reaches clients, other nodes, the replicated log and the clock."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ class Client(Protocol):
 
     @property
     def slow(self) -> bool:
-        """True if messages are queued faster than the client reads them."""
+        """True if the client reads too slowly: the transport is full, and further messages wait in the router."""
 
     def finish(self) -> None:
-        """Write all queued messages, then close the connection. Idempotent."""
+        """Close the connection once the queued messages are written, or by force after a timeout. Idempotent."""
 
     def close_for_reconnect(self, message: str, *, clean: bool) -> None:
         """Write all queued messages, then close the connection so that the client's library reconnects.
@@ -72,7 +72,7 @@ class Client(Protocol):
         """Return the verified certificate from the client's TLS handshake, or None."""
 
     def channel_data(self, binding: str) -> bytes:
-        """Return the TLS channel binding data of the given type. Raises SessionRefused."""
+        """Return the TLS channel binding data of the given type. Raise SessionRefused if the connection has none."""
 
     def connection_details(self) -> Mapping[str, Any]:
         """Return the transport details for authenticators and authorizers, in Crossbar's format.
@@ -127,7 +127,7 @@ class Outbox(Protocol):
         """Queue an EVENT for each receiver. It is encoded once for all that share a serializer and framing."""
 
     def unblock(self, awaited: Any) -> None:
-        """Resume the clients whose message raised `RetryLater(awaited)`, and handle that message again.
+        """Read again from the clients whose message raised `RetryLater(awaited)`, and retry that message first.
 
         `awaited` identifies the cause of the wait, such as a rate limiter or a node whose queue was full.
         """
@@ -139,7 +139,7 @@ class Outbox(Protocol):
         """
 
     def pause_source(self) -> Callable[[], None]:
-        """Stop reading from the connection whose input is being handled. Return a function that resumes reading."""
+        """Stop reading from the client or node whose message is being handled. Return a function that undoes this."""
 
     @property
     def behind(self) -> Collection[Owner]:
@@ -166,7 +166,7 @@ class Clock(Protocol):
 
 class Audit(Protocol):
     def record(self, kind: str, fields: Mapping[str, Any]) -> None:
-        """Log one event, such as `authentication_failed`. The fields must contain no secret."""
+        """Write one entry to the audit log, such as `authentication_failed`. The fields must contain no secret."""
 
 
 class _NoAudit:
@@ -203,7 +203,7 @@ class Ledger(Protocol):
 
     @property
     def safe(self) -> int:
-        """The highest log index that all nodes have applied that may still be serving clients (protocol rule 21)."""
+        """The highest log index that every node that may still be serving clients has applied (protocol rule 21)."""
 
     @property
     def applied(self) -> int:
@@ -219,9 +219,9 @@ class Ledger(Protocol):
         """Propose a log command. `outcome` is called once: with the result, or with UNKNOWN if none comes in time."""
 
     def flush(self) -> None:
-        """Report to `LedgerEvents.applied` now the table changes that are applied but not yet reported.
+        """Pass the table changes that are applied but not yet announced to `LedgerEvents.applied` now.
 
-        Only a standalone node delays such reports.
+        Only a standalone node delays that call.
         """
 
 
@@ -243,7 +243,7 @@ class LedgerEvents(Protocol):
     def serving_changed(self, serving: bool) -> None:
         """React to this node gaining or losing its lease, the time-limited right to serve clients.
 
-        A loss is reported late, so still check `Ledger.serving()` after each read.
+        A loss is reported late, so still check `Ledger.serving()` after each read from a socket.
         """
 
     def fenced(self, reason: str) -> None:
@@ -263,7 +263,7 @@ class LocalNode(Protocol):
         """Return the status that the node shows to its operator."""
 
     def is_linked(self, name: str) -> bool:
-        """Return True if the link to the named node is up."""
+        """Return True if this node's cluster connection (link) to the named node is up."""
 
     def report_config_differences(self, differing: Differing) -> None:
         """Warn the operator of nodes whose configuration differs from this node's. Empty means that all agree again."""

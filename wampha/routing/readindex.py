@@ -4,7 +4,7 @@ Most replies are sent only when all nodes have applied the change (rule 22). But
 not wait for the log, and UNREGISTERED waits for one node only. So before a read, each node is asked to commit such
 changes and return its log index. This node then applies the log up to the highest index, the read index.
 
-One round of questions serves all readers that wait when it starts. Later readers wait for the next round.
+One round of requests serves all readers that wait when it starts. Later readers wait for the next round.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class StandsAt(Question, frozen=True, tag="StandsAt"):
 
 
 class _Round:
-    """A round of questions to all nodes, and the readers that wait for it."""
+    """A round of requests for every node's log index, and the reads of the tables that wait for the answers."""
 
     __slots__ = ("answered", "asked", "indexes", "missing", "readers", "timer")
 
@@ -65,9 +65,9 @@ class ReadIndex:
     def read(self, reader: Read) -> None:
         """Call `reader` once this node's tables show everything acknowledged to clients so far, possibly at once.
 
-        After twice `gather_timeout_s` at most, `reader` runs anyway, and gets the names of the nodes whose changes may
-        be missing. It never runs if this node stops or is declared dead first. Nodes that run Wampha's first release
-        are not asked, so their last 70 ms of changes may be missing.
+        After about twice `gather_timeout_s`, `reader` runs anyway, and gets the names of the nodes whose changes may be
+        missing. It never runs if this node stops or is declared dead first. Nodes that run Wampha's first release are
+        not asked, so their last 70 ms of changes may be missing.
         """
         self._next_round.readers.append(reader)
         if self._round is None:

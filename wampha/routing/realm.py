@@ -234,7 +234,7 @@ class Realm:
 
     @property
     def idle(self) -> bool:
-        """True if the realm has no local session, subscription or queued event, and no route waits for removal."""
+        """True if the realm has no local session or subscription, and no event to store or topic to unsubscribe."""
         return not self.sessions and self.subscriptions.idle and self.broker.idle
 
     def release(self) -> None:
@@ -286,7 +286,7 @@ class Realm:
 
     @staticmethod
     def lift_rate_limit(session: Session) -> None:
-        """Remove the session's rate limit, and resume its connection if the limit has paused it."""
+        """Remove the session's rate limit, and continue reading from its client if the limit has paused that."""
         if session.rate_limiter is not None:
             session.rate_limiter.release()
             session.rate_limiter = None
@@ -314,7 +314,7 @@ class Realm:
             raise
 
     def _refuse_payload(self, session: Session, uncarried: Uncarried) -> None:
-        """Reject a message whose payload cannot be forwarded. If it is part of a call, the caller gets ERROR."""
+        """Reject a message whose payload the router cannot pass on. If it is part of a call, the caller gets ERROR."""
         message, error = uncarried.message, uncarried.error
         names = {name: getattr(message, name) for name in _URI_FIELDS if hasattr(message, name)}
         fields = {**audit_fields(session), "request": type(message).__name__.upper(), **names, "why": str(error)}
@@ -323,7 +323,7 @@ class Realm:
             self._refuse(session, message, error)
 
     def _counted(self, kind: type, handle: Callable[[Session, Any], None]) -> Callable[[Session, Any], None]:
-        """Wrap a handler so that it counts its messages. The extra function call is too slow for frequent types."""
+        """Wrap a handler so that it counts its messages. PUBLISH, CALL and YIELD are too frequent for this wrapper."""
         self._message_counts[kind] = 0
 
         def handler(session: Session, message: Any) -> None:

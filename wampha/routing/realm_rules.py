@@ -79,7 +79,7 @@ class RealmRules:
 
 @dataclass(frozen=True, slots=True)
 class RealmTemplate:
-    """The rules for dynamic realms. They apply to each matching name that has no realm in the configuration."""
+    """The rules for realms that are created on demand, if their name matches and no configured realm has it."""
 
     match: str
     pattern: str

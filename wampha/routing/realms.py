@@ -2,7 +2,8 @@
 
 A static realm from the configuration always exists. A dynamic realm, created from a template, exists while the
 replicated tables show a session, subscription, registration or stored event in it on any node. A node creates a `Realm`
-object for it only when a client joins or resumes there, or an authenticator runs there.
+object for it only when a client joins or resumes there, or an authenticator runs there. It drops the object `linger_s`
+after its last local session has left.
 """
 
 from __future__ import annotations
@@ -223,14 +224,15 @@ class Realms:
     # ---- dropping empty realms
 
     def emptied(self, realm: Realm) -> None:
-        """Schedule the removal of a dynamic or closed realm if it has no sessions."""
+        """Schedule dropping a dynamic or closed realm from this node, if it has no local sessions."""
         if not realm.sessions and (not realm.open or realm.rules.linger_s is not None):
             self._empty[realm] = self._clock.now()
 
     def ticked(self) -> None:
-        """Drop the dynamic and closed realms that have stayed empty. Acts at most once a second.
+        """Drop the realms without local sessions: closed ones at once, and dynamic ones after their `linger_s`.
 
-        Also revoke ordinary clients' registrations of any authenticator or authorizer that a component now provides.
+        This acts at most once a second. Also revoke ordinary clients' registrations of any authenticator or authorizer
+        that a component now provides.
         """
         if (now := self._clock.now()) < self._check_at:
             return

@@ -1,9 +1,9 @@
 """Keep this node's rows in the replicated tables equal to what its sessions want (protocol rules 22 and 30-34).
 
-A *row* is a node's route or a registration's callee. The broker and dealer declare the wanted value of a row, and this
-module proposes commands until the table agrees. A row is then *confirmed* (it *stands*) once no proposal is in flight
-or in doubt, and all nodes that may be serving have applied it (rule 22). There is no stored state such as "adding":
-`want` is the local truth, and `have` is the table (protocol rule 31).
+A *row* is a *route* (this node has subscribers for a topic) or one callee of a registration. The broker and dealer
+declare the wanted value of a row, and this module proposes commands until the table agrees. A row is then *confirmed*
+once no proposal is in flight or has an unknown outcome, and all nodes that may be serving have applied it (rule 22).
+There is no stored state such as "adding": `want` is the local truth, and `have` is the table (protocol rule 31).
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ _ADDED: Final = (RouteAdded, RegistrationAdded)
 
 
 def offer_key(realm: str, row: Registration | RegistrationAdded | RegistrationRemoved, session: int) -> RowKey:
-    """Return the key of a session's row in the registrations table."""
+    """Return the key that identifies a session as a callee of this registration in the replicated tables."""
     return RowKey(REGISTRATIONS, realm, row.match, row.procedure, session)
 
 
@@ -149,22 +149,25 @@ _DEFAULT_REVOKE_REASON: Final = "wampha.revoked"  # the reason if a snapshot ski
 
 
 class Watcher(Protocol):
-    """The object that asks for a route or callee (a *row*) in the replicated tables, and learns the outcome."""
+    """The object that has a subscribed topic or a callee added to the replicated tables, and learns the outcome."""
 
     def is_pending(self) -> bool:
-        """Return True if a request still waits for `confirmed`. If False, `Rows` does not confirm the row again."""
+        """Return True if this watcher still waits for a call of `confirmed`. If False, `Rows` does not repeat it."""
 
     def confirmed(self, row_id: int) -> None:
-        """Acknowledge the requests that wait for the route or callee, which all serving nodes now know."""
+        """Acknowledge the requests that wait for a subscribed topic or callee, which all serving nodes now know.
+
+        `row_id` is the subscription or registration id.
+        """
 
     def refused(self, outcome: Outcome) -> None:
         """Handle the cluster's refusal of a registration: other callees conflict, or it has too many callees.
 
-        `Rows` has already given up the row, so the watcher need not call `withdraw`.
+        `Rows` has already dropped the callee, so the watcher need not call `withdraw`.
         """
 
     def revoked(self, reason: str) -> None:
-        """Handle the cluster's removal of a confirmed callee, as by another session's `force_reregister`.
+        """Handle the cluster's removal of a registered callee, as by another session's `force_reregister`.
 
         `Rows` does not add the callee again.
         """
@@ -172,7 +175,7 @@ class Watcher(Protocol):
 
 @attrs.define(eq=False, repr=False)
 class _Row:
-    """The wanted value of one route or callee, and the state of the proposals for it."""
+    """A subscribed topic or callee of this node: the value that its sessions want, and the state of its proposals."""
 
     key: RowKey
     generation: int  # the row is in doubt unless this equals `Rows._generation`
@@ -187,7 +190,7 @@ class _Row:
 
 
 class Rows:
-    """Proposes log commands until the tables list exactly the routes and callees that this node's sessions want."""
+    """Proposes log commands until the replicated tables list exactly this node's subscribed topics and callees."""
 
     def __init__(self, *, ledger: Ledger, counters: Counters, clock: Clock, node: LocalNode = NO_NODE) -> None:
         self._node: Final = node
@@ -222,9 +225,10 @@ class Rows:
         self._kinds = _OF_REGISTRATIONS if ignore else _OF_ROWS
 
     def want(self, key: RowKey, value: Want, watcher: Watcher, session: int = 0) -> None:
-        """Add this node's route or callee `key` to the tables. For a route, `session` is the subscriber that asks.
+        """Add a subscribed topic (route) or a callee of this node to the replicated tables.
 
-        Calls `watcher.confirmed` when all serving nodes know it, possibly before this returns.
+        For a route, `session` is the subscriber that asks. Call `watcher.confirmed` when all serving nodes know the
+        entry, possibly before this returns.
         """
         row = self._rows.get(key)
         if row is None:  # the table lacks it too, because `_rows` has all of this node's rows
@@ -235,9 +239,10 @@ class Rows:
             self._reconcile(row)
 
     def withdraw(self, key: RowKey, removed: Callable[[], None] | None = None, session: int = 0) -> None:
-        """Remove the route or callee `key` from the tables. For a route, `session` is the last subscriber.
+        """Remove a subscribed topic (route) or a callee of this node from the replicated tables.
 
-        Calls `removed` once the removal is applied, or the row stays because it is wanted again.
+        For a route, `session` is the last subscriber. Call `removed` once this node has applied the removal, or once
+        the entry stays because it is wanted again.
         """
         row = self._rows.get(key)
         if row is None:
@@ -251,7 +256,7 @@ class Rows:
         self._reconcile(row)
 
     def abandon(self, key: RowKey, removed: Callable[[], None] | None = None) -> None:
-        """Mark a route or callee as unwanted, but propose no removal yet.
+        """Mark a subscribed topic or callee as unwanted, but do not propose its removal to the log yet.
 
         A local REGISTER that conflicts with the callee waits for the removal instead of failing. The caller must call
         `withdraw` later, without `removed`.
@@ -265,12 +270,12 @@ class Rows:
     def expect_removal(self, token: Hashable) -> None:
         """Announce a later `withdraw`, so that `after_removals` waits for it until `removal_done(token)`.
 
-        `token` is the key of the row, or any other value that stands for several rows.
+        `token` is the key of one subscribed topic or callee, or any other value that stands for several.
         """
         self._removals[token] = None
 
     def removal_done(self, token: Hashable) -> None:
-        """Stop waiting for a key or token from `expect_removal`: its rows were withdrawn or are wanted again."""
+        """Mark a removal from `expect_removal` as done or canceled, and run the `after_removals` callbacks now due."""
         self._removals.pop(token, None)
         for removals, _ in self._awaiting:
             removals.discard(token)
@@ -278,7 +283,10 @@ class Rows:
             self._awaiting.pop(0)[1]()
 
     def after_removals(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once the log has applied all pending removals of routes and callees, possibly at once."""
+        """Call `callback` once this node has applied the pending removals of its subscribed topics and callees.
+
+        That may be at once.
+        """
         if not self._removals:
             callback()
             return
@@ -287,7 +295,10 @@ class Rows:
         self._awaiting.append((set(self._removals), callback if only_keys else partial(self.after_removals, callback)))
 
     def confirmed_id(self, key: RowKey) -> int:
-        """Return the id of the route or registration if all serving nodes know it and this node serves, else 0."""
+        """Return the subscription or registration id of `key` if all serving nodes know it, else 0.
+
+        Also return 0 while this node has no lease, or a proposal for `key` is undecided.
+        """
         row = self._rows.get(key)
         table_row = None if row is None else self._agreed(row)
         if table_row is None or table_row.added > self._ledger.safe or not self._ledger.serving():
@@ -348,7 +359,10 @@ class Rows:
                 yield key
 
     def ticked(self) -> None:
-        """Send a limited number of postponed or possibly lost proposals, and notify the watchers of confirmed rows."""
+        """Send a limited number of postponed or possibly lost proposals for subscribed topics and callees.
+
+        Then notify the watchers of those that all serving nodes now know.
+        """
         for owner in [owner for owner in self._blocked if not self._may_be_dead(owner)]:
             self._due.update(self._blocked.pop(owner))
         self._window.adjust(self._clock.now(), len(self._ledger.tables.up), self._number, self._flights)
@@ -357,9 +371,9 @@ class Rows:
         self.notify_confirmed()
 
     def _reconcile_due(self) -> None:
-        """Propose the changes of rows that had to wait, oldest first.
+        """Propose the postponed additions and removals of subscribed topics and callees, oldest first.
 
-        Stop after `_RETRIES_PER_TICK` rows, or when the limit on proposals in flight is reached.
+        Stop after `_RETRIES_PER_TICK` of them, or when the limit on proposals in flight is reached.
         """
         for _ in range(min(_RETRIES_PER_TICK, len(self._due))):
             if not self._due or self._flights >= self._window.size:
@@ -415,7 +429,10 @@ class Rows:
     # ---- one row
 
     def _agreed(self, row: _Row) -> TableRow | None:
-        """Return the table's row if it has the wanted value, and no proposal is pending or has an unknown outcome."""
+        """Return the table's entry for a subscribed topic or callee if it has the wanted value, else None.
+
+        Also return None while a proposal for it is pending or has an unknown outcome.
+        """
         if row.flight or row.generation != self._generation:
             return None
         ledger = self._ledger
@@ -423,7 +440,10 @@ class Rows:
         return table_row if table_row is not None and table_row.value == row.want else None
 
     def _reconcile(self, row: _Row) -> None:
-        """Compare the wanted row with the table. Propose the difference unless a proposal is in flight (rule 31)."""
+        """Propose to add or remove a subscribed topic or callee if the table differs from what the sessions want.
+
+        If they agree, notify the watcher. Do nothing while a proposal for it is in flight (rule 31).
+        """
         if row.flight:
             return
         ledger = self._ledger
@@ -448,7 +468,7 @@ class Rows:
             self.removal_done(row.key)
 
     def _revoke(self, row: _Row) -> None:
-        """Give up a confirmed callee that the cluster removed, so that it is not added again. Notify its watcher."""
+        """Give up a registered callee that the cluster removed, so that it is not added again. Notify its watcher."""
         watcher, reason = row.watcher, row.reason
         self._clear_want(row)
         if watcher is not None:
@@ -546,7 +566,10 @@ class Rows:
             watcher.refused(outcome)
 
     def _confirm(self, row: _Row, watcher: Watcher, table_row: TableRow) -> None:
-        """Notify the watcher if all serving nodes know the row, or queue the row until they do (protocol rule 22)."""
+        """Call `watcher.confirmed` now if all serving nodes know the subscribed topic or callee, else once they do.
+
+        It also waits while this node has no lease (protocol rule 22).
+        """
         if table_row.added <= self._ledger.safe and self._ledger.serving():
             if row.key.table == REGISTRATIONS:
                 row.confirmed_id = table_row.id

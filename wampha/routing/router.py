@@ -1,4 +1,4 @@
-"""The router: connects a node's realms and sessions to the ledger and to other nodes."""
+"""The router: connects a node's realms and sessions to the replicated log (ledger) and to other nodes."""
 
 from __future__ import annotations
 
@@ -141,7 +141,10 @@ class Router:
         return self._internal_sessions.has_pending_calls(name)
 
     def reconfigure(self, realms: Iterable[RealmRules], templates: Iterable[RealmTemplate] = ()) -> None:
-        """Replace the realms and templates. Open sessions lose what is now forbidden, or end if their role is gone."""
+        """Replace the realms and templates, and recheck the open sessions.
+
+        They lose what is now forbidden, or end if their realm, role or login is no longer valid.
+        """
         self.session_manager.revise(self._all_realms.adapt(realms, templates))
 
     # ---- clients
@@ -165,7 +168,7 @@ class Router:
         return len(self._sessions)
 
     def realms(self) -> dict[str, int]:
-        """Return the number of realms open on this node, and of dynamic realms in the cluster."""
+        """Return the number of realms that this node has in memory, and of dynamic realms in the whole cluster."""
         return {"open": len(self._realms), "dynamic": self._all_realms.dynamic()}
 
     def realms_with_role(self, role: str) -> list[str]:
@@ -191,12 +194,15 @@ class Router:
     def drain(self, *, spread_s: float, answer_s: float, done: Callable[[], None]) -> None:
         """Disconnect all sessions gradually over `spread_s` seconds, because the node stops. Then call `done`.
 
-        Each session's pending calls get `answer_s` seconds to finish.
+        Each session's pending calls get `answer_s` seconds to finish, and calls that begin meanwhile as long again.
         """
         self.session_manager.drain(spread_s=spread_s, answer_s=answer_s, done=done)
 
     def close(self) -> None:
-        """Close all sessions and stop proposing. Leaving the cluster then removes the node's routes and callees."""
+        """Close all sessions and stop writing to the replicated log, because this node shuts down.
+
+        The cluster removes the node's subscriptions and registrations when the node leaves.
+        """
         self._rows.stop()
         self._session_registry.stop()
         self._meta.stop()
@@ -272,7 +278,7 @@ class Router:
         self._read_index.applied()
 
     def serving_changed(self, serving: bool) -> None:
-        """Resume the work that waited for a lease, if this node has one again."""
+        """Continue the logins, calls and acknowledgements that waited, if this node may serve clients again."""
         if serving:
             self._rows.notify_confirmed()
             self._session_updates.notify_safe()

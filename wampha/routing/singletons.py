@@ -100,7 +100,7 @@ class Singletons:
         return None if row is None else row.callees[0].owner.name
 
     def ticked(self) -> None:
-        """Propose this node as the holder of each wanted lock that is free."""
+        """Propose this node as the holder of each free lock that it competes for, if it has a lease."""
         for singleton in self._wanted.values():
             if singleton.key is None and self.home(singleton.name) is None and self._ledger.serving():
                 # Use a new session id each time, so that commands still in flight from the last attempt have no effect.

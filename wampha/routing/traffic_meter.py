@@ -70,8 +70,8 @@ class TrafficMeter:
     def rate(self, kind: str, row_id: int) -> float:
         """Return the publications or calls per second of one session, subscription or registration.
 
-        `row_id` is a session id for the kinds `PUBLICATIONS` and `CALLS`, a subscription id for `TOPICS`, and a
-        registration id for `PROCEDURES`.
+        Only messages from this node's clients count. `row_id` is a session id for the kinds `PUBLICATIONS` and `CALLS`,
+        a subscription id for `TOPICS`, and a registration id for `PROCEDURES`.
         """
         count = self._totals[kind][row_id]
         return round(count / (self._began - self._windows[0][0]), 2) if count else 0.0

@@ -79,7 +79,7 @@ class AuthCall:
 
     @property
     def cause(self) -> str:
-        """Text for the log: the error that last queued this call, or that no answer came. Empty once it has ended."""
+        """The text for the log: the error that last queued this call, or that no answer came. Empty after its end."""
         return f"{self.ask.procedure} answered {self.error or 'nothing'}" if self.open else ""
 
     def __repr__(self) -> str:
@@ -110,7 +110,7 @@ def _ignore(_: ProcedureResult) -> None:
 
 
 class _Queue:
-    """The calls that wait for one procedure."""
+    """The queued calls of one authenticator or authorizer that is unavailable."""
 
     __slots__ = ("tried", "waiting")
 
@@ -135,7 +135,7 @@ class AuthCalls:
         self._retry_at = 0.0  # when `on_tick` retries next
 
     def ask(self, call: AuthCall) -> None:
-        """Start the call. Its `on_result` may run before this returns."""
+        """Call the authenticator or authorizer. The call's `on_result` may run before this returns."""
         call.seen = self._newest_callee(_procedure(call))
         self._internal_sessions.ask(call.ask, partial(self._answered, call))
 
@@ -173,7 +173,7 @@ class AuthCalls:
     def _newest_callee(self, procedure: _Procedure) -> int:
         """Return the log index that added the procedure's newest callee, or 0 if it has none.
 
-        Only callees that all serving nodes know count (protocol rule 22).
+        Count only the callees that every node that may be serving already knows (protocol rule 22).
         """
         rows = self._ledger.tables.registrations.get(procedure[0])
         registration = None if rows is None else rows.first(procedure[1])

@@ -43,7 +43,7 @@ class AuthProcedure:
     has_components: bool  # the realm has local components
 
     def refuses(self, role: str) -> bool:
-        """Return True if the configuration lets only other roles than `role` register the procedure."""
+        """Return True if the configuration reserves registering this procedure for other roles than `role`."""
         return self.providers is not None and role not in self.providers
 
     def matches(self, match: str, pattern: str) -> bool:
@@ -138,7 +138,7 @@ class ReservedProcedures:
         """Replace the list of the realm's authenticators and authorizers after a configuration change.
 
         A URI that a component has registered stays reserved for components, even while the reload restarts that
-        component.
+        component. That ends if the realm has no component left, or the configuration now names a role for the URI.
         """
         self.procedures = [each for each in procedures if each.realm in (None, self._realm)]
         self._component_uris &= {each.uri for each in self.procedures if each.has_components and not each.is_named}
@@ -146,7 +146,8 @@ class ReservedProcedures:
     def learn(self) -> bool:
         """Reserve for components each authenticator and authorizer that a component has registered on any node.
 
-        Ordinary clients may then no longer register it. Return True if this call reserved a further URI.
+        Ordinary clients may then no longer register it. Skip those for which the configuration names a role. Return
+        True if this call reserved a further URI.
         """
         known = len(self._component_uris)
         for each in self.procedures:
@@ -157,7 +158,8 @@ class ReservedProcedures:
     def displaces(self, session: Any, match: str, uri: str) -> bool:
         """Return True if this REGISTER comes from a component and must evict the procedure's current callees.
 
-        That applies to an authenticator or authorizer that only ordinary clients have registered so far.
+        That applies to an authenticator or authorizer whose callees are all ordinary clients, unless the configuration
+        names a role for it.
         """
         if match != EXACT or session.grant.authmethod != COMPONENT:
             return False

@@ -96,7 +96,7 @@ class Authentication:
 
     @staticmethod
     def origin(request: LoginRequest) -> tuple[bytes | None, str]:
-        """Return the keys for counting failed logins: a hash of the account (None without authid), and the address."""
+        """Return the keys for counting failed logins: the account's hash (None without authid) and client's address."""
         return None if request.authid is None else _identity(request), _address(request)
 
     def permissions(self, realm: Realm, session: int, grant: Grant, client: Client) -> Rights:

@@ -1,4 +1,4 @@
-"""Dynamic authorizers: a procedure of the user decides what a role may do. The call is the same as in Crossbar.io.
+"""Dynamic authorizers: an application's procedure decides what a role may do. The call is as in Crossbar.io.
 
     authorize(session: dict, uri: str, action: str, options: dict) -> bool | dict
 
@@ -114,7 +114,7 @@ class Authorization:
         self._require(_Key(action, match, pattern), options)
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Like `require`: an authorizer's approval is enough, even for meta procedures that change something."""
+        """Like `require`: an authorizer's approval is enough, even for a meta procedure such as `wamp.session.kill`."""
         self._require(_Key(action, EXACT, uri))
 
     def purge(self) -> None:
@@ -131,7 +131,8 @@ class Authorization:
             del self._verdicts[key]
         if not cached.known:
             raise AuthorizationFailed(
-                f"Authorizer unavailable; cannot check whether this session may {key.action} {key.uri!r}; try again."
+                f"Cannot check whether this session may {key.action} {key.uri!r}: "
+                "the authorizer is unavailable or has failed; try again."
             )
         if not cached.verdict.allowed:
             raise NotAuthorized(f"This session is not allowed to {key.action} {key.uri!r}.")

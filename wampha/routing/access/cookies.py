@@ -1,6 +1,6 @@
 """Replicates login cookies through the cluster's log, and tracks which sessions a logout ends.
 
-    WELCOME after another method                                                  -> RememberCookie
+    WELCOME after a login with credentials                                        -> RememberCookie
     GOODBYE or kill with `wamp.close.logout`, or another user on the same cookie  -> ForgetCookie
     PERIOD_S has passed on the leader                                             -> EndPeriod
 
@@ -77,14 +77,15 @@ class KnownCookies:
     def is_logged_in(self, cookie: str) -> bool:
         """Return True if a user has logged in with this cookie, and it is neither expired nor logged out.
 
-        Paths that allow cookie logins replace every other cookie with a new one, which prevents session fixation.
+        A URL path that allows cookie logins replaces any other cookie with a new one, to prevent session fixation.
         """
         return self._ledger.tables.cookies.identity(digest_of(cookie)) is not None
 
     def on_login(self, session: Session, request: LoginRequest, grant: Grant, listener_auth: ListenerAuth) -> None:
         """Link a new session to its browser's cookie, so that a logout with that cookie ends the session.
 
-        Store the cookie in the cluster if it is new. If it belongs to another user, invalidate it and link nothing.
+        Store the cookie in the cluster if it is new. If it belongs to another user, or its user's settings have
+        changed, invalidate it and link nothing. Ignore a cookie that is logged out or belongs to another realm.
         """
         assert request.cookie is not None, "the client has a cookie"
         if is_cookie_login(grant):
@@ -235,7 +236,7 @@ class KnownCookies:
     # ---- time
 
     def on_tick(self) -> None:
-        """Propose unconfirmed logouts to the cluster again, and make old cookies expire.
+        """Propose the logouts with an unknown outcome to the cluster again, and make old cookies expire.
 
         Cookie lifetimes count in periods of `PERIOD_S`. Only the leader proposes the end of each period.
         """

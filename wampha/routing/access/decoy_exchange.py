@@ -3,7 +3,7 @@
 A client that logs in with an unknown authid gets a fake challenge, so that it cannot find out which authids exist. The
 *decoy key* is the secret from which a node derives those challenges.
 
-Each node asks all others once it is a member. The question carries the sender's key, so both sides learn both keys. Of
+Each node asks all others once it is a member. The request carries the sender's key, so both sides learn both keys. Of
 two nodes that join together, the later one in the log sees the earlier one.
 """
 

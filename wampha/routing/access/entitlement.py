@@ -21,7 +21,7 @@ class Entitlement(NamedTuple):
 
 
 def may_serve(session: Session, procedure: str) -> bool:
-    """Return True if the session may still serve this procedure. Always True if its role has an authorizer."""
+    """Return True if the session still has the `register` permission for this procedure, or has an authorizer."""
     try:
         if isinstance(session.permissions, Permissions):  # an authorizer decides about whole registrations only
             session.permissions.require("register", procedure)

@@ -26,7 +26,7 @@ _GRANT: Final = Grant(ROUTER_AUTHID, "trusted", "internal", "internal")  # Cross
 
 
 class InternalSession(Unconnected):
-    """The router's session in one realm. It calls authenticators and authorizers, and is its own `Client`."""
+    """The router's own WAMP session in one realm, which calls authenticators and authorizers. It has no connection."""
 
     def __init__(self, realm: Realm, session_id: int) -> None:
         """Create the session. Authenticators and authorizers see `session_id` as their caller's id."""
@@ -95,7 +95,10 @@ class InternalSessions:
     _by_realm: dict[str, InternalSession] = attrs.field(factory=dict, init=False)
 
     def ask(self, ask: CallProcedure, on_result: Callable[[ProcedureResult], None]) -> None:
-        """Call the procedure. `on_result` runs exactly once, within the timeout and possibly before this returns."""
+        """Call an authenticator or authorizer, and pass its result or error to `on_result`.
+
+        `on_result` runs exactly once, within the timeout and possibly before this returns.
+        """
         realm = self._realms.find(ask.realm)
         if realm is None:
             on_result(ProcedureResult(error="wamp.error.no_such_realm"))

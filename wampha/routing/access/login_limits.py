@@ -1,14 +1,15 @@
 """Enforces the rate limits on failed logins.
 
-Failures count in three token buckets: per name at an address, per address, and per name at all addresses. The last one
-slows down guessing from many addresses. It never applies to an address that has logged in under the name, or has had no
-failure with it for a minute, so guessing locks no other address out.
+Failures count in three token buckets: per name (authid) at a client address, per address, and per name at all
+addresses. The last one slows down guessing from many addresses. It never applies to an address that has logged in under
+the name, or has had no failure with it for a minute, so guessing locks no other address out.
 
 An attempt needs a *place* (a slot) in each bucket before the client learns its result. A bucket has one place for each
 token left, and attempts get them in order of arrival. So parallel guesses reveal no more than sequential ones, even if
 a correct guess is answered faster. An attempt without a place is queued; only real failures get it rejected.
 
-Each authenticator has its own places, so that logins waiting for an absent authenticator cannot block its own login.
+Each authenticator has its own places, so that logins waiting for it cannot block the login of the client that provides
+it.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ class LoginLimits:
     def end(self, attempt: Attempt, *, failed: bool) -> None:
         """Finish a login attempt: free its slots in the failed-login limits, or remove it from the queue.
 
-        If it `failed`, first count the failure on all workers.
+        If it `failed`, first count the failure on all of this node's worker processes.
         """
         if attempt.wake is not None:
             self._dequeue(attempt)
@@ -171,7 +172,7 @@ class LoginLimits:
         return None
 
     def _occupy(self, attempt: Attempt, bucket: bytes) -> int:
-        """Give the attempt one slot of a failed-login limit. Return how many are now taken, over all workers."""
+        """Give the attempt one slot of a failed-login limit. Return how many this node's workers now hold in all."""
         attempt.places.append(bucket)
         taken = self._taken[bucket] = self._taken.get(bucket, 0) + 1
         self.shared.publish(bucket, taken)
@@ -202,7 +203,7 @@ class LoginLimits:
             self._advance(queue)
 
     def _advance(self, queue: _Queue) -> None:
-        """Admit the queued login attempts that now fit the failed-login limits, and reject those over a limit."""
+        """Admit the queued login attempts that now get a slot. Reject those for which too many logins have failed."""
         self._due.discard(queue)
         ready = []
         for identity, attempts in self._waiting.get(queue, {}).items():

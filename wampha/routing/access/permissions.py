@@ -70,7 +70,7 @@ class Rights(Protocol):
         """Raise NotAuthorized unless the session may subscribe to or register (`action`) this pattern."""
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Raise NotAuthorized unless an authorizer, or a permission for a `wamp.` or `wampha.` URI, allows `action`."""
+        """Like `require`, but a static permission counts only if its own URI starts with `wamp.` or `wampha.`."""
 
     def may_receive(self, topic: str) -> bool:
         """Return True if a subscriber may get events on this exact topic. Never calls an authorizer."""
@@ -164,9 +164,10 @@ class Permissions:
         return True, deciding
 
     def require_explicit(self, action: str, uri: str) -> None:
-        """Raise NotAuthorized unless a permission whose URI starts with `wamp.` or `wampha.` allows `action`.
+        """Raise NotAuthorized unless the narrowest matching permission allows `action` and is for router URIs.
 
-        A general permission is not enough: a role that may call everything may still not kill other sessions.
+        That permission's URI must start with `wamp.` or `wampha.`. So a role that may call everything may still not
+        kill other sessions.
         """
         deciding = self._index.narrowest(uri)
         if not _allow(deciding, action) or not any(_prefix_of(each).startswith(_ROUTER_PREFIXES) for each in deciding):

@@ -56,8 +56,8 @@ class PolicyReload:
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
         """Recheck open sessions after a configuration reload, and discard all cached authorizer decisions.
 
-        Sessions lose what is now forbidden, or end if their realm, role or principal is gone. `changed` maps realms to
-        their changed roles.
+        Sessions lose the subscriptions and registrations that are now forbidden. They end if their realm or role is
+        gone, or their principal was changed or removed. `changed` maps realms to their changed roles.
         """
         for session in self._sessions.values():
             if isinstance(session.permissions, Authorization):
@@ -76,7 +76,7 @@ class PolicyReload:
         self._start()
 
     def arrive(self, realm: Realm, session: Session, resume: Callable[[], None]) -> None:
-        """Check a session from another node against this node's configuration, then call `resume`.
+        """Check a session that has migrated here against this node's configuration, then call `resume`.
 
         Forbidden messages are removed from its queue first. If its realm, role or principal is not valid here, the
         session ends right after `resume`.

@@ -37,7 +37,7 @@ class RateLimiter:
         self._timer: Cancellable | None = None
 
     def take(self) -> None:
-        """Count one message from the client. If it exceeds the rate, raise TooFast instead: it is retried later."""
+        """Count one message from the client. Above the rate, raise TooFast instead, so that the message waits."""
         now = self._clock.now()
         early = self._due - now
         if early > self._early_max:

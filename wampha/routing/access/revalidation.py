@@ -28,7 +28,7 @@ _NOT_HERE: Final = (
 
 
 class Revalidation:
-    """Tracks which of a node's listeners have changed their authentication methods."""
+    """Checks open sessions' logins after a reload, and tracks which listeners' authentication settings changed."""
 
     def __init__(self, listener_auths: Sequence[ListenerAuth]) -> None:
         """`listener_auths` has one entry for each listener or path, and may grow."""
@@ -65,7 +65,8 @@ def readmit(
 
     Return the session's grant, and the listener settings for later checks. Raise SessionRefused otherwise.
 
-    `sent` ties the resume token to the original login. An older node sends none; then nothing is checked.
+    `sent` ties the resume token to the original login. It is None for a login that is never checked again, or if the
+    other node runs an older release. Nothing is checked then.
     """
     if sent is None:
         return grant, None
@@ -94,7 +95,7 @@ def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> boo
 
 
 def evidence_of(grant: Grant, token: str) -> Evidence | None:
-    """Return the data with which another node can check the session's login: method, name and an HMAC.
+    """Return the data with which another node can check a resuming session's login: method, name and an HMAC.
 
     Return None for a login that is never checked again.
     """

@@ -37,7 +37,8 @@ class AuthorizerApi:
     def _purge(self, realm: Realm, call: MetaCall) -> None:
         """Clear the realm's cached authorizer decisions on all nodes, only for one authid if the call names it.
 
-        Answer with the number of sessions whose cache was cleared.
+        Answer with the number of sessions whose cache was cleared. With the argument `revoke`, also authorize their
+        subscriptions and registrations again.
         """
         authid = call.optional(0, "authid", str, "a string")
         revoke = call.optional(1, "revoke", bool, "true or false") is True

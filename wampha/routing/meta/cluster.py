@@ -90,7 +90,7 @@ class ClusterApi:
     # ---- events: each node publishes them to its own clients when it applies the entry
 
     def node_up(self, change: NodeUp) -> None:
-        """Publish `on_node_up`, unless another worker of the node was already up."""
+        """Publish `on_node_up` to local subscribers, unless another worker process of that node was already up."""
         tables = self._ledger.tables
         node = tables.nodes.get(change.owner)
         if node is not None and not change.other_worker_up:  # no row: the node left in the same batch
@@ -99,7 +99,7 @@ class ClusterApi:
             )
 
     def node_gone(self, change: NodeGone) -> None:
-        """Publish `on_node_down`, unless another worker of the node is still up.
+        """Publish `on_node_down` to local subscribers, unless another worker process of that node is still up.
 
         `reason` is "down" if the node died, "left" if it shut down, or "succeeded" if a new incarnation replaced it.
         """

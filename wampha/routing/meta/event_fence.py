@@ -1,8 +1,8 @@
 """Keep a session's events ahead of its testaments and its `on_leave` event, on all nodes.
 
-Events use the data link, but the end of a session goes through the log. So the home node sends a mark on the data link
-whenever it reports ended sessions. Other nodes hold the report's meta events until the mark arrives. They wait one
-second at most, or a broken link would block all meta events.
+Events go straight from node to node, but the end of a session goes through the replicated log. So the session's node
+sends a marker after its events whenever it writes ended sessions to the log. Other nodes delay the meta events of those
+sessions until the marker arrives. They wait one second at most, or a broken link would block all meta events.
 """
 
 from __future__ import annotations

@@ -46,13 +46,15 @@ class RetainedApi:
         self._realm.procedures.add(CLEAR, self.clear, changes=True)
 
     def list_topics(self, call: MetaCall) -> None:
-        """Answer with the matching topics that have a retained event."""
+        """Answer with the matching topics that have a retained event. Fail the call if they exceed `meta_list_max`."""
         match, topic = self._pattern(call)
         archive = self._ledger.tables.kept.of(self._realm.name)
         topics = [] if archive is None else archive.topics(match, topic)
         count_max = self._limits.meta_list_max
         if len(topics) > count_max:
-            raise PayloadSizeExceeded(f"The list has {len(topics)} entries; `limits.meta_list_max` allows {count_max}.")
+            raise PayloadSizeExceeded(
+                f"The list is too long to return: {len(topics)} entries; `limits.meta_list_max` allows {count_max}."
+            )
         call.answer(topics)
 
     def clear(self, call: MetaCall) -> None:
@@ -143,7 +145,7 @@ class HistoryApi:
         return route
 
     def _events(self, route: Route) -> list[StoredEvent]:
-        """Return the events from all histories that match the subscription, in log order and without duplicates."""
+        """Return the events in the realm's event histories that match the subscription, each once and in log order."""
         archive = self._ledger.tables.kept.of(self._realm)
         if archive is None:
             return []
@@ -194,9 +196,9 @@ def _instant(name: str, text: str) -> float:
 
 
 def _may_see(session: Session, stored: StoredEvent) -> bool:
-    """Return True if the session's permissions and the event's receiver lists let it see the event.
+    """Return True if the session's permissions and the event's `exclude*` and `eligible*` lists let it see the event.
 
-    The lists hold only authids and roles: an event with session ids in its lists never enters a history.
+    The lists hold only authids and roles: an event with session ids in its lists never enters an event history.
     """
     if not session.permissions.may_receive(stored.event.topic):
         return False

@@ -32,7 +32,9 @@ def ids_by_match(
     lists: dict[str, list[int]] = {match: [] for match in MATCHES}
     if rows is not None:
         if len(rows) > ids_max:
-            raise PayloadSizeExceeded(f"The list has {len(rows)} entries; `limits.meta_list_max` allows {ids_max}.")
+            raise PayloadSizeExceeded(
+                f"The list is too long to return: {len(rows)} entries; `limits.meta_list_max` allows {ids_max}."
+            )
         for row in rows if listed is None else filter(listed, rows):
             lists[row.match].append(row.id)
     return lists

@@ -1,8 +1,8 @@
 """Dispatch calls of the router's own procedures under `wamp.` and `wampha.`, where clients cannot register.
 
 The dealer uses this only if a CALL finds no registration. A handler takes a `MetaCall` and answers once, now or later,
-or raises WampError instead. If a CANCEL, a timeout or the caller's departure ends the call first, the answer is
-dropped.
+or raises WampError instead. If a CANCEL, a timeout or the end of the caller's session ends the call first, the answer
+is dropped.
 """
 
 from __future__ import annotations
@@ -104,8 +104,8 @@ class MetaCall:
     def answer_gathered(self, result: QueryResult, *args: Any) -> None:
         """Answer with values from other nodes. If some nodes gave no answer, add the keywords `partial` and `missing`.
 
-        Answers that come only from the tables never have these keywords, even if a node was unreachable. With keywords,
-        client libraries return a wrapper object instead of the expected value.
+        Answers that come only from the replicated tables never have these keywords, even if a node was unreachable. The
+        reason is that client libraries would then return a wrapper object instead of the expected value.
         """
         self.missing = result.missing
         self.answer(*args, **self._partial_kwargs())

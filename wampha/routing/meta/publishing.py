@@ -14,9 +14,10 @@ from wampha.routing.realm import Realm
 def publish_here(
     realm: Realm | None, topic: str, number: int, args: Sequence[Any], options: Options = NO_OPTIONS
 ) -> None:
-    """Publish a meta event to this node's subscribers in the realm, if any. `options` may hold receiver lists.
+    """Publish a meta event to this node's subscribers in the realm, if any.
 
-    `number` must identify the event within its topic. All nodes derive the same publication id from it.
+    `options` may have `exclude*` and `eligible*` lists. `number` must identify the event within its topic. All nodes
+    derive the same publication id from it.
     """
     if realm is not None and realm.subscriptions.has_subscribers(topic):
         realm.broker.publish_here(topic, derived_publication(topic, number), Payload.of(args), options=options)

@@ -1,6 +1,6 @@
 """`wamp.registration.*`: inspect registrations and their callees (advanced profile, "Registration Meta API").
 
-Any node can answer from the replicated tables. Only a callee's home node can remove the callee.
+Any node can answer from the replicated tables. Only the node that has a callee's session can remove the callee.
 """
 
 from __future__ import annotations
@@ -101,7 +101,8 @@ class RegistrationApi:
             if any(result.answers.values()):
                 call.answer()
             elif result.partial:
-                call.refuse(Unavailable(f"The callee's node has not answered: {', '.join(nodes_in(result.missing))}."))
+                missing = ", ".join(nodes_in(result.missing))
+                call.refuse(Unavailable(f"Cannot confirm the removal; the callee's node did not answer: {missing}."))
             else:
                 call.refuse(NoSuchSession(f"Session {session} does not have registration {row.id}."))
 

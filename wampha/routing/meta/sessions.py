@@ -1,9 +1,9 @@
 """`wamp.session.*`: inspect and kill sessions (advanced profile, "Session Meta API").
 
-Answers come from the replicated session table after a linearizable read (`readindex.py`), so they are never partial. A
-kill is a log entry that removes the session from all tables, and its home node closes it on applying the entry. The
-caller gets its answer when all nodes that may be serving have applied it. A kill also ends resumable sessions of dead
-nodes (`resume/recovery.py`).
+Answers come from the replicated session table after a linearizable read (`readindex.py`), so they never have the
+keyword `partial`. A kill is a log entry that removes the session from all tables. The session's node closes it on
+applying the entry. The caller gets its answer when all nodes that may be serving have applied it. A kill also ends
+resumable sessions of dead nodes (`resume/recovery.py`).
 """
 
 from __future__ import annotations
@@ -175,7 +175,7 @@ def is_silent(change: SessionLeft) -> bool:
 
 
 def undecided(limits: Limits) -> WampError:
-    """Return the error for a request that the cluster did not decide in time."""
+    """Return the error for a meta call whose change the cluster did not confirm in time. It may still take effect."""
     return Unavailable(
         f"The cluster did not confirm this request within {limits.decide_timeout_s:g} seconds; it may still take "
         "effect."

@@ -1,6 +1,6 @@
 """`wamp.subscription.*`: inspect subscriptions and their subscribers (advanced profile, "Subscription Meta API").
 
-Any node can describe subscriptions from the replicated routes. Only a session's home node knows that it subscribes.
+Any node can describe subscriptions from the replicated tables. Only a subscriber's own node knows its session id.
 """
 
 from __future__ import annotations
@@ -133,7 +133,7 @@ class SubscriptionApi:
         call.answer(found)
 
     def remove_subscriber(self, call: MetaCall) -> None:
-        """Revoke a session's subscription. The session is notified if it announced `subscription_revocation`."""
+        """Revoke a session's subscription, on any node. Notify its client if it supports `subscription_revocation`."""
         route = self._requested(call)
         session = call.id(1, "subscriber")
         reason = call.optional(2, "reason", str, "a string") or ""

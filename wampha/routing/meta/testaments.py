@@ -1,7 +1,8 @@
 """`wamp.session.add_testament` and `flush_testaments`: events to publish when a session ends.
 
 See the advanced profile, "Testament". Testaments are small and stored in the log with their payload, so they survive
-their home node. Each node publishes them once to its own subscribers when it applies the session's end.
+the death of their session's node. Each node publishes them once to its own subscribers when it applies the session's
+end.
 """
 
 from __future__ import annotations
@@ -46,7 +47,10 @@ class TestamentApi:
         realm.procedures.add("wamp.session.flush_testaments", self.flush)
 
     def add(self, realm: Realm, call: MetaCall) -> None:
-        """Store an event to publish when the caller's session is detached or destroyed. Answer once it is committed."""
+        """Store an event to publish when the caller's session is detached or destroyed.
+
+        Answer once all serving nodes have stored it. Raise Unavailable if it exceeds a limit on testaments.
+        """
         session, scope = call.caller, _scope(call, 4)
         testament = self._testament(realm, call)
         self._check_limits(session, testament)
@@ -157,7 +161,7 @@ def _scope(call: MetaCall, position: int) -> str:
 
 
 def _receivers(options: Options, session: Session) -> dict[str, Any]:
-    """Return a testament's receiver lists. They exclude the session itself unless `exclude_me` is false.
+    """Return a testament's `exclude*` and `eligible*` lists. They exclude its session unless `exclude_me` is false.
 
     That matters for a detached session, which can still receive events.
     """

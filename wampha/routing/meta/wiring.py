@@ -144,9 +144,10 @@ class MetaApis:
         return any(map(matcher(match, topic), _ALL_TOPICS))
 
     def after_earlier_events(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once this node has published the meta events of all changes that any node has acknowledged.
+        """Call `callback` once this node has published the meta events of all changes acknowledged to clients so far.
 
-        A standalone node usually calls it at once. Like any read, it waits only a limited time for a silent node.
+        That includes the clients of other nodes, but the wait for a node that does not answer is limited. A standalone
+        node usually calls `callback` at once.
         """
         at_once = True
 

@@ -1,6 +1,7 @@
 """A realm's broker: delivers publications from local clients and from other nodes.
 
-The replicated routes show which nodes have subscribers for a topic. `subscriptions.py` tracks the local subscribers.
+The replicated route table shows which nodes have subscribers for a topic. `subscriptions.py` tracks the local
+subscribers.
 """
 
 from __future__ import annotations
@@ -32,7 +33,10 @@ from wampha.state.commands import Owner
 
 
 class LatePublications:
-    """Delays retained and history events until they are stored. A publisher's later events wait behind them."""
+    """Delays events that are retained or enter an event history until all serving nodes have stored them.
+
+    A publisher's later events wait behind them.
+    """
 
     def __init__(
         self, ports: Ports, *, broker: Broker, event_store_writer: EventStoreWriter, retention: Retention
@@ -56,7 +60,7 @@ class LatePublications:
         *,
         retain: bool,
     ) -> None:
-        """Store the publication if it is retained or enters a history, then send it in the publisher's order.
+        """Store the publication if it is retained or enters an event history, then send it in the publisher's order.
 
         Raises NodeBehind if the publisher must wait because a queue is full.
         """
@@ -81,7 +85,7 @@ class LatePublications:
             self._event_store_writer.keep(to_store, partial(self._on_stored, publication))
 
     def _on_stored(self, publication: Publication, index: int | None) -> None:
-        """Record that a publication is stored at log `index`, or (None) that the store was full.
+        """Record that a publication is stored at log `index`, or (None) that the realm's retained events are full.
 
         Then send or refuse, in order, the publisher's queued publications that no longer have to wait.
         """
@@ -237,7 +241,7 @@ class Broker:
         details: Options = NO_OPTIONS,
         options: Options = NO_OPTIONS,
     ) -> None:
-        """Deliver an event to local subscribers only. Only the receiver lists in `options` apply."""
+        """Deliver an event to local subscribers only. Of `options`, only the `exclude*` and `eligible*` lists apply."""
         self._deliver(
             topic, publication, details, payload, receiver_filter=ReceiverFilter.of(options) if options else None
         )

@@ -1,7 +1,7 @@
-"""Write retained events and history events to the log (`state/apply_events.py`).
+"""Write retained events and the events of event histories to the replicated log (`state/apply_events.py`).
 
-The caller sends an event out only after all nodes that may be serving have applied it. So a subscriber never gets an
-event that is not stored everywhere.
+The broker delivers such an event only after all nodes that may be serving have stored it. So a subscriber that gets the
+event can also find it on any node.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ class EventStoreWriter(LogWriter[_Write]):
     def keep(self, request: StoreRequest, callback: OnStored) -> None:
         """Store an event or clear retained events. Call `callback` when all serving nodes have applied that.
 
-        `callback` gets the log index, or None if the realm's store is full. It may run before this returns, and never
-        runs if this node stops or is declared dead first.
+        `callback` gets the log index, or None if the realm has no room for this retained event. It may run before this
+        returns, and never runs if this node stops or is declared dead first.
         """
         self._waiting.append(_Write(request, callback))
         self._waiting_bytes += _weight(request)
@@ -111,7 +111,10 @@ class EventStoreWriter(LogWriter[_Write]):
             callback(result)
 
     def ticked(self) -> None:
-        """Propose queued events, repeat a batch whose outcome is unknown, and run the callbacks that are due."""
+        """Propose queued events to the log, and repeat a batch whose outcome is unknown.
+
+        Then run the callbacks of the events that all serving nodes have stored.
+        """
         if self._batch or self._waiting:
             self._write()
         if self._applied:

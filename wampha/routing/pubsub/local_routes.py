@@ -1,8 +1,8 @@
 """Add and remove the routes of a standalone node directly, without the reconciler (`Rows`).
 
 A *route* is the table row that says that a node has subscribers for a topic. A standalone ledger applies each command
-at once and loses none, and there is no other node to wait for. So a route is confirmed as soon as it is in the table
-(protocol rule 22). The reconciler would make SUBSCRIBE about 50 % more expensive.
+at once and loses none, and there is no other node to wait for. So SUBSCRIBED can be sent as soon as the route is in the
+table (protocol rule 22). The reconciler would make SUBSCRIBE about 50 % more expensive.
 
 `Rows` does not know these routes. `Subscriptions.on_clustered` passes them on if the node becomes a cluster member.
 """

@@ -54,7 +54,7 @@ class Retention:
         self.adapt(histories)
 
     def adapt(self, histories: Iterable[Ring]) -> None:
-        """Replace the configured histories. The events of removed histories stay stored, but are no longer served."""
+        """Replace the configured event histories. A removed one gets no new events, but its old ones stay stored."""
         self._histories = PatternIndex()
         for ring in histories:
             self._histories.add(ring.match, ring.topic, ring)
@@ -65,8 +65,8 @@ class Retention:
     def rings(self, topic: str, options: Options) -> tuple[Ring, ...]:
         """Return the configured event histories that must store a publication on this topic.
 
-        It enters none if its receiver lists have session ids, which mean nothing later (advanced profile, "Event
-        History", "Security Aspects").
+        Return none if the publication has `exclude` or `eligible`, since their session ids mean nothing later (advanced
+        profile, "Event History", "Security Aspects").
         """
         if not self.has_histories or "eligible" in options or "exclude" in options:
             return ()
@@ -107,8 +107,9 @@ class Retention:
     def _may_store_large(self, event: KeptEvent, *, retain: bool) -> bool:
         """Return True if an event above `kept_event_bytes_max` may be stored anyway.
 
-        Only a standalone node allows that, since it replicates nothing, and only if the operator has not lowered the
-        limit. A retained event must also fit the realm's limits, which the standalone node's tables show exactly.
+        Only a standalone node allows that, since it replicates nothing, and only up to `STANDALONE_EVENT_BYTES_MAX`.
+        The operator must not have lowered `kept_event_bytes_max`. A retained event must also fit the realm's limits,
+        which the standalone node's tables show exactly.
         """
         limits, size = self._limits, weight(event)
         is_lowered = limits.kept_event_bytes_max < _DEFAULT_EVENT_BYTES
@@ -135,7 +136,10 @@ class Retention:
     # ---- subscribing
 
     def retained(self, session: Session, subscription: int, match: str, pattern: str) -> Iterator[Event]:
-        """Yield an EVENT for each matching topic's newest retained event that the session may see, oldest first."""
+        """Yield an EVENT for each matching topic's newest retained event that the session may see, oldest first.
+
+        Yield only the newest `retained_events_sent_max` of them.
+        """
         archive = self._ledger.tables.kept.of(self._realm)
         if archive is None:
             return
@@ -177,7 +181,7 @@ class Retention:
 
 
 def would_have_got(session: Session, event: KeptEvent) -> bool:
-    """Return True if `exclude_me` and the receiver lists would have let the session receive the event."""
+    """Return True if the event's `exclude*` and `eligible*` options would have let the session receive it."""
     if event.publisher == session.id and not event.to_publisher:
         return False
     lists = lists_of(event)

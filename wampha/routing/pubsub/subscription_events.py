@@ -1,8 +1,8 @@
-"""Report subscribes and unsubscribes through the log, but only while some session subscribes to those meta events.
+"""Write subscribes and unsubscribes to the replicated log, but only while a session subscribes to their meta events.
 
 Every node thus publishes `on_subscribe` and `on_unsubscribe` once and in log order, after `on_create` and before
-`on_delete`. A route is removed only after its reports are applied. Without such a subscriber nothing is reported, so
-the log grows with topics times nodes, not with sessions.
+`on_delete`. A node removes its route for a topic only after these entries are applied. Without such a subscriber they
+are not written, so the log grows with topics times nodes, not with sessions.
 """
 
 from __future__ import annotations
@@ -30,23 +30,25 @@ class SubscriptionEvents:
     _session_updates: SessionUpdates
 
     def gained(self, session: int, subscription: int, topic: str) -> None:
-        """Report a new subscriber through the log, so that all nodes publish `on_subscribe`.
+        """Write a new subscriber to the replicated log, so that all nodes publish `on_subscribe`.
 
-        Do nothing unless `has_listeners`. The cluster must already know the subscription.
+        Do nothing if no session subscribes to these meta events, or `topic` is one of the router's own. The cluster
+        must already know the subscription.
         """
         if self._realm in self._ledger.tables.watched:
             self._report(session, subscription, topic, begins=True)
 
     def lost(self, session: int, subscription: int, topic: str) -> None:
-        """Report through the log that a subscriber has left, so that all nodes publish `on_unsubscribe`.
+        """Write to the replicated log that a subscriber has left, so that all nodes publish `on_unsubscribe`.
 
-        Do nothing unless `has_listeners`. Call this before removing the node's route for the topic.
+        Do nothing if no session subscribes to these meta events, or `topic` is one of the router's own. Call this
+        before removing the node's route for the topic.
         """
         if self._realm in self._ledger.tables.watched:
             self._report(session, subscription, topic, begins=False)
 
     def after_reports(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once the log has applied all session and subscriber updates queued so far."""
+        """Call `callback` once this node has applied all session and subscriber updates that it has queued so far."""
         self._session_updates.after(callback)
 
     def _report(self, session: int, subscription: int, topic: str, *, begins: bool) -> None:

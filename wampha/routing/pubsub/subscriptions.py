@@ -1,6 +1,6 @@
 """Handle SUBSCRIBE and UNSUBSCRIBE for this node's sessions in one realm.
 
-The replicated routes show which nodes have subscribers for a topic. `broker.py` delivers the events.
+The replicated route table shows which nodes have subscribers for a topic. `broker.py` delivers the events.
 """
 
 from __future__ import annotations
@@ -247,7 +247,11 @@ class Subscriptions:
         self._routes.want(subscription.key, SUBSCRIBERS, subscription, session.id)
 
     def acknowledge(self, subscription: Subscription, row_id: int) -> None:
-        """Send SUBSCRIBED for each pending request and start delivery. All serving nodes have the route (rule 22)."""
+        """Send SUBSCRIBED for the subscription's pending requests, and start delivering events to their sessions.
+
+        Called when all serving nodes know to forward the topic here (rule 22). A SUBSCRIBE that also waits for older
+        meta events stays pending.
+        """
         if subscription.id != row_id:
             assert not subscription.members, "a route with subscribers keeps its id"
             if subscription.id:
@@ -325,7 +329,7 @@ class Subscriptions:
             session.client.send(SubscriptionRevoked(0, revocation("subscription", subscription.id, reason)))
 
     def leave(self, session: Session, *, moves: bool = False) -> None:
-        """Remove an ended session from its subscriptions. Unused routes are withdrawn in batches.
+        """Remove an ended session from its subscriptions, and in batches drop those that have no subscriber left.
 
         With `moves`, the session continues on another node, so no `on_unsubscribe` is published.
         """
@@ -365,9 +369,9 @@ class Subscriptions:
             self.drop_if_unused(subscription, session_id)
 
     def drop_if_unused(self, subscription: Subscription, session_id: int) -> None:
-        """Forget a subscription and withdraw its route if it has no subscribers or pending requests. Idempotent.
+        """Forget a subscription that has no local subscribers or pending requests. Idempotent.
 
-        `session_id` is the last subscriber, which `on_delete` names.
+        Other nodes then stop forwarding its events here. `session_id` is the last subscriber, which `on_delete` names.
         """
         if subscription.members or subscription.leaving or subscription.waiting or not self._is_current(subscription):
             return
@@ -424,7 +428,7 @@ class Subscriptions:
 
     @property
     def idle(self) -> bool:
-        """True if there is no local subscription, and no route that waits for removal."""
+        """True if this node has no subscription in the realm, and none that it has yet to remove from the cluster."""
         return not self._subscriptions and not self._withdrawing
 
     def entitlements(self, of: Session | None = None) -> Iterator[Entitlement]:

@@ -121,7 +121,7 @@ class Coordinator(ResumableEnder, Protocol):
 
 
 class HandOffs:
-    """Hands this node's resumable sessions over to the nodes where their clients reconnect, and remembers where."""
+    """Hands this node's resumable sessions over to the nodes where their clients reconnect, and records those nodes."""
 
     def __init__(
         self,
@@ -290,8 +290,8 @@ class HandOffs:
     def _give_up(self, hand_off: _HandOff) -> None:
         """Forget an outgoing migration, because the new node has finished it, abandoned it or fallen silent.
 
-        A session that has not left yet can be resumed here again. It ends instead if it has already lost a
-        registration.
+        A session that has not left yet can be resumed here again. It ends instead if one of its registrations is
+        already gone from this node.
         """
         stage, resumption = hand_off.stage, hand_off.resumption
         self._forget(hand_off)

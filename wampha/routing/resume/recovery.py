@@ -4,7 +4,8 @@ The rest of the session's state died with its node. The cluster keeps the identi
 (`state/session_table.py`). The log decides which node gets the session, so it is never on two nodes
 (docs/guide/resumable-sessions.md).
 
-A Kill leaves these records in the table. The node that proposed it then removes them (`session_registry.discarding`).
+Killing such a session leaves its record in the table. The node that proposed the kill then removes them
+(`session_registry.discarding`).
 """
 
 from __future__ import annotations

@@ -111,7 +111,7 @@ class ResumeCoordinator:
     # ---- called by the session manager and the client handler
 
     def status(self) -> dict[str, int]:
-        """Return the number of detached sessions, and the bytes queued for all resumable sessions."""
+        """Return the number of sessions that wait to be resumed, and the bytes queued for all resumable sessions."""
         return self._resumptions.status()
 
     def open(self, connection: Connection, realm: Realm) -> Resumption:
@@ -128,7 +128,7 @@ class ResumeCoordinator:
         return self._resumptions.by_session[session].key
 
     def resume(self, hello: Any, connection: Connection) -> None:
-        """Resume the session that HELLO names on `connection`. Fetch it first if it is on another node.
+        """Resume the session that HELLO names, with `connection` as its new one. Fetch it if it is on another node.
 
         Raises SessionRefused, or calls the connection's `resumed`, `refused` or `resume_later`, now or later.
         """
@@ -155,7 +155,7 @@ class ResumeCoordinator:
         self._resume(session, resumption, used, connection)
 
     def flush(self, session: Session) -> None:
-        """Pass a resumable session's batched events to its connection or queue."""
+        """Send a resumable session's events of this event-loop iteration now, or queue them if it is disconnected."""
         if session.resumable:
             self._resumptions.by_session[session].session_outbox.flush()
 
@@ -192,7 +192,8 @@ class ResumeCoordinator:
     def prepare_move(self, session: Session) -> None:
         """Stop sending new INVOCATIONs to a resumable session that a drain is about to disconnect.
 
-        New calls go to other callees if there are any. Otherwise they wait until the session resumes on another node.
+        New calls go to other callees if there are any. Otherwise they wait until the session is resumed. If too many
+        wait, the session gets them after all.
         """
         self._resumptions.by_session[session].session_outbox.postpone_invocations(after=session.invoked)
         self._realms[session.realm].dealer.callees.mark_away(session)
@@ -203,7 +204,7 @@ class ResumeCoordinator:
             self._resumptions.by_session[session].session_outbox.release_invocations()
 
     def has_sent_invocations(self, session: Session) -> bool:
-        """Return True if a resumable session has unanswered INVOCATIONs that its client has received."""
+        """Return True if a resumable session has unanswered INVOCATIONs that were already sent to its client."""
         unsent = self._resumptions.by_session[session].session_outbox.unsent_invocations()
         return not unsent.issuperset(session.invocations)
 
@@ -227,7 +228,7 @@ class ResumeCoordinator:
         self._recoveries.node_gone(owner)
 
     def clear(self, ending: Ending) -> None:
-        """Abort all migrations to and from this node, and end all detached sessions."""
+        """Abort all migrations to and from this node, and end all sessions that wait here to be resumed."""
         self._takeovers.clear()
         self._hand_offs.clear()
         for session in self._resumptions.detached():

@@ -96,7 +96,7 @@ class ResumableEnder(Protocol):
 
 
 class Resumptions:
-    """The resumable sessions of this node, attached or detached."""
+    """The resumable sessions of this node, with or without a connection."""
 
     def __init__(self, ports: Ports, *, coordinator: ResumableEnder, cookies: KnownCookies) -> None:
         self._limits: Final = ports.limits
@@ -112,7 +112,7 @@ class Resumptions:
         self.by_session: Final[dict[Session, Resumption]] = {}  # for this node's open sessions
 
     def status(self) -> dict[str, int]:
-        """Return the number of detached sessions, and the bytes queued for all resumable sessions."""
+        """Return the number of sessions that wait to be resumed, and the bytes queued for all resumable sessions."""
         return {"sessions": len(self._detached), "bytes": self._held_bytes}
 
     def detached(self) -> list[Session]:
@@ -153,7 +153,10 @@ class Resumptions:
         return resumption, key
 
     def detach(self, resumption: Resumption) -> bool:
-        """Start a session's grace period. Return False if too many sessions are detached; the caller must end it."""
+        """Start the grace period in which a disconnected session can be resumed, and return True.
+
+        Return False if too many sessions of the realm or node wait already. The caller must then end the session.
+        """
         realm = resumption.session.realm
         others = self._of_realm.get(realm, 0)
         if others >= resumption.rules.sessions_max or len(self._detached) >= self._limits.detached_sessions_max:
@@ -183,7 +186,7 @@ class Resumptions:
     # ---- migrating
 
     def freeze(self, resumption: Resumption) -> None:
-        """Detach a session that migrates away, stop its grace period, and refuse to resume it on this node."""
+        """Queue the messages of a session that migrates away, stop its grace period, and refuse to resume it here."""
         if resumption not in self._detached:
             self._mark_detached(resumption)
         self._stop_grace(resumption)
@@ -278,7 +281,7 @@ class Resumptions:
                 each.session_outbox.shrink(each.accounted_bytes // 2)
 
     def overflowed(self, resumption: Resumption) -> None:
-        """End the session in the next event-loop iteration, because its queue is full and nothing can be dropped."""
+        """End the session in the next event-loop iteration, because its queue overflowed or a write failed."""
         self._counters.add("resumable_sessions_overflowed")
         self._clock.call_later(0, self._coordinator.end, resumption.session, OVERFLOWED)
 

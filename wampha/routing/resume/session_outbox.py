@@ -4,7 +4,7 @@
     detached    messages are queued in order, up to a limit; the realm's `slow_clients` policy applies
     replaying   there is a connection, but older messages are still queued; new ones go behind them
 
-While a node drains the session, new INVOCATIONs are *postponed*: they wait for the session's next connection.
+While its node is drained, new INVOCATIONs are *postponed*: they wait for the session's next connection.
 
 Other sessions have no such outbox, and send directly to their connection.
 """
@@ -51,7 +51,10 @@ class WaitingMessages:
         return (message for _, message, _ in self._others)
 
     def add(self, message: Any, room_bytes: int) -> bool:
-        """Queue a message, dropping events by the slow-client policy. Return False if it still exceeds `room_bytes`."""
+        """Queue a message, and drop events by the slow-client policy if the queue exceeds `room_bytes`.
+
+        Return False if the queue is still too large. The message is queued even then.
+        """
         size = _size(message)
         is_event = type(message) is Event
         if self._policy is SlowPolicy.DROP_NEWEST and is_event and self.held_bytes + size > room_bytes:
@@ -127,10 +130,10 @@ class QueueOwner(Protocol):
 
     @property
     def room_bytes(self) -> int:
-        """The most bytes that the outbox may queue."""
+        """The outbox's queue limit in bytes. Above it, the slow-client policy drops events or ends the session."""
 
     def held(self) -> None:
-        """Update the memory totals, because the queue has changed."""
+        """Update the node's total of queued bytes, because this outbox's queue has changed."""
 
     def overflowed(self) -> None:
         """End the session in a later event-loop iteration, because the queue is full and nothing can be dropped."""
@@ -220,7 +223,7 @@ class SessionOutbox:
         raise AssertionError("a session outbox gets frames only through `queue`")
 
     def flush(self) -> None:
-        """Send the events batched in this event-loop iteration, or queue them if detached or replaying."""
+        """Send the events batched in this event-loop iteration. Queue them if disconnected or older messages wait."""
         if not self.queue:
             return
         frames = [item for item in self.queue if type(item) is bytes]
@@ -337,7 +340,7 @@ class SessionOutbox:
     def mute(self) -> bool:
         """Stop sending to the connection without closing it, and queue further messages for the next one.
 
-        Return False if the outbox is already detached or muted.
+        Return False if the outbox has no connection or is already muted.
         """
         client = self._client
         if client is not None:

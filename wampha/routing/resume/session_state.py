@@ -101,7 +101,10 @@ class SessionState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TakeSessionAnswer(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to TakeSession. All fields are empty if the session is unknown or the token is invalid."""
+    """The answer to TakeSession: the session's state, the node that it has moved to, or a request to retry.
+
+    All fields are empty if the node knows nothing about the session, or the token is invalid.
+    """
 
     session_state: SessionState | None = None
     elsewhere: Owner | None = None  # the node that the session has migrated to

@@ -71,7 +71,7 @@ class Coordinator(Protocol):
 
 
 class Takeovers:
-    """Fetches sessions from other nodes."""
+    """Migrates resumable sessions from other nodes to this one, because their clients have reconnected here."""
 
     def __init__(
         self,
@@ -167,7 +167,7 @@ class Takeovers:
             self._refuse(takeover, SessionUnavailable(error.uri, error.message))
 
     def _ask(self, takeover: Takeover, question: Question, then: Callable[[Takeover, Any], None]) -> None:
-        """Ask the old node until it answers, because it may be paused. Fail the takeover if that node dies."""
+        """Ask a session's old node until it answers, and pass the answer to `then`. Abort the migration if it dies."""
 
         def done(query_result: QueryResult) -> None:
             answer = query_result.answers.get(takeover.owner)
@@ -283,7 +283,10 @@ class Takeovers:
         takeover.connection.refused(refused)
 
     def _fail(self, takeover: Takeover) -> None:
-        """Abort the takeover and notify the old node, which keeps the session unless it has already removed it."""
+        """Abort a session's migration to this node, refuse its client for now, and notify the old node.
+
+        The old node keeps the session, unless it has already given up the session or one of its registrations.
+        """
         self._drop(takeover)
         self._ask_no_more(takeover)
 

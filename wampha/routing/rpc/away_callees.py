@@ -50,7 +50,7 @@ class AwayCallees:
         cluster_queries.answer(CalleesAway, self._reported, answers=bool)
 
     def present(self, callees: Sequence[Callee]) -> Sequence[Callee]:
-        """Return the callees that can take a call now.
+        """Return the callees that should get a call first. Concurrency limits are not considered.
 
         Omit those that are disconnected or being drained, and those that still wait for their REGISTERED.
         """
@@ -69,7 +69,7 @@ class AwayCallees:
     def add(self, session: Session, returner: CallReturner) -> None:
         """Mark a local callee as disconnected or being drained, so that all nodes prefer other callees.
 
-        Once the other nodes know that, `returner` reroutes the calls that are queued for this callee.
+        Once the other nodes know that, `returner` may reroute the calls that are queued for this callee.
         """
         self._local[session.id] = (session, returner)
         self._report_soon()
@@ -79,7 +79,7 @@ class AwayCallees:
             self._report_soon()
 
     def on_tick(self) -> None:
-        """Resend this node's list of unavailable callees every `_REPEAT_S`, and forget other nodes' expired lists."""
+        """Resend the list of disconnected or drained callees every `_REPEAT_S`, and drop other nodes' expired lists."""
         now = self._clock.now()
         if self._local and now >= self._repeat_at:
             self._report_soon()

@@ -114,7 +114,7 @@ class CallHolds:
         )
 
     def add(self, pending: PendingCall, registration: Registration, router: HeldCallRouter) -> None:
-        """Delay a call that is not at any callee, until its caller's earlier calls can no longer come back.
+        """Delay a call that no callee has at the moment, until its caller's earlier calls can no longer come back.
 
         The caller's delayed calls then go to `router` in their original order, except those that have ended.
         """
@@ -137,9 +137,10 @@ class CallHolds:
             self._ask()
 
     def on_tick(self) -> None:
-        """Route the delayed calls that need not wait any longer. Ask the nodes that others wait for again.
+        """Route the calls that were delayed to keep their order, if they need not wait any longer.
 
-        The wait for a node that lags behind the log ends after `_HOLD_S`.
+        For the other calls, ask the replaced callees' nodes again how far they have applied the log. The wait for those
+        nodes ends after `_HOLD_S`.
         """
         if not self.by_caller:
             return

@@ -53,7 +53,7 @@ class Calls:
     # ---- the caller's side
 
     def open(self, caller: Session, call: Call, details: Options) -> PendingCall:
-        """Create and store a pending call. Its request id must not be in use."""
+        """Create and store a pending call. The caller must have no other pending call with its request id."""
         self._opened += 1
         pending = caller.calls[call.request] = PendingCall(caller, call, details, self._opened)
         pending.began = self._counters.turn_began
@@ -128,7 +128,7 @@ class Calls:
         durations.sum += duration_s
 
     def drop_later_parts(self, caller: Session, request: int) -> None:
-        """Remember to ignore further CALL messages of a progressive call that ended before its last part.
+        """Remember to ignore further CALL messages of a progressive call invocation that ended before its last part.
 
         The caller may send more parts until it gets the answer (advanced profile, "Continuations on Completed Calls").
         """
@@ -188,7 +188,8 @@ class Calls:
     def abandon(self, pending: PendingCall, mode: str, reason: str) -> None:
         """Stop waiting for the callee and drop its later answers. This sends nothing to the caller.
 
-        In mode `killnowait`, a callee that supports canceling gets INTERRUPT with `reason`.
+        In mode `killnowait`, a callee that supports canceling gets INTERRUPT with `reason`. A call that is still queued
+        is removed from its queue.
         """
         if pending.callee is not None:
             self._drop(pending, mode, reason)
@@ -203,7 +204,8 @@ class Calls:
     def cancel(self, pending: PendingCall, mode: str) -> None:
         """Handle CANCEL: send ERROR to the caller at once or, in mode `kill`, wait for the interrupted callee.
 
-        Send no ERROR to a client library that forgets the calls that it cancels (`ClientFeatures.caller_forgets`).
+        Except in mode `kill`, send no ERROR to a client library that forgets the calls that it cancels
+        (`ClientFeatures.caller_forgets`).
         """
         self._counters.add("calls_canceled")
         if mode != KILL or not self._kill(pending):
@@ -226,7 +228,7 @@ class Calls:
     def caller_dismissed(self, session: Session) -> None:
         """Send the session an ERROR for each pending call that it made, and interrupt their callees.
 
-        Call this before the router closes the session.
+        Call this before the router closes the session, or moves it to another node.
         """
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
@@ -422,7 +424,7 @@ def _timeout_message(pending: PendingCall) -> str:
 
 
 def _dismissed() -> Canceled:
-    return Canceled("The caller's session was ended by the router.", _UNKNOWN)
+    return Canceled("The router ended the caller's session, or moved it to another node.", _UNKNOWN)
 
 
 def _send_dismissed(client: Client, requests: list[int]) -> None:

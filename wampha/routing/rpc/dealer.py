@@ -54,7 +54,8 @@ class Dealer:
     ) -> None:
         """Create the realm's dealer. `procedures` are the router's own, such as the meta API.
 
-        `queue_max` limits the calls that wait for one callee at its concurrency limit.
+        `queue_max` limits the calls that wait for one callee at its concurrency limit. Further calls go to another
+        callee, or fail.
 
         `timeout_unit_s` is the unit of a call's `timeout` option. With None, the caller's library determines the unit,
         which is a millisecond in the specification.
@@ -80,7 +81,10 @@ class Dealer:
         self._early: Final = self.callees.early
 
     def leave(self, session: Session) -> None:
-        """End the calls that an ended session made. Fail those that it was serving, or reroute them if repeatable."""
+        """End the calls that an ended session made, and fail those that it was serving.
+
+        A call that it served is rerouted instead if it registered the procedure with the option `_repeatable`.
+        """
         self._away.discard(session)
         self._calls.caller_left(session)
         self.callees.leave(session)
@@ -135,7 +139,7 @@ class Dealer:
         return True
 
     def refused(self, caller: Session, call: Call) -> None:
-        """If the refused CALL starts a progressive call, ignore its later parts when they arrive."""
+        """If the refused CALL starts a progressive call invocation, ignore its later parts when they arrive."""
         if call.options.get("progress") is True:
             self._calls.drop_later_parts(caller, call.request)
 
@@ -255,8 +259,8 @@ class Dealer:
         """Delay the call for a retry and return True if this node's registration table is outdated.
 
         The table is outdated if it lists a callee whose node has answered that it lacks the registration. `returned`
-        means that this answer has just arrived. If there are other callees and this node serves, then return False, so
-        that the call tries those first.
+        means that this answer has just arrived. In that case, return False if there are other callees and this node
+        serves, so that the call tries those first. A call that is sent in parts is never delayed.
         """
         registration = self._registration(pending.call.procedure)
         if registration is None or not _may_wait(pending):
@@ -377,8 +381,8 @@ class Dealer:
     def declined(self, pending: PendingCall, reason: NotTaken) -> None:
         """Reroute a call that its callee declined or lost (P6). End it with ERROR if it cannot be rerouted.
 
-        A lost call is rerouted only if its callee registered as repeatable. A call is never rerouted after the caller
-        has received a progressive result or sent a second part.
+        A lost call is rerouted only if its callee registered with the option `_repeatable`. A call is not rerouted
+        after the caller has canceled it, received a progressive result or sent a second part.
         """
         assert pending.target is not None, "a declined call has a target"
         if pending.interrupted:
@@ -438,9 +442,9 @@ class Dealer:
 
 
 def _may_wait(pending: PendingCall) -> bool:
-    """Return True if the call may be delayed or queued, which holds for all but progressive calls.
+    """Return True if the call may be delayed or queued: it is not a progressive call invocation (sent in parts).
 
-    The later parts of a progressive call would have to wait too, without a memory limit.
+    The later parts of such a call would have to wait too, without a memory limit.
     """
     return not pending.more and pending.parts == 1
 
@@ -463,7 +467,10 @@ def _readable(pending: PendingCall, details: Options, payload: Payload) -> Paylo
 
 
 def _takes_passthru(pending: PendingCall) -> bool:
-    """Return True if the caller announced payload passthru mode, or uses it in this call."""
+    """Return True if the caller may get a passthru result.
+
+    That is so if it announced payload passthru mode, uses it in this call, or its realm assumes that it supports it.
+    """
     return pending.caller.features.caller_takes_passthru or "ppt_scheme" in pending.call.options
 
 

@@ -30,9 +30,9 @@ OnResult = Callable[[bool], None]
 
 
 class KeptOffers(Question, frozen=True, tag="KeptOffers"):
-    """Ask a node which of these registrations its sessions still hold.
+    """Ask a node to check the connections of these callees, and to return those that are still registered.
 
-    The node first ends the sessions that fail the probe, and waits until their registrations are removed.
+    The node ends the sessions that it finds disconnected, and answers once their registrations are removed.
     """
 
     offers: tuple[Offered, ...]
@@ -58,7 +58,8 @@ class Holders:
     def examine(self, registration: Registration, on_result: OnResult) -> None:
         """Probe the callees' connections. `on_result` gets True if any is alive, or if that cannot be checked.
 
-        `on_result` may be called before this returns. If it gets False, the registration has been removed.
+        A session that waits to be resumed counts as alive. `on_result` may be called before this returns. If it gets
+        False, these callees have been removed.
         """
         if len(registration.callees) > _CALLEES_MAX:
             on_result(True)

@@ -80,6 +80,6 @@ class RoundRobin:
         return chosen
 
     def _prune(self, rows: PatternIndex[Registration]) -> None:
-        """Forget the positions of removed registrations once they outnumber the existing ones."""
+        """Forget the round-robin positions of removed registrations, once there are many more than existing ones."""
         if len(self._last) > 2 * len(rows) + _SPARE:
             self._last = {row.id: self._last[row.id] for row in rows if row.id in self._last}

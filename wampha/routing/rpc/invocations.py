@@ -127,7 +127,7 @@ class Callees:
     def _queue_or_decline(self, source: Owner, invoke: Invoke) -> None:
         """While this node has no lease, queue a call to a procedure's only callee. Decline any other call.
 
-        A progressive call is never queued, because its later parts would have to be queued too.
+        A progressive call invocation is never queued, because its later parts would have to be queued too.
         """
         offer = self._active.get((invoke.registration, invoke.callee))
         row = offer and self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
@@ -156,7 +156,7 @@ class Callees:
         """Send the INVOCATION, or queue it. Return False if the callee can take the call neither now nor later.
 
         The call is queued while the callee awaits its REGISTERED. At the callee's concurrency limit, it is queued only
-        if `waits` is set and the queue has room.
+        if `waits` is set, the queue has room, and the call is not sent in parts.
         """
         if (self.early or not offer.id) and self._queue_early(offer, work, EarlyCall(offer, details, payload, waits)):
             return True
@@ -188,7 +188,7 @@ class Callees:
         session.client.send(Invocation(request, offer.id, details, payload))
 
     def fill_slots(self, offer: Offer) -> None:
-        """Deliver the oldest queued calls up to the callee's concurrency limit, once this node serves (rule 2)."""
+        """Deliver the oldest queued calls up to the callee's concurrency limit, once this node has a lease (rule 2)."""
         slots = offer.slots
         assert slots is not None, "only an offer with a concurrency limit has a queue"
         while slots.queue and not slots.full:
@@ -203,7 +203,7 @@ class Callees:
         """Queue the call and return True if it must wait until the callee has been sent a REGISTERED.
 
         That is so if its own registration is pending, or if earlier calls to the same session are waiting. If the queue
-        is full or the call is progressive, the waiting calls are rerouted first.
+        is full or the call is sent in parts, the waiting calls are rerouted first.
         """
         early = self.early.get(offer.session)
         if early is not None and (early.full or "progress" in call.details):  # it cannot wait behind the others
@@ -254,7 +254,10 @@ class Callees:
         self._away.discard(session)
 
     def return_shared_calls(self, session: Session) -> None:
-        """Reroute the calls that wait for a disconnected session, if a connected callee shares their procedure."""
+        """Reroute the calls that wait for a disconnected session, if a connected callee shares their procedure.
+
+        Do nothing for a session that a running drain has disconnected, because it should resume soon.
+        """
         resumes_soon = session.departure is not None and not session.departure.overdue
         if resumes_soon or not session.invocations:
             return
@@ -297,7 +300,7 @@ class Callees:
         return sorted(recalled, key=lambda work: work.invocation)
 
     def invoke_more(self, served: IncomingCall, part: InvokeMore) -> None:
-        """Deliver a later part of another node's call. End the call if this node does not serve (protocol rule 2)."""
+        """Deliver a later part of another node's call. End the call if this node has no lease (protocol rule 2)."""
         served.parts += 1
         if self._ledger.serving():
             if self._calls.queued:
@@ -412,14 +415,17 @@ class Callees:
             self._dealer.declined(work, reason)
 
     def cancel_progressive(self, callee: Session, work: PendingCall | IncomingCall) -> None:
-        """Interrupt a progressive call and send ERROR to its caller, because the callee has lost its permission."""
+        """Interrupt a progressive call invocation and send ERROR to its caller: the callee has lost its permission."""
         error = Canceled("The callee has lost its permission to serve this procedure.", {"outcome": "unknown"})
         self._calls.interrupt(work, error.uri)
         callee.slots.pop(work.invocation, None)
         self.failed(callee, replies.refusal(replies.INVOCATION, work.invocation, error))
 
     def leave(self, session: Session) -> None:
-        """Fail the calls that a closed session was serving, with an unknown outcome. Try to reroute repeatable ones."""
+        """Fail the calls that a closed session was serving, with an unknown outcome.
+
+        Try to reroute a call instead if the session registered its procedure with the option `_repeatable`.
+        """
         session.slots.clear()
         if not session.invocations:
             return

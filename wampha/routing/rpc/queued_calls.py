@@ -1,4 +1,4 @@
-"""Queue incoming calls while this node cannot serve them yet.
+"""Queue the calls from other nodes while this node has no lease, the time-limited right to serve clients.
 
 A leader that was paused for half a second has lost its lease when it wakes up, and regains it one round trip later
 (protocol rule 16). Without this queue, calls that arrive in between would fail although every callee is connected.
@@ -51,10 +51,11 @@ class QueuedCalls:
         return {source for source, _ in self._calls}
 
     def queue(self, source: Owner, invoke: Invoke, deliver: Deliver) -> None:
-        """Queue a call until this node serves again, then pass it to `deliver`. Refuse it after the deadline.
+        """Queue another node's call until this node has a lease again, then pass it to `deliver`.
 
-        If the queue exceeds its size limit, stop reading from the node that sent this call. The call itself stays
-        queued, so the limit can be exceeded by one call for each node, and no call is refused because of its size.
+        Once `call_held_s` has passed since the first call was queued, all calls are refused. If the queue exceeds its
+        size limit, stop reading from the node that sent this call. The call itself stays queued, so the limit can be
+        exceeded by one call for each node, and no call is refused because of its size.
         """
         now, size = self._clock.now(), _size(invoke)
         if self._deadline is None:
@@ -73,7 +74,7 @@ class QueuedCalls:
         self._free_slots[slots] = None
 
     def release(self) -> None:
-        """Deliver all queued calls. Call this when the node serves again."""
+        """Deliver all queued calls. Call this when the node has a lease again, and so may serve clients."""
         waiting, slots = self._take_all(), self._free_slots
         self._deadline, self._free_slots = None, {}
         for each in slots:
@@ -89,7 +90,7 @@ class QueuedCalls:
         return entry is not None
 
     def discard_from(self, owner: Owner) -> None:
-        """Remove all calls from a lost node."""
+        """Remove the queued calls from node `owner`, which died or whose link lost messages."""
         for source, number in list(self._calls):
             if source == owner:
                 self.discard(source, number)

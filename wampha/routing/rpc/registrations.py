@@ -149,7 +149,7 @@ class Offers:
         return None
 
     def reserve(self, procedures: Iterable[AuthProcedure]) -> None:
-        """Set the realm's authenticator and authorizer procedures. Revoke them from callees that may not serve them."""
+        """Set the realm's authenticators and authorizers, and revoke them from callees that may not register them."""
         self._reserved.adapt(procedures)
         self._reserved.learn()
         self._revoke_reserved(self if self._reserved.procedures else ())
@@ -203,7 +203,7 @@ class Offers:
     def _local_conflict(self, match: str, procedure: str, session: Session, terms: RegistrationTerms) -> Outcome | None:
         """Return how a REGISTER conflicts with the registrations of this node's sessions, or None if it does not.
 
-        The caller then checks if the conflicting callees are still connected. If that cannot help, this raises the
+        `register` then checks if the conflicting callees are still connected. If that cannot help, this raises the
         WampError at once: the session conflicts with itself, or with a REGISTER that is still pending.
         """
         others = self._offers.get((match, procedure))
@@ -316,7 +316,10 @@ class Offers:
         self._listener.offer_decided(offer)
 
     def unregister(self, session: Session, unregister: Unregister) -> None:
-        """Handle UNREGISTER: stop delivering calls at once, and acknowledge once the removal is applied (rule 22)."""
+        """Handle UNREGISTER: stop delivering calls at once, and send UNREGISTERED later.
+
+        The reply waits until this node has applied the removal, but not for the other nodes (rule 22).
+        """
         if unregister.registration not in session.registrations:
             raise NoSuchRegistration(f"This session has no registration with id {unregister.registration}.")
         del session.registrations[unregister.registration]
@@ -423,7 +426,10 @@ class Offers:
             raise Unavailable(f"Too many registrations: this session is limited to {session.bounds.registrations}.")
 
     def _check_realm_limit(self, match: str, procedure: str) -> None:
-        """Refuse a new procedure if the realm is at its limit. This node's pending registrations count too."""
+        """Raise Unavailable if a new procedure would exceed `realm_procedures_max`.
+
+        The count is that of the replicated table, or that of this node including pending ones, whichever is higher.
+        """
         procedures_max = self._limits.realm_procedures_max
         tables = self._ledger.tables
         count = max(len(tables.registrations.get(self._realm, ())), len(self._offers))

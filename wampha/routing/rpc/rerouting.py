@@ -41,7 +41,10 @@ class FailedAttempts:
         return [callee for callee in callees if callee.index not in self._reasons]
 
     def queueable(self, callees: Sequence[Callee]) -> list[Callee]:
-        """Return the callees that may still be asked to queue the call: untried ones, and those that were full."""
+        """Return the callees that may still be asked to queue the call.
+
+        These are the untried ones, and those that were at their concurrency limit but were not asked to queue it.
+        """
         return [callee for callee in callees if self._reasons.get(callee.index, NotTaken.FULL) is NotTaken.FULL]
 
     def forget_absent(self, callees: Iterable[Callee]) -> list[Callee]:

@@ -1,4 +1,4 @@
-"""End calls whose payload the router cannot forward. The caller gets an ERROR, and both sessions stay open."""
+"""End calls whose payload the router cannot pass on. The caller gets an ERROR, and both sessions stay open."""
 
 from __future__ import annotations
 
@@ -17,9 +17,10 @@ class UncarriedCalls:
     _calls: Calls
 
     def end(self, session: Session, uncarried: Uncarried) -> bool:
-        """End the call that this YIELD, ERROR, CANCEL or later CALL part belongs to. Return False for other messages.
+        """End the call that a YIELD, ERROR, CANCEL or later CALL part with an unusable payload belongs to.
 
-        Raises ProtocolViolation if the message would also violate the protocol with a valid payload.
+        Return False for other messages. Raises ProtocolViolation if the message would also violate the protocol with a
+        valid payload.
         """
         message, error = uncarried.message, uncarried.error
         if isinstance(message, Cancel):  # WAMP has no ERROR for CANCEL, so cancel in the default mode

@@ -1,7 +1,7 @@
 """Derive from HELLO which features a client supports, and which known quirks its library has.
 
-The libraries with quirks send no `agent`, so their exact list of features identifies them. A client with any other
-list, or with an `agent`, is treated according to the specification.
+The libraries with quirks send no `agent`, so the features that they announce identify them. A client with other
+features, or with an `agent`, is treated according to the specification.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     AWAITING_HELLO -- HELLO --> AUTHENTICATING -- granted --> OPEN -- GOODBYE from either side --> LEFT
     AWAITING_HELLO -- HELLO that resumes --> RESUMING -- the session is here --> RESUMED -- any message --> OPEN
     LEFT -- HELLO for another session --> AUTHENTICATING or RESUMING
-    any state -- ABORT, protocol violation, lost connection or temporary refusal --> CLOSED
+    any state -- ABORT, protocol violation, lost connection or refused HELLO --> CLOSED
 
 A resumable session survives a lost connection, but no other end (`resume/resumption.py`). After GOODBYE the client may
 close the connection or send a new HELLO. Other messages are ignored then, as the specification requires.
@@ -310,7 +310,7 @@ class ClientHandler:
     def refused(self, refused: SessionRefused) -> None:
         """Reject the client's HELLO with ABORT, and close the connection.
 
-        If the cause is temporary, most clients get no ABORT, because their libraries would then stop reconnecting.
+        If the cause is temporary, most clients only see the connection close: ABORT would stop them from reconnecting.
         """
         if self._state is State.CLOSED:
             return
@@ -360,7 +360,7 @@ class ClientHandler:
     # ---- closing
 
     def on_timeout(self) -> None:
-        """Reject a client that did not open a session in time. Restart the timeout if this node does not serve."""
+        """Reject a client that did not open a session in time. Restart the timeout if this node has no lease."""
         if not self._session_manager.serving():
             # The node reads nothing from clients now (rule 2), so the HELLO may already have arrived.
             self._cancel_deadline()

@@ -40,7 +40,7 @@ def _router(owner: Owner) -> Options:
 
 
 def added_details(grant: Grant, request: LoginRequest) -> dict[str, Any]:
-    """Return the extra details to replicate for a new session: its `authextra` and HTTP headers, if any."""
+    """Return the extra details that the meta API shows for a new session: its `authextra` and HTTP headers, if any."""
     added = {
         _AUTHEXTRA: portable_authextra(grant.authextra),
         **connection_details(request.connection.connection_details()),

@@ -1,11 +1,12 @@
-"""Drain the sessions of a node at a steady rate, without ending their calls or losing their messages.
+"""Disconnect the sessions of a node at a steady rate, and give their calls and messages time to finish first.
 
 A session is served as usual until the drain reaches it. It then passes two steps of at most `answer_s` each:
 
 1. *Finishing.* New calls go to other callees. The session finishes the calls that it has made or that wait for it.
    The node handles the input that it has received, within the session's rate limit.
 2. *Closing.* The rate limit is lifted for the remaining input. Calls that began during step 1 finish, and the session
-   may call only the router's own procedures, or a busy caller would never be idle.
+   may call only the router's own procedures, or a busy caller would never be idle. A session that is serving a
+   call may still call any procedure.
 
 A session that can migrate keeps its registrations, and its new invocations wait for its next node. Step 2 does not
 restrict its calls: it may call any procedure until its connection closes, and the migration waits for the results. The
@@ -57,7 +58,8 @@ class SessionDrain:
     def start(self, connections: Iterable[Connection], spread_s: float) -> None:
         """Begin to disconnect the connections now, evenly spread over `spread_s` seconds.
 
-        The drain handles at least `RATE_MIN` connections per second, so it may finish sooner.
+        The drain handles at least `RATE_MIN` connections per second, so it may finish sooner. It may also take longer,
+        because each session first gets time to finish its calls.
         """
         self._waiting.extend(connections)
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))

@@ -1,8 +1,8 @@
 """Define the reasons why a session ends, and which of them are final.
 
 After GOODBYE or ABORT, autobahn-js and wampy.js never reconnect. So the router sends these only if reconnecting is
-useless or unwanted. For a temporary reason it closes the connection in a way that makes every library reconnect
-(`Client.close_for_reconnect`; decision 34).
+useless or unwanted. For a temporary reason it normally just closes the connection, in a way that makes every library
+reconnect (`Client.close_for_reconnect`; decision 34).
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ LOGGED_OUT: Final = Ending(
 STOPPING: Final = Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being stopped; connect to another one.")
 DRAINED: Final = Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being drained; connect to another one.")
 SUSPENDED: Final = Ending(
-    EndReason.UNAVAILABLE, Unavailable.uri, "This node does not serve at the moment; connect to another one."
+    EndReason.UNAVAILABLE, Unavailable.uri, "This node cannot serve clients at the moment; connect to another one."
 )
 ID_TAKEN: Final = Ending(EndReason.SENT_AWAY, Unavailable.uri, "Another session has this id; connect again.")
 # Only for resumable sessions:

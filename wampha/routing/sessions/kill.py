@@ -18,7 +18,7 @@ _EXPELLED_MAX: Final = 1000  # sessions that end per event-loop iteration, about
 
 
 class SessionEnder(Protocol):
-    """The `SessionManager` methods that `SessionKiller` needs: end a detached session, and invalidate a cookie."""
+    """The `SessionManager` methods that `SessionKiller` needs: end a disconnected session, and invalidate a cookie."""
 
     def end_session(self, session: Session, ending: Ending) -> None: ...
 
@@ -31,7 +31,10 @@ class SessionKiller:
     _manager: SessionEnder
 
     def expel(self, expelled: Sequence[tuple[Session, Ending]]) -> None:
-        """End each session for the reason paired with it, and notify its client. Skip sessions that have ended."""
+        """End each session for the reason paired with it, and notify its client. Skip sessions that have ended.
+
+        If the reason is `wamp.close.logout`, also invalidate the session's login cookie.
+        """
         self._expel_some(deque(expelled))
 
     def notify(self, notifications: Iterable[Notify]) -> None:

@@ -40,7 +40,7 @@ _Next = Step | Grant | SessionRefused
 
 
 class Login:
-    """A client's login. It ends with WELCOME, `Connection.refused` or `stop`."""
+    """A client's authentication, from HELLO on. It ends with WELCOME, `Connection.refused` or `stop`."""
 
     def __init__(self, hello: Any, connection: Connection, session_manager: SessionManager) -> None:
         self._hello: Final = hello
@@ -145,7 +145,7 @@ class Login:
         self._advance(answer)
 
     def expire(self) -> None:
-        """Refuse a login that has timed out. The refusal is temporary unless the client caused the delay."""
+        """Refuse a login that has timed out: for good if its client owes an AUTHENTICATE, otherwise temporarily."""
         if self._question is not None and self._question.open:
             refused: SessionRefused = login_unavailable(self._question.cause)
         else:

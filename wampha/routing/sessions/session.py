@@ -181,7 +181,7 @@ class Session:
 
 
 class Departure:
-    """The progress of one session that its node is draining (`drain.py`).
+    """The progress of one session's gradual disconnection, while its node stops or is drained (`drain.py`).
 
     *Earlier* calls began before the drain reached this session, and *later* calls began after that.
     """
@@ -219,7 +219,7 @@ class Departure:
         return bool(self._invocations) and next(reversed(self._invocations)) > self._last_invocation
 
     def awaits_answers(self, now: float) -> bool:
-        """Return True if a migration should wait: this draining session's own calls still have time to finish."""
+        """Return True if this drained session's migration should wait: it has pending calls with time left."""
         return now < self.deadline and (self.has_later_calls() if self.closing else bool(self._calls))
 
 

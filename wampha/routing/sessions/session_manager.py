@@ -169,12 +169,12 @@ class SessionManager:
         self._newcomers[connection] = self._run_s + self._limits.hello_timeout_s
 
     def hashing_deadline(self, connection: Connection) -> Cancellable:
-        """Replace the client's HELLO timeout with a longer one, because it has to compute a slow hash."""
+        """Replace the HELLO timeout with a longer one, because the client must compute a slow password hash."""
         self._newcomers.pop(connection, None)
         return StallTolerantTimer(self._clock, _HASHING_TIMES * self._limits.hello_timeout_s, connection.on_timeout)
 
     def goodbye_deadline(self, expired: Callable[[], None]) -> Cancellable:
-        """Call `expired` when the time to close or send a new HELLO after GOODBYE is up."""
+        """Call `expired` after `goodbye_timeout_s`: a client's time to close or send a new HELLO after GOODBYE."""
         return StallTolerantTimer(self._clock, self._limits.goodbye_timeout_s, expired)
 
     def serving(self) -> bool:
@@ -202,11 +202,11 @@ class SessionManager:
             raise _unavailable(DRAINED)
 
     def when_serving(self, connection: Connection, finish_login: Callable[[None], None]) -> None:
-        """Call `finish_login` as soon as this node serves (protocol rule 2), unless the connection closes first."""
+        """Call `finish_login` once this node has a lease (protocol rule 2), unless the connection closes first."""
         self._admitted[connection] = finish_login
 
     def open_sessions(self) -> None:
-        """Finish the logins that have waited for this node to serve, if it serves now."""
+        """Finish the logins that have waited until this node may serve clients, if it has a lease now."""
         for connection in list(self._admitted) if self._admitted and self.serving() else ():
             finish_login = self._admitted.pop(connection, None)  # None: an earlier login has ended this connection
             if finish_login is not None:
@@ -273,7 +273,7 @@ class SessionManager:
         return details
 
     def welcomed(self, session: Session, request: LoginRequest) -> None:
-        """Report a new session to the cluster. Call this after queueing its WELCOME."""
+        """Add a new session to the cluster's session table, asynchronously. Call this after queueing its WELCOME."""
         key = self.resumes.key_of(session) if session.resumable else None
         like_crossbar = self.realm_of(session).rules.sessions_like_crossbar
         more = added_details(session.grant, request) if like_crossbar else {}
@@ -288,13 +288,13 @@ class SessionManager:
         return self._cookies.is_logged_in(cookie)
 
     def announce_slow(self, realm: str, session: int, topic: str, details: Mapping[str, Any]) -> None:
-        """Publish an event about a slow session to the realm on all nodes. `slow_policy.py` lists the topics."""
+        """Publish an event about a slow session to the realm's subscribers on all nodes (topics: `slow_policy.py`)."""
         self._realms.announce(topic, [session], details, realm=realm, everywhere=True)
 
     # ---- resuming sessions
 
     def resume(self, hello: Any, connection: Connection) -> None:
-        """Resume the session that HELLO names on `connection`, now or later. Raises SessionRefused."""
+        """Resume the session that HELLO names, now or later, using `connection`. Raises SessionRefused."""
         self._check_admitted(connection)
         if not self.serving():
             raise _unavailable(SUSPENDED)
@@ -317,7 +317,10 @@ class SessionManager:
         self._cookies.log_out(session)
 
     def end_session(self, session: Session, ending: Ending) -> None:
-        """Remove a session from this node and report its end. Its connection may stay open for a new session."""
+        """Remove a session from this node and, asynchronously, from the cluster's session table.
+
+        This sends no GOODBYE, and the connection may stay open for a new session.
+        """
         lasted_s = round(self._clock.now() - session.since, 1)
         self._audit.record(ending.cause.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.audit_fields()})
         session.open = False
@@ -349,7 +352,10 @@ class SessionManager:
         self._client_drain.start(self.listener_clients(), spread_s)
 
     def _on_clients_drained(self) -> None:
-        """Let other callees take the shared calls that still wait for drained sessions. Called when the drain ends."""
+        """Let other callees take the calls of shared procedures that still wait for a drained session to resume.
+
+        Called when an operator's drain has finished.
+        """
         for session in self.sessions.values():
             if session.departure is not None:
                 session.departure.overdue = True
@@ -377,7 +383,8 @@ class SessionManager:
     def drain(self, *, spread_s: float, answer_s: float, done: Callable[[], None]) -> None:
         """Refuse new sessions and end the open ones gradually (`SessionDrain`), because the node stops.
 
-        `done` is called when all have ended, possibly before this returns. It is not called after `close`.
+        `done` is called when all clients are disconnected, and resumable sessions have had some time to migrate. That
+        may be before this returns. It is not called after `close`.
         """
         self.refuse_newcomers(STOPPING)
         for drain in filter(None, (self._component_drain, self._client_drain)):
@@ -386,7 +393,10 @@ class SessionManager:
         self._session_drain.start(self._connections, spread_s)
 
     def drain_components(self, *, answer_s: float, done: Callable[[], None]) -> None:
-        """Unregister the components' procedures, and call `done` when their calls have finished. Close no session."""
+        """Unregister the components' procedures, and call `done` when their calls have finished. Close no session.
+
+        `answer_s` limits each of the drain's two steps. After that, `done` is called even if calls are left.
+        """
         hosted = [each for each in self._connections if each.session and each.session.grant.authmethod == COMPONENT]
         self._component_drain = self._make_drain(answer_s, done, closes=False)
         self._component_drain.start(hosted, 0.0)
@@ -414,7 +424,10 @@ class SessionManager:
     # ---- changes in the cluster and the configuration
 
     def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
-        """Apply a reload to open sessions: revoke what is now forbidden. `changed` maps realms to changed roles."""
+        """Apply a reload to open sessions: revoke what is now forbidden, and end those that are no longer valid.
+
+        `changed` maps realms to their changed roles.
+        """
         self.policy_reload.revise(changed)
 
     def node_gone(self, owner: Owner) -> None:

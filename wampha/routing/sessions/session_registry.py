@@ -1,6 +1,6 @@
-"""Report this node's sessions to the cluster, and end those that the cluster has killed.
+"""Write this node's sessions to the cluster's session table, and end those that a meta API call has killed.
 
-Joins and leaves are reported asynchronously, so WELCOME does not wait for the log. Each update takes effect once
+Joins and leaves are written asynchronously, so WELCOME does not wait for the log. Each update takes effect once
 (`session_updates.py`). After a snapshot, the registry therefore only looks for sessions that other nodes removed.
 """
 
@@ -63,7 +63,7 @@ class SessionRegistry:
     def joined(
         self, session: Session, join: Join, key: Key | None = None, more: Mapping[str, Any] = MappingProxyType({})
     ) -> None:
-        """Report a new session to the cluster. `more` has extra details for the session meta API.
+        """Add a new session to the cluster's session table. `more` has extra details for the session meta API.
 
         `key` has the hash of its resume token, with which the client can resume the session if this node dies.
         """
@@ -76,7 +76,7 @@ class SessionRegistry:
         self.session_updates.report(*facts)
 
     def came(self, session: Session, join: Join) -> None:
-        """Report to the cluster that a session was resumed on this node. It may come from another node."""
+        """Record in the cluster's session table that a session was resumed here. It may come from another node."""
         if session.id not in self._sessions:
             self._begin(session)
         self.session_updates.report(Come(*msgspec.structs.astuple(join)))
@@ -105,7 +105,10 @@ class SessionRegistry:
         self.session_updates.report(Lock(session.id, key.digest, key.evidence))
 
     def detached(self, session: Session) -> None:
-        """Report that a resumable session lost its connection, which publishes its `detached` testaments."""
+        """Write to the replicated log that a resumable session lost its connection.
+
+        All nodes then publish its testaments of scope `detached`.
+        """
         if session.id in self._sessions:
             session.testaments.pop(DETACHED, None)
             self.session_updates.report(Detach(session.id))
@@ -197,7 +200,7 @@ class SessionRegistry:
         self.session_updates.reset()
 
     def stop(self) -> None:
-        """Stop reporting sessions, because this node shuts down.
+        """Stop updating the cluster's session table, because this node shuts down.
 
         The cluster removes all its sessions from the table when it leaves (protocol rules 5, 28).
         """

@@ -124,7 +124,7 @@ class SessionUpdates(LogWriter[_Entry]):
     # ---- called by the ledger
 
     def met(self, change: SessionsMatched) -> None:
-        """Store the session ids that this node's Kill, Modify or Revive matched, to pass them to its callback later."""
+        """Store the ids of the sessions that a Kill, Modify or Revive from this node matched, for its callback."""
         last = self._last
         if last is not None and (change.owner, change.report) == last[:2]:
             entry = last[2][change.place]
@@ -157,7 +157,8 @@ class SessionUpdates(LogWriter[_Entry]):
     def on_tick(self) -> None:
         """Propose queued session updates, and repeat a batch whose outcome is unknown.
 
-        Then run the callbacks of confirmed updates. Callbacks that have waited too long get None.
+        Then run the callbacks of updates that all serving nodes have applied. Callbacks that have waited for
+        `decide_timeout_s` get None.
         """
         if self._batch or self._waiting:
             self._report()
@@ -218,7 +219,8 @@ class SessionUpdates(LogWriter[_Entry]):
     def _mark(self, number: int) -> None:
         """Send each other node a marker that follows all events forwarded to it so far.
 
-        The receiver publishes the `on_leave` events and testaments of batch `number` only after the marker has arrived.
+        The receiver publishes the `on_leave` events and testaments of batch `number` only after the marker has arrived,
+        or after a timeout.
         """
         for owner in self._ledger.tables.up:
             if owner != self._ledger.owner:

@@ -22,16 +22,18 @@ their default settings. [Client libraries](../guide/clients.md) has the advice f
 
 Each figure is the longest time in which a client got no events or calls, including the fault itself. It is the worst
 value over the row's transports and serializers; *no* means that the client does not recover. The row *router* shows the
-longest time in which no node acknowledged a local publisher.
+longest time in which no node acknowledged a publisher on that node's host. Figures come from [several runs](#runs), so
+a client's can be below the router's.
 """
 _COLUMNS: Final = """\
 * **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. xconn over RawSocket gets its own
-  run, because it keeps its connection open and would delay the stop for all libraries by 5 s.
+  run, because it keeps its connection open and would delay the shared node's stop by 5 s.
 * **rolling restart**, **SIGSTOP**: a cluster behind one address. All clients start on the node that gets SIGSTOP.
-* **network cut**: all packets are dropped silently, in both directions.
+* **network cut**: all packets between the clients and a single node are dropped silently.
 * **authenticator restarts**: the node restarts, and its authenticator follows 3 s later.
-* **20 MB read slowly**: 200 events arrive within 12 s, and each takes the program 0.2 s. The figure is the delay of the
-  next event. Libraries that handle events in threads keep reading meanwhile, so their delay is short.
+* **20 MB read slowly**: 200 events arrive within 12 s, and each takes the program 0.2 s. The figure runs from the end
+  of this burst until a later event gets through. Libraries that handle events in threads keep reading meanwhile, so
+  their delay is short.
 * **GOODBYE and HELLO**: the program leaves the realm and joins again.
 """
 _OTHERS: Final = """\
@@ -47,7 +49,7 @@ wamp3py uses its own protocol and does not work.
 
 Debian 12's autobahn-cpp works over RawSocket and WebSocket, with ticket and WAMP-CRA logins.
 
-The libraries below were built from source, those for Java and Rust from only a part of it. Every WAMP feature that a
+The libraries below were built from source, those for Java and Rust only in part. Every WAMP feature that a
 library supports worked on a cluster of three nodes. All libraries also passed tests with 70 s of silence, a restart and
 `kill -9`; [some](../guide/clients.md) need your own reconnect code.
 

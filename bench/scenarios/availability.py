@@ -1,11 +1,13 @@
-"""Availability: every 20 seconds a node is killed, paused, partitioned or restarted.
+"""Availability: every 20 seconds a node is killed, paused (5 s), partitioned (5 s) or restarted.
 
 Each of 40 clients opens a session every second. In three of four sessions it also publishes, calls or subscribes.
 It fails over to the next node after a refusal, 0.25 s without a session, or 2 s without an answer. It doubles these
-timeouts after trying all nodes, and gives up after 10 s. Every eighth client tries one node once ("without failover").
+timeouts after trying all nodes, and gives up after 10 s. Every eighth client tries one node once, and counts only in
+the row "without failover".
 
-Long-lived pairs of sessions exchange 50 events a second. An *announced gap* is a loss that `wampha.link.on_gap`
-reported. The last three rows test races between two healthy nodes; linked Crossbar.io nodes ran only these tests.
+One long-lived pair of sessions per node exchanges 50 events a second. Losses count only while both sessions live. An
+*announced gap* is a loss that the meta event `wampha.link.on_gap` reported. The last three rows test races between two
+healthy nodes; linked Crossbar.io nodes ran only these tests.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ LIMITS: Final = (
     "One node fails at a time. A standalone router cannot be partitioned, and serves no clients until it is back.",
     "All nodes run on one machine.",
     "The 2019 paper killed a node every 30 s on one core, and counted sessions opened within 1 s. Its own router (5 "
-    "nodes) served 1.2 %, Crossbar.io (1 node) 88.4 %, and emitter (5 nodes) 100.0 %.",
+    "nodes) served 1.2 %, Crossbar.io (1 node) 88.4 %, and the broker emitter (5 nodes) 100.0 %.",
 )
 FAULTS: Final = ("kill", "pause", "cut", "restart")
 

@@ -24,8 +24,8 @@ and serve as references. The scenarios come from a 2019 paper (`fin-ger/building
 Other pages have [failover times and message loss](../../tests/chaos/RESULTS.md),
 [CPU time per message](../../bench/README.md) and [upgrades on Kubernetes](../../tests/helm/RESULTS.md).
 
-Run all scenarios with `make scenarios`, or one with `make scenarios ONLY=availability`. A cell shows the median of
-several runs and their range, and is empty if not measured. `bench/scenarios/results/` has every recorded value.
+Run all scenarios with `make scenarios`, or one with `make scenarios ONLY=availability`. A cell shows the median, with
+the range if runs differ, and is empty if not measured. `bench/scenarios/results/` has every recorded value.
 """
 
 

@@ -1,7 +1,7 @@
 """Horizontal scaling: the cost of more nodes and workers.
 
 Events go from a client of the first node to a client of the last. Then clients of the first node subscribe to new
-topics, one at a time and 64 at a time.
+topics, one at a time for the latencies and 64 at a time for the CPU times.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from tests.support.wampclient import Session
 
 TITLE: Final = "Horizontal scaling"
 LIMITS: Final = (
-    "The cluster of 2 nodes has one voter, and the cluster of 7 has five. The other nodes do not vote.",
+    "The cluster of 2 nodes has one voter, and the cluster of 7 has five. The other clusters have only voters.",
     "All nodes share one core, so the scenario measures their total CPU time, not cluster throughput.",
     "The *model error* compares the busiest node's CPU time per subscription with a line fitted to the smaller "
     "clusters. A negative error means that the line is too low, so the 50-node rate and time may be optimistic.",

@@ -1,4 +1,4 @@
-"""Warnings about settings that give a client more access than the operator probably intends."""
+"""Warn if the wrong roles can register an authenticator or authorizer, or if HTTP bridges share a secret."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from wampha.zip_archive import ArchiveError, ZipArchive
 
 
 def archive_problems(settings: ArchivePath) -> Iterator[tuple[str, str]]:
-    """Yield (key, message) for each problem that prevents serving the archive or some of its files."""
+    """Yield (setting's key, message) if the archive is missing or unusable, or some of its files are unreadable."""
     file = settings.archive
     if settings.origin is not None and not os.path.exists(file):
         yield "archive", f"{file} does not exist; the node downloads it from {shown_url(settings.origin)} at startup"

@@ -69,7 +69,7 @@ class Principal(Section):
 
 
 class Method(Section):
-    """An authentication method. Its principals come from this file or from an authenticator procedure."""
+    """An authentication method. Its principals come from the configuration or from an authenticator procedure."""
 
     type: Literal["static", "dynamic"] = Field(
         "static",
@@ -77,8 +77,8 @@ class Method(Section):
     )
     authenticator: Uri | None = Field(
         None,
-        description="for type dynamic: URI of a procedure that gets (realm, authid, details) and returns the "
-        "principal's role or details",
+        description="for type dynamic: URI of a procedure that gets (realm, authid, details) and returns the client's "
+        "role, or a dict with its role and the credentials to check",
     )
     authenticator_realm: RealmName | None = Field(
         None,
@@ -243,7 +243,7 @@ class TlsAuth(Method):
 
 
 class CookieStore(Section):
-    """Storage for login cookies."""
+    """The place where nodes remember which user has logged in with which cookie."""
 
     type: Literal["memory"] = Field(
         "memory",
@@ -290,7 +290,7 @@ class CookieAuth(Section):
 
 
 class Auth(Section):
-    """The authentication methods of a listener or path. The order in the client's HELLO decides between them."""
+    """The authentication methods of a listener or path. A client uses the first of them that its HELLO lists."""
 
     anonymous: Anonymous | None = Field(None, description="access without credentials")
     ticket: TicketAuth | None = Field(None, description="login with a password or token")

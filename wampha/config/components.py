@@ -107,7 +107,7 @@ class RouterSettings(Section):
 
 
 class ComponentSettings(Section):
-    """A supervised program that joins a realm: a command, or Python code that runs in a separate process."""
+    """A command or Python code that the node runs in a child process, and restarts. It usually joins a realm."""
 
     name: Name = Field(description="name of the component in logs and status output")
     command: Command | None = Field(
@@ -147,8 +147,8 @@ class ComponentSettings(Section):
     )
     restart: Literal["always", "on_failure"] = Field(
         "always",
-        description="restart policy; on_failure: do not restart after exit status 0, or after a class has left its "
-        "realm voluntarily",
+        description="always: restart the component whenever it exits; on_failure: do not restart after exit status 0, "
+        "or after a class has left its realm voluntarily",
     )
     directory: str | None = Field(
         None,
@@ -204,7 +204,7 @@ class ComponentSettings(Section):
 
 
 class Program(Protocol):
-    """The settings that components and web programs, such as WSGI apps, have in common."""
+    """The directories and Python names that a component, WSGI application or web resource needs to start."""
 
     @property
     def directory(self) -> str | None: ...
@@ -218,7 +218,7 @@ class Program(Protocol):
 
 
 def startup_problems(program: Program) -> Iterator[tuple[str, str]]:
-    """Yield (key, message) for each file, directory or Python name that the program needs and that is missing."""
+    """Yield (setting's key, message) for each missing file, directory or Python name that the program needs."""
     if program.directory is not None and not os.path.isdir(program.directory):
         yield "directory", f"names {program.directory}, which is not a directory; the component cannot run without it"
         return
@@ -263,7 +263,10 @@ def _import_problem(name: str, directories: Sequence[str]) -> str | None:
 
 
 def _find_module(module: str, directories: Sequence[Path]) -> tuple[Path | None, Sequence[Path]] | None:
-    """Search directories for a module. Return its source file and its submodule directories, or None if missing."""
+    """Search directories for a module. Return its source file and its submodule directories, or None if missing.
+
+    The source file is None for a compiled extension, and for a package without `__init__.py`.
+    """
     directories = list(filter(os.path.isdir, directories))  # unlike Path.is_dir, never raises PermissionError
     for directory in directories:
         if os.path.isfile(source := directory / module / "__init__.py"):

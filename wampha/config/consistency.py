@@ -91,7 +91,7 @@ def report(document: Document) -> None:
 
 
 def missing_roles(settings: Settings) -> list[str]:
-    """Return a message for each component, login method or HTTP bridge that names an unknown role or realm."""
+    """Return a message for each component, login, operator or HTTP bridge that names an undefined role or realm."""
     data = settings.model_dump(by_alias=True, exclude_none=True)
     found = [each for rule in (_roles, _components, _bridges) for each in rule(data)]
     return [f"{_named_path(settings, path)}: {message}" for path, message in found if message != _NO_AUTH]
@@ -196,7 +196,7 @@ def _realm_patterns(data: Any) -> Iterator[Problem]:
 
 
 def _roles(data: Any) -> Iterator[Problem]:
-    """Reject unknown roles and realms, and any WAMP listener or path that has no authentication method."""
+    """Reject references to undefined roles and realms, and any WAMP listener or path without authentication method."""
     roles = sorted({str(role) for _, role in _of_realms(data, "roles", EACH, "name")})
     for path, role in _assigned(data, "role"):
         if role not in roles:
@@ -280,9 +280,10 @@ def _cookies(data: Any) -> Iterator[Problem]:
 
 
 def _assigned(data: Any, key: str) -> Iterator[Found]:
-    """Yield (path, name) for each role or realm that the file assigns. `key` is "role" or "realm".
+    """Yield (path, name) for each role or realm that a client is given. `key` is "role" or "realm".
 
-    This covers components, dashboard operators, anonymous logins and the principals listed in the file.
+    This covers components (unless they have `router`), dashboard operators, anonymous logins and the principals listed
+    in the file.
     """
     for path, operators in select(data, "monitoring", "auth", "operators"):
         for operator in operators if isinstance(operators, dict) else ():
@@ -340,7 +341,7 @@ def _authenticators(document: Document) -> Iterator[Problem]:
 
 
 def _shadowed_permissions(document: Document) -> Iterator[Problem]:
-    """Warn if two permissions spell the same pattern differently. Only the later one applies."""
+    """Warn if two permissions of one role have the same pattern, however spelled. Only the later one applies."""
     for role, _ in _of_realms(document.data, "roles", EACH, "permissions"):
         seen: dict[tuple[str, str], PathInFile] = {}
         for path, uri in _strings(document.data, *role, EACH, "uri"):
@@ -460,7 +461,7 @@ def _bind_address(endpoint: str) -> BindAddress | None:
 
 
 def _voters(data: Any) -> Iterator[Problem]:
-    """Require that node.name is set if the file has a `cluster` section."""
+    """Require that node.name is set if the file has `cluster.voters`."""
     if any(True for _ in select(data, "cluster", "voters")) and _string(data, "node", "name") is None:
         yield ("node", "name"), "is missing; each node in a cluster needs a unique name"
 
@@ -508,9 +509,10 @@ def _near_voter(document: Document) -> Iterator[Problem]:
 
 
 def _secret(data: Any) -> Iterator[Problem]:
-    """Require that nodes authenticate each other if any cluster address is not local. Otherwise anyone could join.
+    """Require that nodes authenticate each other, unless all cluster addresses are loopback or Unix sockets.
 
-    That takes a cluster.secret without a `null` entry, or cluster.tls with the mode `require`.
+    Otherwise anyone could join the cluster. Authentication takes a cluster.secret without a `null` entry, or
+    cluster.tls with the mode `require`.
     """
     has = {key for key in ("secret", "tls") for _, given in select(data, "cluster", key) if given is not None}
     always_secret = "secret" in has and all(each is not None for _, each in select(data, "cluster", "secret", EACH))
@@ -539,7 +541,10 @@ def _is_loopback(address: str) -> bool:
 
 
 def _drain(data: Any) -> Iterator[Problem]:
-    """Require `deadline_s` >= `spread_s` + `answer_s` + 5, or the last clients would be disconnected all at once."""
+    """Require `deadline_s` >= `spread_s` + `answer_s` + 5 in `node.drain`.
+
+    With a shorter deadline, a stopping node would disconnect its last clients all at once.
+    """
     times = {name: _number(data, Drain, "node", "drain", name) for name in ("spread_s", "answer_s", "deadline_s")}
     needed = times["spread_s"] + times["answer_s"] + DRAIN_END_S
     if times["deadline_s"] < needed:
@@ -568,7 +573,7 @@ def _limits(data: Any) -> Iterator[Problem]:
 
 
 def _histories(data: Any) -> Iterator[Problem]:
-    """Reject two event histories for one pattern in a realm, and a realm whose `bytes_max` values total too much."""
+    """Reject a realm's event histories if two have the same pattern, or their `bytes_max` total over 256 MiB."""
     for realm, _ in _of_realms(data, "history"):
         seen = set()
         room = HISTORIES_BYTES_MAX

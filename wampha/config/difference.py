@@ -241,7 +241,7 @@ def _text(value: Any, first: bool) -> str:
 
 
 def _json_data(value: Any, first: bool) -> Any:
-    """Convert a value to JSON data that omits secrets and does not depend on the order of sections."""
+    """Convert settings to JSON data without secrets. Lists of sections become dicts, so their order is ignored."""
     if isinstance(value, BaseModel):
         plain = {each.step: _json_data(getattr(value, each.name), first) for each in _keys(value, first) if each.shown}
         return _with_old_defaults(plain) if first else plain

@@ -82,7 +82,8 @@ def _crossbar_advice(path: Path) -> str:
 def check(document: Document, directory: Path, *, converted: bool = False) -> Loaded:
     """Validate a document whose relative paths start at `directory`. Raises ConfigError like `examine`.
 
-    Set `converted` for a document converted from Crossbar, to skip warnings about upgrades and variable syntax.
+    Set `converted` for a document converted from Crossbar, to skip the warnings about changed precedence of
+    permissions, and about strings that look like variables or wildcards.
     """
     document.data = _resolve_paths(document, directory)
     settings = _validate(document)
@@ -110,7 +111,7 @@ def check(document: Document, directory: Path, *, converted: bool = False) -> Lo
 
 
 def _programs(settings: Settings) -> Iterator[tuple[PathInFile, Program]]:
-    """Yield the path and settings of each component and web program."""
+    """Yield the path in the file and the settings of each component, WSGI application and web resource."""
     for index, component in enumerate(settings.components):
         yield ("components", index), component
     yield from ((key, path) for key, path in _paths(settings) if isinstance(path, WsgiPath | ResourcePath))
@@ -136,7 +137,10 @@ def development() -> Settings:
 
 
 def _resolve_paths(document: Document, directory: Path) -> Any:
-    """Return the data with relative paths resolved against `directory`. Add TLS files to `document.files`."""
+    """Return the data with relative file names resolved against `directory`. Add TLS files to `document.files`.
+
+    `node.run_dir` and the paths inside endpoint strings stay unchanged.
+    """
     data = document.data
     for section, given in consistency.select(data, "listeners", consistency.EACH, "paths", consistency.EACH):
         if isinstance(given, dict):

@@ -12,12 +12,12 @@ from wampha.config.section import Authid, RealmName, RoleName, Section
 
 
 class OperatorSettings(Section):
-    """A dashboard user. Without a password here, the user logs in as the listeners' ticket principal of that name."""
+    """A dashboard user. Without a password here, the ticket of the listeners' principal of that name applies."""
 
     access: Literal["read", "act"] = Field(
         "read",
-        description="read: see the cluster, its clients and topics, and watch events; act: also end sessions, drain "
-        "nodes, publish and call",
+        description="read: see the cluster, its clients and topics, and watch events; act: also end clients' "
+        "sessions, drain nodes, publish and call",
     )
     ticket: str | None = Field(
         None, min_length=1, repr=False, description="the password in plain text; prefer `ticket_hash`"
@@ -47,7 +47,8 @@ class MonitoringAuth(Section):
     operators: dict[Authid, OperatorSettings] = Field(min_length=1, description="the operators by user name")
     public_overview: bool = Field(
         False,
-        description="show the overview, `/status`, `/history` and `/problems` without a login; they name no client",
+        description="show the overview, `/status`, `/history` (chart data) and `/problems` without a login; they name "
+        "no client",
     )
     lifetime_s: int = Field(43200, ge=60, le=2_592_000, description="seconds until an operator must log in again")
     trusted_proxies: TrustedProxies | None = Field(

@@ -80,7 +80,7 @@ GetStatus = Literal[200, 426]  # HTTP status for a plain GET request to a WebSoc
 
 
 class PathSettings(Section):
-    """Settings common to all path types."""
+    """The base class of the entries in a listener's `paths`. Each entry serves one URL path."""
 
     # Build each type's validator only on demand, because few files need it.
     model_config = ConfigDict(defer_build=True)
@@ -125,14 +125,16 @@ class LongPollPath(PathSettings):
         description="seconds after which a poll returns without messages; Autobahn|JS gives up after 12",
     )
     session_timeout_s: float = Field(
-        30.0, gt=0, le=86400, description="seconds without a poll after which the session expires"
+        30.0, gt=0, le=86400, description="seconds without a poll after which the client counts as disconnected"
     )
 
 
 class FilesPath(PathSettings):
-    """Settings common to paths that serve files."""
+    """The settings that the HTTP path types `static` and `archive` share: listing, caching, CORS, content types."""
 
-    listing: bool = Field(False, description="show a directory listing if a directory has no index.html")
+    listing: bool = Field(
+        False, description="show a directory listing if a directory has no index file (normally index.html)"
+    )
     fallback: str | None = Field(
         None, min_length=1, description="file to serve instead of a missing one, for single-page applications"
     )
@@ -179,7 +181,10 @@ class ArchivePath(FilesPath):
         "index.html", min_length=1, max_length=255, description="file to serve when a directory is requested"
     )
     sha256: tuple[Sha256, ...] = Field(
-        (), max_length=100, description="accepted SHA-256 checksums of the archive; by default, any archive is accepted"
+        (),
+        max_length=100,
+        description="accepted SHA-256 checksums of the archive; an archive with another checksum is not served. By "
+        "default, any archive is accepted",
     )
     origin: DownloadUrl | None = Field(
         None, description="URL from which to download the archive if the file is missing"
@@ -187,7 +192,7 @@ class ArchivePath(FilesPath):
 
 
 class JsonPath(PathSettings):
-    """A fixed JSON document from the configuration."""
+    """An HTTP path that serves a fixed JSON document from the configuration."""
 
     type: Literal["json"] = Field(description="a JSON document")
     value: Any = Field(description="content of the document")
@@ -223,10 +228,17 @@ class ProxyPath(PathSettings):
         "forwarded requests"
     )
     body_bytes_max: int = Field(
-        64 * MIB, ge=0, le=16 * 1024 * MIB, description="maximum size of a request body, in bytes; the body is streamed"
+        64 * MIB,
+        ge=0,
+        le=16 * 1024 * MIB,
+        description="maximum size of a request body, in bytes; a larger one gets HTTP 413. The body is streamed",
     )
     timeout_s: float = Field(
-        60.0, gt=0, le=3600, description="idle timeout: seconds to wait for data from the backend server"
+        60.0,
+        gt=0,
+        le=3600,
+        description="idle timeout: seconds to wait for data from the backend server; then the request gets HTTP 504, "
+        "or is aborted if its response has begun",
     )
     requests_max: int = Field(
         100,
@@ -245,7 +257,10 @@ def _check_network(text: str) -> str:
 
 
 class BridgePath(PathSettings):
-    """Settings common to the HTTP bridges. On each node, one session handles all requests to the path."""
+    """The settings that the HTTP bridges (`publisher`, `caller`, `webhook`) share: realm, role and access checks.
+
+    In each node or worker process, one WAMP session handles all requests to the path.
+    """
 
     realm: RealmName = Field(description="realm that the bridge joins")
     role: RoleName = Field(description="role whose permissions apply to the requests")
@@ -263,8 +278,8 @@ class BridgePath(PathSettings):
         300.0,
         ge=0,
         le=86400,
-        description="maximum difference between a signed request's timestamp and this node's clock, in seconds; 0: "
-        "no limit",
+        description="maximum difference between a signed request's timestamp and this node's clock, in seconds; "
+        "beyond it, the request is rejected. 0: no limit",
     )
     networks: tuple[Annotated[str, AfterValidator(_check_network)], ...] = Field(
         (),
@@ -276,7 +291,8 @@ class BridgePath(PathSettings):
         16 * MIB - 1,
         ge=64,
         le=16 * MIB - 1,
-        description="maximum size of a request body, in bytes; `limits.message_bytes_max` applies too",
+        description="maximum size of a request body, in bytes; a larger one gets HTTP 413. `limits.message_bytes_max` "
+        "applies too",
     )
 
     @model_validator(mode="after")
@@ -346,10 +362,17 @@ class ProgramPath(PathSettings):
         (), description="directories to add to Python's module search path, relative to the configuration file"
     )
     body_bytes_max: int = Field(
-        64 * MIB, ge=0, le=16 * 1024 * MIB, description="maximum size of a request body, in bytes; the body is streamed"
+        64 * MIB,
+        ge=0,
+        le=16 * 1024 * MIB,
+        description="maximum size of a request body, in bytes; a larger one gets HTTP 413. The body is streamed",
     )
     timeout_s: float = Field(
-        300.0, gt=0, le=86400, description="idle timeout: seconds to wait for data from the program"
+        300.0,
+        gt=0,
+        le=86400,
+        description="idle timeout: seconds to wait for data from the program; then the request gets HTTP 504, or is "
+        "aborted if its response has begun",
     )
     requests_max: int = Field(
         1000,
@@ -387,7 +410,7 @@ class WsgiPath(ProgramPath):
 
 
 class ResourcePath(ProgramPath):
-    """A custom twisted.web resource, instantiated as in Crossbar."""
+    """A custom twisted.web resource that serves this path. As in Crossbar, its constructor gets `extra`."""
 
     type: Literal["resource"] = Field(description="a twisted.web resource")
     class_: ClassName = Field(alias="class", description="the resource's class, as package.module.Class")

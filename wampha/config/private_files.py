@@ -84,7 +84,7 @@ class PrivateFiles:
 
 
 def _of_program(program: Any) -> PrivateFiles:
-    """Return the code of a component or web program, and files named in its command, `environment` or `extra`."""
+    """Return the code files of a component or web program, and files named in its command, `environment` or `extra`."""
     directory = program.directory or "."
     command = getattr(program, "command", None) or ()
     file = getattr(program, "file", None)

@@ -41,7 +41,7 @@ SECRETS_MAX: Final = 4  # in a `cluster.secret` list; a link's handshake carries
 
 
 class Drain(Section):
-    """Graceful shutdown on SIGTERM. The node disconnects clients gradually, and serves each one until then."""
+    """Graceful shutdown on SIGTERM or `wampha drain`. The node serves each client until its turn to be disconnected."""
 
     spread_s: float = Field(
         10.0,
@@ -51,7 +51,11 @@ class Drain(Section):
         "because the node disconnects at least 100 per second",
     )
     answer_s: float = Field(
-        2.0, ge=0, le=300, description="seconds to finish a client's pending calls before disconnecting it"
+        2.0,
+        ge=0,
+        le=300,
+        description="seconds to finish a client's pending calls before disconnecting it; calls that begin meanwhile "
+        "get this time once more",
     )
     deadline_s: float = Field(
         25.0,
@@ -142,8 +146,9 @@ class ClusterSettings(Section):
         None,
         repr=False,
         description="shared secret with which nodes authenticate each other; required for links beyond loopback, "
-        "unless `cluster.tls` is set. To rotate it, reload with a list of up to 4 secrets: nodes link if they have "
-        "any secret in common, and prefer the first. `null` in the list stands for no secret",
+        "unless `cluster.tls` has the mode require. To rotate it, reload with a list of up to 4 secrets: "
+        "nodes link if they have any secret in common, and prefer the first. `null` in the list stands "
+        "for no secret",
     )
     tls: ClusterTls | None = Field(
         None, description="encryption and mutual authentication between nodes; set it on all nodes or on none"
@@ -218,7 +223,7 @@ def _read_stars(given: Any) -> Any:
 
 
 def _check_pattern(uri: str, match: str) -> str:
-    """Return a valid URI or pattern, or raise ValueError. For an exact `a.` or `a..c`, suggest `a.*` or `a.*.c`."""
+    """Return `uri` if it is valid, or raise ValueError. For an exact `a.` or `a..c`, suggest `a.*` or `a.*.c`."""
     if match == EXACT and uri.endswith(".") and len(uri) > 1:
         raise ValueError(
             f'{uri!r} is not a valid URI, since it ends with a dot; to match it as a prefix, write "{uri}*"'
@@ -331,7 +336,8 @@ class ResumableSessions(Section):
         30.0,
         gt=0,
         le=3600,
-        description="seconds that a disconnected session waits for its client; its procedures stay registered",
+        description="seconds that a disconnected session waits for its client before it ends; until then, its "
+        "procedures stay registered",
     )
     buffer_bytes: int = Field(
         1 * MIB,
@@ -408,7 +414,8 @@ class Realm(Section):
 
 class RealmTemplate(Realm):
     """A template for dynamic realms, such as one per tenant.
-    A realm is created when a client joins it with one of the template's roles, and removed after its last session.
+    A node creates a realm when a client joins it with one of the template's roles. It removes the realm `linger_s`
+    after the realm's last session on that node has left.
     """
 
     name: RealmPattern = Field(
@@ -569,7 +576,9 @@ class MonitoringSettings(Section):
         "can reach this port sees them, unless `auth` is set",
     )
     auth: MonitoringAuth | None = Field(
-        None, description="login for operators, who can then see clients and live events, and act on the cluster"
+        None,
+        description="dashboard login for operators, who can then see clients and live events; with `access: act`, "
+        "they can also act on the cluster",
     )
     url: BackendUrl | None = Field(
         None,

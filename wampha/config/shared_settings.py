@@ -1,4 +1,4 @@
-"""Handle a reload that changes `cluster` settings which all nodes must share, and warn about unsafe changes."""
+"""Decide which `cluster` changes a reload applies, and warn if nodes could no longer connect to each other."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def _founding_obstacle(running: Settings, cluster: ClusterSettings) -> str | Non
     if name in [voter.name for voter in cluster.voters]:
         return None
     return (
-        f'cluster.voters: warning: this node runs as "{name}", and only a voter can found a cluster without a restart. '
-        f"Keep that node.name, use it as the name of one entry in cluster.voters, and reload again. "
+        f'cluster.voters: warning: this node runs as "{name}", and only a voter can create a cluster without a '
+        f"restart. Keep that node.name, use it as the name of one entry in cluster.voters, and reload again. "
         f'See {_PAGE}, "From one node to three"'
     )
 

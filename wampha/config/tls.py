@@ -31,7 +31,9 @@ class Tls(Section):
         "client certificate is requested",
     )
     client_certificate: Literal["required", "optional"] = Field(
-        "required", description="required: reject clients without a certificate; applies only with `client_ca`"
+        "required",
+        description="required: reject clients without a certificate; optional: let them connect. This applies only "
+        "with `client_ca`",
     )
     minimum_version: Literal["1.2", "1.3"] = Field("1.2", description="oldest TLS version to accept")
 
@@ -47,7 +49,7 @@ class Tls(Section):
 class ClusterTls(Section):
     """Mutual TLS 1.3 between nodes. Files are PEM, and relative to the configuration file.
 
-    SIGHUP reloads them for new links.
+    SIGHUP reloads the files. Open connections between nodes keep their old certificates.
     """
 
     certificate: str = Field(

@@ -61,7 +61,7 @@ def _cluster(data: Any, count: int) -> Iterator[tuple[PathInFile, str]]:
 
 
 def _port(endpoint: str) -> int | None:
-    """Return an endpoint's TCP port, None for a Unix or systemd socket, or a dummy port if it is invalid."""
+    """Return an endpoint's TCP port, None for a Unix or systemd socket, or 65535 if the endpoint is invalid."""
     try:
         address = bind_address(endpoint)
     except ValueError:

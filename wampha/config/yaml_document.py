@@ -1,4 +1,6 @@
-"""Read a YAML file into plain data with source positions. Limit its size, reject duplicate keys, resolve references.
+"""Read a YAML file into plain data with source positions, and resolve `{env: ...}` and `{file: ...}`.
+
+Oversized files and duplicate keys are rejected.
 
 PyYAML only parses and converts scalars. It never constructs objects, so a file cannot run code.
 """
@@ -126,8 +128,9 @@ def _line(file: str, position: Position, path: str, message: str) -> str:
 def read(path: Path, environment: Mapping[str, str] | None = os.environ) -> Document:
     """Read a YAML file, and record errors in individual values in the document's `problems`.
 
-    `{env: NAME}` reads from `environment`. Pass None for another program's file, where nothing is a reference. Raises
-    ConfigError if the file is unreadable, empty, or not valid Unicode or YAML.
+    `{env: NAME}` reads from `environment`. Pass None for another program's file: `env` and `file` are then ordinary
+    keys, and the last of duplicate keys wins. Raises ConfigError if the file is unreadable, empty, or not valid Unicode
+    or YAML.
     """
     document = Document(str(path), files={path})
     text = _text(document, path)

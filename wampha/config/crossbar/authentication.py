@@ -73,7 +73,10 @@ def is_for_proxies(transport: Part) -> bool:
 
 
 def _cookie(part: Part, transport: Part, result: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Merge the transport's `cookie` (tracking) and its `auth.cookie` (login). Return None if no cookie is used."""
+    """Merge the transport's `cookie` (tracking) and its `auth.cookie` (login) into Wampha's `auth.cookie`.
+
+    Return None if the transport sets no cookie, or if neither a login nor a dynamic authenticator would use it.
+    """
     login = "cookie" in part and bool(result.keys() & _COOKIE_METHODS)
     if not login and not any(section.get("type") == "dynamic" for section in result.values()):
         part.skip("cookie", _UNUSED_COOKIE)
@@ -118,7 +121,7 @@ def _anonymous(part: Part, known: Known) -> dict[str, Any] | None:
 
 
 def _dynamic(part: Part, known: Known) -> dict[str, Any] | None:
-    """Convert a login method of type `dynamic` or `function`. Return None if it is static, and {} if it is invalid."""
+    """Convert a login method of type `dynamic` or `function`. Return None if static, and {} if it is unusable."""
     kind = part.take("type", str, "static")
     if kind == "static":
         return None
@@ -134,7 +137,10 @@ def _dynamic(part: Part, known: Known) -> dict[str, Any] | None:
 
 
 def _listed(principals: str, convert: Callable[[Part], dict[str, Any] | None]) -> _Converter:
-    """Return a converter for a login method that either has an authenticator or lists users under `principals`."""
+    """Return a converter for a login method that has an authenticator, or lists users under the key `principals`.
+
+    That key is `users` for WAMP-CRA. `convert` converts the credentials of one user.
+    """
 
     def section(part: Part, known: Known) -> dict[str, Any] | None:
         if (dynamic := _dynamic(part, known)) is not None:

@@ -67,7 +67,8 @@ def _tcp(part: Part, relocation: Relocation) -> dict[str, Any] | None:
 def _port(part: Part) -> str | None:
     """Return the endpoint's port number as a string, or None if it is missing or invalid.
 
-    For a port in an environment variable that is not expanded now, return `${NAME}`.
+    For a `portrange`, return its first port. For a port in an environment variable that is not expanded now, return
+    `${NAME}`.
     """
     if "portrange" in part:
         ports: Sequence[Any] = part.take("portrange", (list, tuple), ())

@@ -79,7 +79,7 @@ class ClientEndpoint:
         return {"auth": (*self.source, "auth"), "limits": options, "origins": (*options, "allowed_origins")}
 
     def section(self, listener: Mapping[str, Any]) -> dict[str, Any]:
-        """Return a `listeners[].paths` entry with only the settings that differ from the listener's."""
+        """Return this WebSocket path as a `listeners[].paths` entry, without the settings that equal the listener's."""
         common = listener.get("limits", {})
         limits = {**{name: getattr(_DEFAULTS, name) for name in common}, **self.limits}
         own: dict[str, Any] = {"auth": self.auth, "origins": self.origins}
@@ -109,7 +109,7 @@ class Transports:
         self._web_options: dict[str, Any] = {}  # web server options of the current transport
 
     def listener(self, part: Part, program_settings: Mapping[str, Any]) -> dict[str, Any] | None:
-        """Convert a transport to a listener. Return None if it is unusable or duplicates another one.
+        """Convert a transport to a listener. Return None if it is unusable, or an earlier one has its endpoint.
 
         `program_settings` holds the directory and environment for the programs of the transport's router.
         """

@@ -54,7 +54,7 @@ def examine(
 
 
 def _added_limits(settings: Settings) -> Iterator[str]:
-    """Yield a remark for each limit that Crossbar lacks and that an ordinary application can reach."""
+    """Yield remarks on the limits for retained events and failed logins, if they apply. Crossbar lacks both."""
     limits = settings.limits
     if settings.listeners:
         yield (

@@ -61,7 +61,7 @@ class Conversion:
         return format_path(self.origins.source_path(self.settings, path))
 
     def text(self, source: str) -> str:
-        """Return the settings as YAML, with the notes in a leading comment."""
+        """Return the settings as YAML. A leading comment names the file `source`, and lists the differences."""
         lines = [f"# Made from {source} by: wampha convert crossbar-config"]
         for title, notes in (("Missing here", self.missing), ("Different here", self.different)):
             lines += [f"# {title}:", *(f"#   {line}" for line in notes)] if notes else []

@@ -24,7 +24,7 @@ class Notes:
         self.needs_data_dir = False  # True if some data must survive a restart
 
     def skip(self, path: PathInFile, message: str, *, missing: bool = False) -> None:
-        """Add a note about an omitted or changed feature. Only the first note per path is kept.
+        """Add a note that the Crossbar setting at `path` is omitted or changed. Keep only the first note per path.
 
         Set `missing` if applications that use the feature break without it.
         """
@@ -90,7 +90,7 @@ class Part:
         """Mark a key as used and return its string. If that is `${NAME}`, return the environment variable's value.
 
         If the variable is unset, return None and add a note. `effect` is appended to the note, to state the
-        consequence.
+        consequence. When writing a converted file, return `{env: NAME}` instead of the value.
         """
         value = self.take(key, str)
         matched = SECRET.fullmatch(value) if value is not None else None
@@ -148,7 +148,7 @@ class Part:
         self.notes.failures.append(f"{format_path((*self.path, key))}: {message}")
 
     def note(self, message: str, *, missing: bool = True) -> None:
-        """Add a note about the whole section. Pass `missing=False` if applications still work."""
+        """Add a note that this whole section is omitted or changed. Pass `missing=False` if applications still work."""
         self.notes.skip(self.path, message, missing=missing)
 
     def close(self) -> None:

@@ -40,7 +40,7 @@ def joined(parent: str, path: str) -> str:
 def services(
     part: Part, relocation: Relocation, program_settings: Mapping[str, Any], parent: str = ""
 ) -> Iterator[tuple[str, Part | dict[str, Any]]]:
-    """Yield (path, converted section) for each service. WebSocket and long-poll services are yielded unconverted.
+    """Yield (URL path, converted section) for each usable web service, or the `Part` for WebSocket and long-poll.
 
     `program_settings` holds the directory and environment for WSGI applications and resources.
     """
@@ -96,7 +96,7 @@ def longpoll(part: Part, path: str, auth: Mapping[str, Any]) -> dict[str, Any] |
 
 
 def _cross_origin(allowed: bool) -> dict[str, bool]:
-    """Return the CORS settings of a path. Crossbar always allows credentials together with other origins."""
+    """Return the CORS settings of a path. If Crossbar allows other origins, it also allows their credentials."""
     return {"cross_origin": allowed, "cross_origin_credentials": allowed}
 
 

@@ -112,7 +112,7 @@ class _Rules:
                 yield {**rule.stated, **({} if uses_stars else {"uri": rule.uri, "match": WILDCARD})}
 
     def _allowed_below(self, text: str) -> Mapping[str, bool]:
-        """Find the permission with the longest URI that `text` starts with, and return its `allow`.
+        """Find the exact or prefix permission with the longest URI that `text` starts with. Return its `allow`.
 
         Return {} if there is no such permission, or if it is not a prefix permission.
         """

@@ -101,7 +101,7 @@ _CROSSBAR_ONLY: Final = ("init", "upgrade", "version")  # in the module `crossba
 
 
 def _translate_crossbar(ctx: click.Context, args: list[str]) -> list[str]:
-    """Translate the arguments of `crossbar` into wampha's. Exit with 2 if wampha has no such command."""
+    """Translate the arguments of a run under the name `crossbar` into wampha's. Exit with 2 for an unknown command."""
     if args[:1] in (["standalone"], ["edge"]):  # Crossbar.io's personalities
         args = args[1:]
     index = next((index for index, word in enumerate(args) if word in _CROSSBAR_COMMANDS), None)
@@ -128,7 +128,7 @@ class _Commands(click.Group):
         return command
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Also accept `help`, `help COMMAND`, `version`, and the commands of `crossbar`."""
+        """Parse the command line. Accept `help [COMMAND]`, `version` and, if run as `crossbar`, its commands."""
         if ctx.info_name == _CROSSBAR:
             args = _translate_crossbar(ctx, args)
         elif args[:1] == ["help"]:

@@ -85,7 +85,7 @@ def status_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def socket_path(path: Path | None, config: Path | None, alternative: str = "") -> Path:
-    """Return the admin socket in the `node.run_dir` of `config`, or else `path`, or else the default socket.
+    """Return the admin socket in the `node.run_dir` of `config`. Without `config`, return `path` or the default.
 
     Raises CommandFailed if the configuration has no `node.run_dir`. The message then suggests `alternative`, if given.
     """
@@ -106,8 +106,8 @@ def socket_path(path: Path | None, config: Path | None, alternative: str = "") -
 def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
     """Read a configuration file into a dict, without validating it.
 
-    Raises CommandFailed if the file is unreadable, or if the value at the path `needed` is, as with an unset `{env:
-    ...}`. Errors in other values are ignored.
+    Raises CommandFailed if the file is unreadable, or if the setting `needed` (section, key) has an error such as an
+    unset environment variable. Errors in other values are ignored.
     """
     from wampha.config.yaml_document import read  # noqa: PLC0415 - slow, and --socket does not need it
     from wampha.errors import ConfigError  # noqa: PLC0415
@@ -125,8 +125,9 @@ def _read_config(config: Path, needed: tuple[str, str]) -> dict[str, Any]:
 def status_address(config: Path) -> str | Path:
     """Return the monitoring URL or Unix socket of the node that this configuration file describes.
 
-    Return its admin socket instead if monitoring is off, or if monitoring needs a login and `node.run_dir` is set.
-    If an `ssl:` endpoint's certificate lacks its address, use the admin socket, or else a host in that certificate.
+    Return its admin socket instead if monitoring is off, or if monitoring needs a login and `node.run_dir` is set. If
+    an `ssl:` endpoint's certificate does not name the endpoint's address, return the admin socket or, without
+    `node.run_dir`, a URL with a host from that certificate.
     """
     settings = _read_config(config, ("monitoring", "endpoint"))
     monitoring, node = settings.get("monitoring", {}), settings.get("node")
@@ -231,7 +232,10 @@ def take_back(node: str | None, where: str | Path, login: OperatorLogin) -> None
 
 
 def _wait(address: Path, timeout_s: float, sessions: int) -> None:
-    """Wait until the node stops, or raise CommandFailed. Show a progress bar if it had `sessions` at the start."""
+    """Wait until the node's admin socket closes. Raise CommandFailed after `timeout_s`.
+
+    `sessions` is the node's initial number of sessions. Unless it is 0, show their decrease as a progress bar.
+    """
     deadline = time.monotonic() + timeout_s
     with click.progressbar(length=sessions, label="sessions", file=sys.stderr, hidden=not sessions) as bar:
         while _listens(address):
@@ -289,7 +293,9 @@ def format_reload(response: str) -> str:
 @click.argument("level", type=click.Choice(["debug", "info", "warn", "error", "critical"]))
 @socket_options
 def log_level(level: str, path: Path | None, config: Path | None) -> None:
-    """Change the log level of a running node. The change lasts until the node stops.
+    """Change the log level of a running node.
+
+    The change lasts until the node stops, or until a reload changes `log.level`.
 
     \b
         wampha log-level debug -c config.yaml

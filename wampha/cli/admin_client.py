@@ -125,7 +125,10 @@ def _send_directly(url: str, method: str, request: str, login: OperatorLogin, bo
 
 
 def _get_from_url(url: str, request: str) -> _Response:
-    """Send a GET without a login to an http:// URL, through the forward proxy if the environment names one."""
+    """Send a GET without a login to an http:// URL, through the forward proxy if the environment names one.
+
+    If the proxy fails, try a direct connection.
+    """
     _, host, port = _parse_url(url)
     try:
         proxy = proxy_for("http", host, port)
@@ -202,7 +205,7 @@ def admin_request(where: str | Path, request: str, login: OperatorLogin | None =
 
 
 def _text(result: _Response) -> str:
-    """Return the response's body. Raises CommandFailed for an error status."""
+    """Return the response's body as a string. Raises CommandFailed if the HTTP status is 400 or higher."""
     text = result.body.decode(errors="replace").strip()
     if result.status >= http.client.BAD_REQUEST:
         status = Exit.REFUSED if result.status in _REFUSALS else Exit.FAILED
@@ -226,7 +229,11 @@ def _request(
     headers: Mapping[str, str] = MappingProxyType({}),
     body: bytes | None = None,
 ) -> _Response:
-    """Send a request and close the connection. Raise CommandFailed if no HTTP response arrives; return any status."""
+    """Send a request and close the connection. Return the response, whatever its HTTP status.
+
+    If none arrives, raise CommandFailed. Its message begins with `failure` and, except after a timeout, ends with
+    `advice`.
+    """
     try:
         kind = {"Content-Type": "application/json"} if body else {}
         connection.request(method, request, body, {**headers, **kind, PROGRAM_HEADER: "cli"})

@@ -24,7 +24,7 @@ class LoginError(Exception):
 
 
 class Login:
-    """The authentication exchange of one session."""
+    """The client's side of one WAMP login: it fills in HELLO, answers CHALLENGE and verifies WELCOME."""
 
     def __init__(self, credentials: Credentials, nonce: str | None = None) -> None:
         """Use a random WAMP-SCRAM nonce unless `nonce` is given."""

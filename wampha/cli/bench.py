@@ -46,7 +46,10 @@ class Benchmark:
         self._filling = False
 
     async def run(self, send: Callable[[int], None]) -> None:
-        """Call `send` with each number and wait until all messages arrive. Raises errors from `send` or `fail`."""
+        """Call `send` with each message's number, and wait until all messages arrive. There is no timeout.
+
+        Raises any error that `send` raises or that is passed to `fail`.
+        """
         self._send = send
         self._began = perf_counter()
         with self._bar:

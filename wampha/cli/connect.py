@@ -33,7 +33,10 @@ _SERIALIZERS: Final[dict[str, Any]] = {"json": JsonSerializer, "msgpack": MsgPac
 
 
 class _ReportsClose:
-    """A mixin that calls `Session.lost` with the cause of any close. Autobahn reports none during the handshake."""
+    """A mixin that passes `Session.lost` the reason why the connection closed, even during the handshake.
+
+    Autobahn itself does not report a close during the handshake.
+    """
 
     factory: Any
     wasNotCleanReason: str | None = None  # noqa: N815 - Autobahn's name
@@ -103,7 +106,8 @@ def _factory(url: Url, target: Target, session: Session) -> Any:
 async def connect(reactor: Any, target: Target) -> Session:
     """Try the target's URLs in order and return the first session that joins.
 
-    Raises CommandFailed: REFUSED at once if a router refuses permanently, or UNREACHABLE if all URLs failed.
+    Raises CommandFailed with the status UNREACHABLE if all URLs failed. If a login fails and a retry would not help,
+    raises it at once with REFUSED.
     """
     failures = []
     for url in target.urls:
@@ -122,7 +126,9 @@ async def connect(reactor: Any, target: Target) -> Session:
 
 
 async def _join(reactor: Any, url: Url, target: Target) -> Session:
-    """Join through the HTTP proxy, if any. If that fails, try directly, since NO_PROXY may omit a local host.
+    """Join the realm at `url`, through the HTTP proxy that the environment names, if any.
+
+    If no connection works through the proxy, try directly, since NO_PROXY may omit a local host.
 
     Raises SessionLost or JoinRefused.
     """

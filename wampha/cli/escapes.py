@@ -14,5 +14,5 @@ def escape_controls(text: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """Also escape tab and newline, so that text from another client cannot forge a line of output."""
+    """Escape control characters, including tab and newline, so that received text cannot forge a line of output."""
     return escape_controls(text).replace("\n", "\\n").replace("\t", "\\t")

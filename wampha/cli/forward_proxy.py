@@ -83,7 +83,10 @@ def host_and_port(host: str, port: int) -> str:
 
 
 def proxy_for(scheme: str, host: str, port: int) -> ForwardProxy | None:
-    """Return the proxy that the environment sets for this server, or None. Raises ProxyFailed if it is unusable."""
+    """Return the proxy that the environment sets for this server, or None. Raises ProxyFailed if it is unusable.
+
+    Loopback hosts and the hosts in NO_PROXY get no proxy.
+    """
     if not any(name.lower().endswith("_proxy") for name in os.environ):
         return None
     from urllib.request import getproxies_environment  # noqa: PLC0415 - takes 30 ms, and is rarely needed

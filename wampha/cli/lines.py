@@ -30,7 +30,10 @@ class Lines:
         threading.Thread(target=self._run, daemon=True).start()
 
     async def next(self) -> str | None:
-        """Return the next line without its newline, or None at the end. Raises CommandFailed for unreadable input."""
+        """Return the next line without its newline, or None at the end.
+
+        Raises CommandFailed if reading fails, or if a line is not UTF-8 or exceeds 16 MiB.
+        """
         ended = False
         while not self._lines and not ended:
             chunk = await self._chunks.get()

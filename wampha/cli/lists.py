@@ -167,7 +167,7 @@ def _rate(per_s: float | None) -> str:
 
 
 def _row_rate(row: Json) -> str:
-    """Format a topic's or procedure's rate, or the sum of a session's publications and calls."""
+    """Format the messages per second of a listed topic or procedure, or a session's publications plus calls."""
     return _rate(row.get("per_s") if row.get("calls_per_s") is None else row["calls_per_s"] + row["publications_per_s"])
 
 

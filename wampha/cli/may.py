@@ -148,7 +148,7 @@ def _find_realm(settings: Settings, name: str) -> PathInFile:
 
 
 def _reserved(settings: Settings, entry: _RoleEntry, realm: str | None, match: str, pattern: str) -> str | None:
-    """Return the URI of an authenticator or authorizer that the pattern matches and this role may not register.
+    """Return the URI of an authenticator or authorizer that the pattern matches and that is reserved for other roles.
 
     Return None if there is no such procedure.
     """

@@ -20,7 +20,10 @@ def match_option(argument: str) -> Callable[[Callable[..., Any]], Callable[..., 
 
 
 def warn_about_wildcards(uri: str, match: str | None) -> None:
-    """Warn that `*`, `>`, `#` and `+` are not wildcards in WAMP. `match` is None if the command has no --match."""
+    """Print a warning if a component of `uri` is `*`, `>`, `#` or `+`, which are not wildcards in WAMP.
+
+    `match` is None if the command has no --match. Otherwise the warning suggests a pattern for that option.
+    """
     components = uri.replace("/", ".").split(".")
     if not any(component in _WILDCARDS for component in components):
         return

@@ -24,7 +24,7 @@ UNSURE_MAX: Final = 1000  # unacknowledged events before waiting for a router th
 @click.argument("topic")
 @click.argument("args", nargs=-1)
 @click.option("-k", "--kwarg", "kwargs", multiple=True, metavar="KEY=VALUE", help="a keyword argument; may be repeated")
-@click.option("-a", "--acknowledge", is_flag=True, help="wait for confirmation and print the publication ID")
+@click.option("-a", "--acknowledge", is_flag=True, help="wait for PUBLISHED and print the publication ID")
 @click.option("--retain", is_flag=True, help="ask the router to keep the event for later subscribers")
 @click.option("--count", default=1, show_default=True, type=click.IntRange(1), help="number of events")
 @click.option("-l", "--lines", is_flag=True, help="publish an event per line of stdin, with the line as last argument")
@@ -45,7 +45,8 @@ def pub(
     """Publish an event to TOPIC.
 
     Each of ARGS is parsed as JSON, or sent as a string if it is not valid JSON: 12 is a number, while hello and '"12"'
-    are strings. Without --acknowledge, the command waits for confirmation only of the first and every 1000th event.
+    are strings. Without --acknowledge, the command waits for the router to acknowledge only the first and every 1000th
+    event.
 
     \b
         wampha pub com.example.hello "hello world"
@@ -66,7 +67,7 @@ def pub(
         print_note('publishing the string "-"; to publish standard input, use --lines')
 
     async def publish(session: Session, args: list[Any], *, confirm: bool) -> int | None:
-        """Publish one event. If `confirm` is set, wait for the router and return the publication ID."""
+        """Publish one event. If `confirm` is set, wait for PUBLISHED and return the publication ID."""
         if not confirm:
             session.publish(topic, args, named, **options)
             return None

@@ -36,7 +36,7 @@ class Job:
     """A running shell command. `done` fires with its output, minus the final newline, or fails with JobFailed."""
 
     def __init__(self, reactor: Any, command: str, stdin: Any, timeout_s: float) -> None:
-        """Start the command in a thread, with `stdin` as JSON on its standard input."""
+        """Start the command from a thread, with `stdin` as JSON on its standard input. Kill it after `timeout_s`."""
         self._killed: JobFailed | None = None
         self._process: subprocess.Popen[bytes] | None = None
         self._timer: Final = reactor.callLater(timeout_s, self._time_out, timeout_s)
@@ -64,7 +64,10 @@ class Job:
             raise JobFailed(f"cannot run the command: {error.strerror}") from None
 
     def _execute(self, command: str, stdin: bytes) -> str:
-        """Run the command and return its output. Blocks until the command exits."""
+        """Run the command, block until it exits, and return its output.
+
+        Raises JobFailed if it exits with a non-zero status or is killed. Printing more than 8 MiB gets it killed.
+        """
         with tempfile.TemporaryFile() as standard_input:
             standard_input.write(stdin)
             standard_input.seek(0)
@@ -134,7 +137,8 @@ def register(
     """Register PROCEDURE and answer calls until Ctrl-C, with an echo or by running a shell command.
 
     The shell command reads a JSON object with procedure, args and kwargs from standard input. The caller's data never
-    becomes part of the command line. Calls beyond --concurrency are queued.
+    becomes part of the command line. Up to 1000 calls beyond --concurrency are queued; further calls fail with
+    wamp.error.unavailable.
 
     The command's output is the result: parsed as JSON if possible, otherwise a string without the final newline. Empty
     output gives a result without arguments. A non-zero exit status gives the error wamp.error.runtime_error.
@@ -250,7 +254,7 @@ def _error(invocation: Any, uri: str, message: str) -> Any:
 
 
 def _yield(session: Session, invocation: Any, **result: Any) -> None:
-    """Send YIELD, or ERROR if the result is too large or cannot be serialized. Print a note if the session is lost."""
+    """Send YIELD, or ERROR if the result is too large or cannot be serialized. If disconnected, only print that."""
     try:
         session.send(wamp.Yield(invocation.request, **result))
     except CommandFailed as failed:
@@ -260,7 +264,7 @@ def _yield(session: Session, invocation: Any, **result: Any) -> None:
 
 
 def _send(session: Session, message: Any) -> None:
-    """Send a message, and print a note instead of raising if that fails."""
+    """Send a WAMP message. If that fails, print the reason on standard error instead of raising."""
     try:
         session.send(message)
     except (SessionLost, CommandFailed) as error:

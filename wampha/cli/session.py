@@ -1,7 +1,7 @@
 """A WAMP client session on top of Autobahn's transports.
 
 Autobahn's own session class maps payloads to Python arguments, so it cannot distinguish a null result from an empty
-one. This class passes messages on unchanged.
+one. `Session` passes the WAMP messages on unchanged.
 """
 
 from __future__ import annotations
@@ -73,7 +73,10 @@ def _roles() -> dict[str, Any]:
 
 
 class Session:
-    """Sends HELLO once connected. `joined` fires on WELCOME, or fails with SessionLost or JoinRefused."""
+    """A command's WAMP session with a router. It sends HELLO once connected.
+
+    `joined` fires on WELCOME, or fails with SessionLost or JoinRefused.
+    """
 
     _authid = _session_id = None  # Autobahn's transports read these for their trace logs
 
@@ -178,7 +181,8 @@ class Session:
     def request(self, kind: Any, *args: Any, **options: Any) -> defer.Deferred[Any]:
         """Send a message of class `kind` with a new request id. Return a Deferred for the reply.
 
-        The Deferred fails with ErrorReply or SessionLost.
+        The Deferred fails with ErrorReply on an ERROR, or with SessionLost. If sending fails, raise at once like
+        `send`.
         """
         request_id = next(self._ids)
         reply: defer.Deferred[Any] = defer.Deferred(lambda _: self._forget(request_id))
@@ -231,7 +235,7 @@ class Session:
             self._transport.send(wamp.Goodbye())
 
     async def leave(self, reactor: Any) -> None:
-        """Send GOODBYE and wait until the connection closes. Abort the connection after GOODBYE_S."""
+        """Send GOODBYE and wait until the connection closes. Abort it if that takes more than 2 s."""
         if self._transport is None:
             return
         self.goodbye()
@@ -241,7 +245,10 @@ class Session:
             timer.cancel()
 
     def until_ended(self) -> defer.Deferred[str]:
-        """Return a Deferred that fires with the reason when the connection closes, or fails with a handler's error."""
+        """Return a Deferred that fires with the reason when the connection closes.
+
+        It fails instead if a message handler, such as `on_event`, raises CommandFailed first.
+        """
         pending: defer.Deferred[str] = defer.Deferred()
         if self._ended:
             pending.callback(self._end_reason or "")

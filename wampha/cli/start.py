@@ -37,7 +37,7 @@ _LOG: Final = "node.log"  # in the directory given by --logdir
 @click.option("--enable-vmprof", "--vmprof", expose_value=False, is_flag=True, hidden=True)
 @click.option("--personality", expose_value=False, hidden=True)
 def start(cbdir: str | None, config: str | None, reactor: str | None, **options: Any) -> None:
-    """Start a node from an unchanged Crossbar.io configuration. The options are those of `crossbar start`.
+    """Start a node from an unchanged Crossbar.io configuration. It accepts the options of `crossbar start`.
 
     The node reads config.json or config.yaml from the node directory, and logs what wampha handles differently. To see
     these differences without starting a node, run `wampha check .crossbar/config.json`. For a cluster, convert the

@@ -36,7 +36,10 @@ Status = Mapping[str, Any]
 
 
 def lines(status: Status, earlier: Status | None, width: int | None = None) -> list[str]:
-    """Format the whole status report, dropping table columns to fit `width`. Rates stay empty without `earlier`."""
+    """Return the output lines of `wampha status`, dropping table columns to fit `width`.
+
+    The message rates are computed from `earlier`, a previous status. Without it, they stay empty.
+    """
     before = {node["name"]: node for node in (earlier or {}).get("nodes", ())}
     rows = [_row(node, before.get(node["name"]), status.get("leader")) for node in status["nodes"]]
     not_ready = joining_nodes(status)
@@ -164,8 +167,8 @@ def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: 
     DROPPED counts events that were not delivered, mostly to slow clients. CUT counts clients that were disconnected as
     slow or unresponsive. Both count from the node's start. A narrow terminal shows fewer columns.
 
-    The exit status is 0 if the cluster is healthy, 1 if it has a problem, 3 if the node is unreachable, and 5 if the
-    request times out.
+    The exit status is 0 if the cluster is healthy, 1 if it has a problem, 3 if the node is unreachable, 4 if the login
+    fails, and 5 if the request times out.
 
     \b
         wampha status
@@ -219,7 +222,7 @@ def _watch(printer: Printer, where: str | Path, login: OperatorLogin, as_json: b
 
 
 def _interpret(found: Status, earlier: Status | None, width: int | None = None) -> tuple[list[str], bool]:
-    """Return the report's lines, and True if the cluster has problems. Raises CommandFailed for an unknown format."""
+    """Return the lines to print, and True if the cluster has problems. Raises CommandFailed for an unknown format."""
     try:
         return lines(found, earlier, width), bool(problems(found))
     except (KeyError, TypeError, ValueError, AttributeError) as error:

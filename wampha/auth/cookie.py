@@ -1,7 +1,7 @@
 """The `cookie` method: a browser logs in again with the cookie of an earlier login.
 
-The browser gets no challenge. The router looks up the principal again, and its role, secret and keys must be unchanged.
-An authenticator is called again, with `cookie: true` in its details.
+The browser gets no challenge. The router looks up the principal again: its role, realm and credentials must be
+unchanged. An authenticator is called again, with `cookie: true` in its details.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Cookie:
             raise login_failed("missing or unknown cookie")
         source = self._sources.get(identity.authmethod)
         if source is None or request.authid not in (None, identity.name):
-            raise login_failed("the cookie belongs to another authid or method")
+            raise login_failed("the cookie belongs to another authid, or to a login method that is not accepted here")
         named = msgspec.structs.replace(request, authid=identity.name)
         lookup = yield from source.find(named, identity.authmethod, cookie=True)
         matches = matches_evidence(request.cookie.value, identity.proof)

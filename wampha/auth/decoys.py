@@ -72,7 +72,10 @@ class Decoys(Generic[S]):
         self._owners: Final[dict[str, tuple[str, S] | None]] = {}  # salt -> authid and shape; None: it is shared
 
     def add(self, authid: str, principal: S) -> None:
-        """Record a real principal's role, hash parameters and salt format, for made-up principals to imitate."""
+        """Record a real principal's role, hash parameters and salt format, for made-up principals to imitate.
+
+        Beyond 1000 different combinations, new ones are ignored.
+        """
         salt = principal.shown_salt
         shape = principal.shape(_form(salt, authid))
         owner = self._owners.get(salt, (authid, shape))
@@ -100,9 +103,10 @@ class Decoys(Generic[S]):
             del self._users[shape], self._ranks[shape]
 
     def like(self, authid: str) -> S | None:
-        """Return the template of real principals that the unknown `authid` imitates, or None if none was added.
+        """Return the role, hash parameters and salt format to show for an unknown `authid`, as a template principal.
 
-        Rendezvous hashing picks it, so a name always gets the same one, and a new template changes few names.
+        Rendezvous hashing picks one of the templates from `add`, so a name always gets the same one, and a new template
+        affects few names. Return None if there is none.
         """
         mixer, ranks = int.from_bytes(self.noise("shape", authid, 8)) | 1, self._ranks
         return min(
@@ -173,7 +177,7 @@ def _looks_random(salt: str, alphabet: str) -> bool:
 
 
 def _varies(salt: str) -> bool:
-    """Return False for repetitions and sequences, like 0123456789abcdef."""
+    """Return True if the salt is irregular, unlike a repetition or a sequence such as 0123456789abcdef."""
     return len({ord(second) - ord(first) for first, second in pairwise(salt)}) >= 7
 
 

@@ -1,4 +1,4 @@
-"""Dynamic authenticators: a procedure of the user decides who may log in. The call is the same as in Crossbar.io.
+"""Dynamic authenticators: an application's procedure decides who may log in. The call is as in Crossbar.io.
 
     authenticate(realm: str | None, authid: str | None, details: dict) -> str | dict
 
@@ -8,8 +8,9 @@ method's credentials, named as in the configuration. It may add another `authid`
 An invalid response or an error rejects the client. A deliberate error's URI and first argument go to the client; the
 error of a crash goes only to the log. If the authenticator is absent or too slow, the client may retry.
 
-Methods that call the authenticator before their challenge show a decoy for every rejection but a deliberate error.
-Decoys imitate the principals that the authenticator has returned so far.
+WAMP-CRA, SCRAM and cryptosign call the authenticator before their challenge. Unless it raised a deliberate error, a
+rejected client still gets a challenge, for a made-up principal (a decoy), and is rejected after that. Decoys imitate
+the principals that the authenticator has returned so far.
 """
 
 from __future__ import annotations
@@ -75,7 +76,8 @@ class Dynamic(Generic[P]):
     def find(self, request: LoginRequest, method: str, **more: Any) -> Generator[Step, Any, PrincipalLookup[P]]:
         """Call the authenticator, adding `more` to its `details`, and return the principal that it describes.
 
-        On a rejection, raise SessionRefused, or return a decoy: a made-up principal whose login fails later.
+        On a rejection, raise SessionRefused. But if a challenge follows and the authenticator gave no specific error,
+        return a decoy: a made-up principal whose login fails after the challenge.
         """
         if self._key is None or more or not request.authid:  # no challenge follows, or there is no name to hide
             return (yield from self._ask(request, method, more))
@@ -135,7 +137,11 @@ class Dynamic(Generic[P]):
 
 
 def _refusal(result: ProcedureResult, cause: str) -> SessionRefused:
-    """Convert an authenticator's error to a refusal. A deliberate error keeps its URI; a crash's details are hidden."""
+    """Convert an authenticator's error to the exception that rejects the client.
+
+    A deliberate error keeps its URI, and a crash's details go only to the log. If the authenticator was unavailable,
+    the client is asked to retry.
+    """
     uri, text = str(result.error), None if result.text is None else result.text[:_TEXT_MAX]
     if not result.final:
         return login_unavailable(cause)

@@ -29,7 +29,7 @@ _CROSSBAR_REASONS: Final = MappingProxyType(
 
 
 class ListenerAuth:
-    """The authentication methods of one listener or path. The order in HELLO decides which one a client uses."""
+    """The authentication methods of one listener or path. A client uses the first of them that its HELLO lists."""
 
     resumes = True  # sessions from here can be resumed, if their realm allows it
 
@@ -77,13 +77,16 @@ class ListenerAuth:
     def _credential_method(self, authmethods: Sequence[str] | None) -> str:
         """Return the first of the client's `authmethods` that this listener accepts, or "" if there is none.
 
-        Skip `cookie`, unless it is the only accepted one.
+        Skip `cookie`, unless the listener accepts none of the client's other methods.
         """
         names = [name for name in authmethods or _DEFAULT_METHODS if name in self._methods]
         return next((name for name in names if name != cookie.METHOD), names[0] if names else "")
 
     def reason(self, refused: SessionRefused) -> str:
-        """Return the reason URI for ABORT, or Crossbar.io's if so configured. An authenticator's URI stays as it is."""
+        """Return the reason URI to send in ABORT for a rejected login.
+
+        With `reasons: crossbar`, WAMP's URIs become Crossbar.io's, except for those that an authenticator raised.
+        """
         return refused.reason if isinstance(refused, LoginDenied) else self._reasons.get(refused.reason, refused.reason)
 
     def matching_digest(self, proved: Proved, realm: str, matches: DigestMatcher) -> bytes | None:
@@ -98,7 +101,8 @@ class ListenerAuth:
     def choose(self, authmethods: Sequence[str] | None, recognised: bool = False) -> Method:
         """Return the first method in HELLO that this listener accepts. Raise SessionRefused if there is none.
 
-        The `cookie` method is skipped unless the client's cookie is `recognised` as logged in.
+        The `cookie` method is skipped unless the client's cookie is `recognised` as logged in. If `cookie` is chosen
+        and the cookie is then rejected, the result falls back to the client's next method.
         """
         names = [
             name

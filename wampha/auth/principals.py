@@ -73,12 +73,15 @@ class PrincipalLookup(NamedTuple, Generic[P]):
 
     @property
     def name(self) -> str:
-        """The session's authid. Raises SessionRefused if there is none, or if the client chose the router's own."""
+        """The session's authid. Raises SessionRefused if there is none.
+
+        Also raises if the client asked for the router's own authid, `wampha`, and the authenticator named none.
+        """
         if not self.authid:
             raise authid_missing("no authid in HELLO or in the authenticator's response")
         if self.claimed and self.authid == ROUTER_AUTHID:
             raise login_failed(
-                "the client claims the router's authid, and the authenticator's answer does not confirm it"
+                "the client claims the router's authid, but the authenticator did not return that authid"
             )
         return self.authid
 
@@ -95,7 +98,10 @@ class PrincipalSource(Protocol[P]):
         """Return the hash that a new session stores, to detect later changes of its principal's role or credentials."""
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        """Return the hashes of role and credentials that keep a principal's sessions valid. Calls no authenticator."""
+        """Return the current hashes of the principal's role and credentials, without calling an authenticator.
+
+        After a reload or resume, a session continues only if the hash from its login is among them.
+        """
 
 
 @attrs.define(eq=False, repr=False)

@@ -61,7 +61,7 @@ def no_channel(binding: str) -> bytes:
 
 
 def portable_authextra(extra: Mapping[str, Any]) -> dict[str, Any]:
-    """Return `authextra` in a form that all serializers can write, or {} if that fails or it is too large."""
+    """Return `authextra` in a form that all serializers can write, or {} if that fails or it exceeds 4096 bytes."""
     if not extra:
         return {}
     try:
@@ -72,7 +72,7 @@ def portable_authextra(extra: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class LoginConnection(Protocol):
-    """The part of a client's connection that methods use. `routing.ports.Client` documents it."""
+    """A client's transport details and TLS channel binding data, for logins. `routing.ports.Client` documents it."""
 
     def connection_details(self) -> Mapping[str, Any]: ...
 
@@ -130,7 +130,7 @@ class Compute(msgspec.Struct, frozen=True):
 
 
 class CallProcedure(msgspec.Struct, frozen=True):
-    """A request to call an authenticator or authorizer, on any node."""
+    """A request that the router call an authenticator or authorizer, whose callee may be on any node."""
 
     realm: str
     procedure: str
@@ -170,7 +170,7 @@ class Grant(msgspec.Struct, frozen=True):
         return self if realm is None else RealmGrant(*msgspec.structs.astuple(self), realm=realm)
 
     def kept(self) -> Grant:
-        """Return a copy for the session to store, without the realm and the hash that only cookie logins need."""
+        """Return a copy for the session to store. It omits `realm`, and `standing`, which only cookie logins need."""
         return Grant(self.authid, self.authrole, self.authmethod, self.authprovider, self.authextra, b"", self.proved)
 
 
@@ -206,7 +206,7 @@ def login_failed(cause: str = "") -> SessionRefused:
 
 
 def authid_missing(cause: str = "no authid") -> SessionRefused:
-    """Return the error for a HELLO without an authid. It reveals nothing about other users."""
+    """Return the error for a HELLO without an authid. It is specific, because it reveals nothing about any user."""
     return LoginFailed(AUTHENTICATION_FAILED, "Login failed: this method needs an authid in HELLO.", cause)
 
 

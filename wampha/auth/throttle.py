@@ -3,8 +3,8 @@
 Each failure takes a token, and the bucket refills over time. When it is empty, even correct credentials are rejected,
 because guessing could otherwise continue.
 
-Behind a load balancer that is not a trusted proxy, many users share one address. So a name that recently logged in from
-an address gets a second burst when that address's bucket is empty. Those failures count in the same bucket, which
+Behind a load balancer that is not a trusted proxy, many users share one address. So a name that has logged in from an
+address before gets a second burst when that address's bucket is empty. Those failures count in the same bucket, which
 refills no faster. An attacker with an account gains nothing: other names wait at least as long, and all names together
 get only one extra burst.
 """
@@ -28,10 +28,10 @@ class SharedCounts(Protocol):
     """
 
     def publish(self, key: bytes, count: int) -> None:
-        """Set this worker's count."""
+        """Show the other workers how many login attempts for `key` this worker has in progress."""
 
     def elsewhere(self, key: bytes) -> int:
-        """Return the sum of the other workers' counts."""
+        """Return how many login attempts for `key` the other workers have in progress."""
 
 
 class Unshared:
@@ -56,7 +56,8 @@ class Throttle:
     def wait_s(self, key: Hashable, now: float, *, known: bool = False) -> int:
         """Return the whole seconds until `key` may try to log in again, or 0 if it may now.
 
-        A `known` client, one that logged in recently, may fail twice as many times as `burst` before it must wait.
+        A `known` client, whose name has logged in from its address before, may fail twice as many times as `burst`
+        before it must wait.
         """
         if not self._burst or key not in self._full_at:
             return 0
@@ -68,7 +69,7 @@ class Throttle:
         return self._burst * (1 + known) - max(0.0, self._full_at.get(key, now) - now) / self._refill_s
 
     def failed(self, key: Hashable, now: float, *, known: bool = False) -> None:
-        """Take a token for a failed attempt."""
+        """Take a token from the bucket of `key` for a failed login. A `known` client may overdraw it by `burst`."""
         full_at = max(self._full_at.pop(key, now), now)
         emptied_at = now + self._burst * (1 + known) * self._refill_s
         self._full_at[key] = max(full_at, min(full_at + self._refill_s, emptied_at))
@@ -87,7 +88,7 @@ class Throttle:
 
 
 class Known:
-    """The (address, name) pairs of recent successful logins."""
+    """The last 10,000 different (address, name) pairs that logged in successfully. They do not expire."""
 
     def __init__(self) -> None:
         self._known: Final[dict[Hashable, None]] = {}  # oldest login first

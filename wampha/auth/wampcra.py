@@ -1,7 +1,8 @@
 """The `wampcra` method (advanced profile, "Challenge Response Authentication"): HMAC-SHA256 with a shared secret.
 
 With a salt, a client signs with a key that it derives from its password. A principal's secret may be that key or the
-password itself. The router cannot tell which, so it accepts a signature made with either.
+password itself. The router cannot tell which, so it accepts a signature made with the secret itself, or with the key
+derived from the secret.
 """
 
 from __future__ import annotations

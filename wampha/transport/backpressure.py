@@ -55,15 +55,15 @@ class LeaseGate:
         self._waiting.pop(connection, None)
 
     def changed(self, serving: bool) -> None:
-        """Resume the held connections if the node serves again. Call this when the lease is gained or lost."""
+        """Resume the paused connections if the node has a lease again. Call this when the lease is gained or lost."""
         if serving:
             self.poll()
 
     def poll(self) -> None:
         """Resume the paused connections if the node has a lease.
 
-        The ledger does not notice a lease that ends and returns between two of its checks. So a timer also calls this
-        method several times a second while there are connections.
+        `changed` is not called for a lease that ends and returns between two of the node's checks. So a timer also
+        calls this method several times a second while there are connections.
         """
         if self._waiting and not self._scheduled and self.open():
             self._release()

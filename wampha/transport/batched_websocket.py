@@ -35,7 +35,7 @@ class BatchedWebSocketConnection(WebSocketConnection):
         return super().unframed(frame, skipped + bytes_max)[skipped:]
 
     def consume(self, data: bytes) -> None:
-        """Route the rest of the current batch. Then handle `data`, or hold it if input is paused again."""
+        """Route the rest of the current batch. Then handle `data`, or buffer it if input is paused again."""
         rest, self._rest = self._rest, None
         if rest is not None and self.phase is Phase.OPEN:
             self._route_messages(rest)
@@ -54,7 +54,7 @@ class BatchedWebSocketConnection(WebSocketConnection):
         return self._batching.split(body)
 
     def on_closed(self, reason: Failure | None = None) -> None:
-        """Discard the unrouted messages of the current batch, and end the session."""
+        """Discard the unrouted messages of the current batch. Then clean up as for any closed connection."""
         self._rest = None
         super().on_closed(reason)
 

@@ -154,7 +154,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
             self.service.write_batcher.resume_later(self)
 
     def _inflate(self, deflated: _Deflated) -> bytes | None:
-        """Return the inflated message, or None if it must wait for its turn, is corrupt, or is too large.
+        """Return the inflated message, or None if it must wait in an `InflationQueue`, is corrupt, or is too large.
 
         A corrupt or oversized message closes the connection. Only inflating reveals the size, so this tries increasing
         size limits.
@@ -191,7 +191,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
             finally:
                 if queue is not None:
                     queue.spend(allowed)
-        reason = f"a compressed message is too large: it has more than {bytes_max} bytes"
+        reason = f"a compressed message is too large: it inflates to more than {bytes_max} bytes"
         self._max_message_size_exceeded(bytes_max + 1, bytes_max, reason)
         return None
 

@@ -78,7 +78,9 @@ class CompressionLimits:
         self._compressed_bytes = 0
 
     def hold(self, size: int) -> bool:
-        """Reserve memory for an inflated message that must wait. Return False if it must wait in compressed form.
+        """Reserve memory for an inflated message that cannot be routed yet. Return False if that would exceed 32 MiB.
+
+        The limit applies to all clients together. On False, the message waits in compressed form.
 
         No connection ever waits for this memory. So the clients that hold it cannot block others, such as an authorizer
         whose answer they need.

@@ -213,7 +213,7 @@ class ClientConnection:
         return sum(map(len, held))
 
     def has_input(self) -> bool:
-        """Return True if received data waits to be handled, in this process or in the kernel."""
+        """Return True if the connection is open, and its input is paused or waits in this process or in the kernel."""
         return self.phase is OPEN and (bool(self._held) or not self.flowing or has_unread_data(self.transport))
 
     def stop_flow(self) -> None:
@@ -286,7 +286,10 @@ class ClientConnection:
         )
 
     def route(self, body: bytes) -> None:
-        """Parse one message and pass it to the router. Above 1 MiB, pass it in a later event-loop iteration."""
+        """Parse one message and pass it to the router. Above 1 MiB, pass it in a later event-loop iteration.
+
+        If the router cannot accept it yet, keep it and pause input. An invalid message gets ABORT.
+        """
         assert self._client_handler is not None and self._serializer is not None
         if len(body) > OPENING_BYTES and (self._refuses(body) or self._defers(body)):
             return
@@ -457,9 +460,10 @@ class ClientConnection:
             self._age -= 1  # try again on the next tick
 
     def probe(self, callback: Callable[[bool], None]) -> None:
-        """Check if the client's TCP stack responds. Call `callback` with False if not, or if the connection is closing.
+        """Check if the client's TCP stack responds, and call `callback` with the result. If in doubt, it gets True.
 
-        On False, the session has already ended. Concurrent calls share one `liveness.TcpProbe`.
+        It gets False without a check if the connection is closing. On False, the router already knows that the client
+        is gone. Concurrent calls share one `liveness.TcpProbe`.
         """
         if self._probe_callbacks is not None:
             self._probe_callbacks.append(callback)

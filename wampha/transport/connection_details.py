@@ -25,7 +25,8 @@ def connection_details(
 ) -> dict[str, Any]:
     """Return the details of a connected transport. `headers` are the request's, with names in lower case.
 
-    `client` has the details that a proxy reported. If that proxy terminates TLS, its certificate is omitted.
+    `client` has the details that a proxy reported. If that proxy terminates TLS, `peer_cert` is None: the certificate
+    would be the proxy's.
     """
     details: dict[str, Any] = create_transport_details(transport, is_server=True).marshal()
     if client is not None and client.encrypted is not None:

@@ -161,7 +161,7 @@ def raise_descriptor_limit() -> None:
 
 
 class DescriptorReserve:
-    """The budget of file descriptors for all clients of a node. The rest is reserved for links, ports and files.
+    """The budget of file descriptors for all clients of a node. The rest is for links, ports and its own files.
 
     Otherwise, clients could take the last descriptor, and a broken link could never reconnect. A client above the
     budget is rejected at once, so it can try another node instead of timing out in the port's backlog.
@@ -188,7 +188,7 @@ class DescriptorReserve:
 
     @property
     def is_full(self) -> bool:
-        """Return True if only reserved descriptors are left."""
+        """Return True if clients use all their file descriptors, so that only those reserved for the node are left."""
         return self.connections + self._others >= self.clients_max
 
     def take(self) -> bool:

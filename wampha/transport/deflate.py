@@ -159,7 +159,10 @@ class Compressor:
         self._idle: zlib._Compress | None = None
 
     def compressed(self, frame: bytes) -> bytes:
-        """Compress a WebSocket frame, unless it is tiny, huge or incompressible, or the CPU limit is reached."""
+        """Return the WebSocket frame compressed, or unchanged if it is below 256 bytes, above 1 MiB or incompressible.
+
+        It also stays unchanged once this event-loop iteration's compression budget is spent.
+        """
         if not _FRAME_MIN <= len(frame) <= _COMPRESSED_BYTES_MAX or not self._may_compress(len(frame)):
             return frame
         body = memoryview(frame)[header_length(frame) :]

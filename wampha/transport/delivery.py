@@ -35,7 +35,7 @@ class DataLinks(Protocol):
 
 
 class Delivery:
-    """The implementation of `routing.ports.Outbox`."""
+    """The router's output (`routing.ports.Outbox`): it queues events for local clients and forwards to other nodes."""
 
     def __init__(
         self, *, counters: Counters, reactor: Reactor, links: DataLinks | None = None, cluster: Flushable | None = None

@@ -123,7 +123,7 @@ def masked_length(data: bytes, at: int, end: int) -> tuple[int, int]:
 
 
 def rawsocket_frame(kind: int, body: bytes) -> bytes:
-    """Frame at most RAWSOCKET_LENGTH_MAX bytes (advanced profile, "RawSocket Transport")."""
+    """Build a RawSocket frame of type `kind`: message, PING or PONG. `body` must not exceed RAWSOCKET_LENGTH_MAX."""
     return RAWSOCKET_PREFIX.pack(kind << 24 | len(body)) + body
 
 

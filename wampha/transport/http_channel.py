@@ -84,12 +84,15 @@ class BaseRequest(http.Request):
     _body_bytes = 0  # received so far
 
     def gotLength(self, length: int | None) -> None:  # noqa: N802 - Twisted's name
-        """Prepare for the body once the headers have arrived. Twisted would write a large body to a file."""
+        """Check the Host header, and buffer the coming body in memory. Twisted would write a large body to a file."""
         self.content = BytesIO()
         self._check_host()
 
     def _check_host(self) -> None:
-        """Refuse a missing or repeated Host. A host in the request line replaces the header (RFC 9112, section 3.2)."""
+        """Refuse a repeated Host header, or a missing one in HTTP/1.1 if the channel has `requires_host`.
+
+        A host in the request line replaces the header (RFC 9112, section 3.2).
+        """
         channel, count = self.channel, len(self.requestHeaders.getRawHeaders(b"Host", []))
         if count > 1 or (count == 0 and channel.requires_host and channel.request_line[-1] == b"HTTP/1.1"):
             self.refuse(HTTPStatus.BAD_REQUEST, "The request must have exactly one Host header.")

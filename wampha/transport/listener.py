@@ -68,7 +68,10 @@ class WebServer(typing.Protocol):
 
 
 def hand_over(transport: Any, factory: ConnectionFactory, data: bytes, *, age: int, refusal: str | None) -> Any:
-    """Give the transport and the bytes already read to a new protocol from `factory`. Return that protocol."""
+    """Give the transport and the bytes already read to a new protocol from `factory`. Return that protocol.
+
+    `age` is the connection's age in timeout ticks. `refusal` is the error message if it exceeds a connection limit.
+    """
     factory.age = age
     protocol: Any = factory.protocol()
     protocol.factory = factory
@@ -95,7 +98,10 @@ class ProtocolDetector(OpeningConnection):
     _full: bool  # no room for a new client, but the connection may belong to an open long-poll session
 
     def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
-        """Count the connection and set TCP_NODELAY. Without it, an EVENT after a reply would wait 40 ms."""
+        """Count the connection toward the connection limits, start its opening timeout, and set TCP_NODELAY.
+
+        Without TCP_NODELAY, an EVENT after a reply would wait 40 ms.
+        """
         transport, proxies = cast(Any, self.transport), self._service.proxies
         self.refusal = self._connection_limit.enter(
             transport.getPeer(), proxy=proxies is not None and proxies.is_proxy(transport), full=self._full
@@ -158,7 +164,7 @@ class ProtocolDetector(OpeningConnection):
             )
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
-        """Stop counting a connection that closed before a protocol took it over. Report a failed TLS handshake."""
+        """Stop counting a connection that closed before a protocol took it over. Log a failed TLS handshake."""
         if isinstance(reason.value, SSL.Error):
             self._service.failed_handshakes.add(address_of(self.transport), reason.value)
         self._service.deadlines.discard(self)
@@ -200,9 +206,10 @@ class _UniversalFactory(Factory):
         return "the port for clients is"
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:  # noqa: N802 - Twisted's name
-        """Accept a connection, unless the node is suspended (it has no lease) or out of file descriptors.
+        """Accept a connection, unless the node has had no lease for 1.5 s or is out of file descriptors.
 
-        In those cases, close the connection at once, so that the client fails over to another node.
+        In those cases, close the connection at once, so that the client fails over to another node. Descriptors that
+        are set aside for open long-poll sessions still accept connections, but only for those sessions' requests.
         """
         if self._is_suspended():
             return self._refused()

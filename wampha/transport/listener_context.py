@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 class ClientHandler(Protocol):
-    """The router's side of a connection (`routing`)."""
+    """The router's handler for one client connection. It receives the client's messages and manages its session."""
 
     @property
     def session(self) -> Session | None: ...
@@ -58,7 +58,7 @@ class ClientHandler(Protocol):
 
 
 class Ended(Protocol):
-    """A connection that has closed."""
+    """A closed connection, with the attributes that its listener needs to stop counting it toward the limits."""
 
     transport: Any
     refusal: str | None

@@ -33,10 +33,10 @@ LINKS_POLLS: Final = 150  # three seconds; after that, an unreachable member no 
 
 class ListenersOwner(Protocol):
     def linked(self) -> bool:
-        """Return True if this node has a link to every other member."""
+        """Return True if this node is connected to every other live node of the cluster."""
 
     def on_listening(self) -> None:
-        """Announce that all ports are bound."""
+        """Log the listeners' addresses, and notify the node. Called when all client ports are bound."""
 
 
 class State(enum.Enum):
@@ -73,7 +73,7 @@ class Listeners:
             self.close()
 
     def open(self) -> None:
-        """Bind the ports once this node has a link to every member, so that events reach all nodes. Wait at most 3 s.
+        """Bind the ports once this node is connected to all live nodes, so that events reach them, or else after 3 s.
 
         An address that cannot be bound is retried every second. This does nothing unless the state is CLOSED.
         """

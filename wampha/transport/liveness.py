@@ -154,11 +154,11 @@ class Probed(Protocol):
 
 
 class TcpProbe:
-    """An immediate check if a peer's TCP stack responds. It usually takes a round trip, at most `_PROBE_TIMEOUT_S`.
+    """An immediate check if a peer's TCP stack responds. It usually takes a round trip, and at most about 1.5 s.
 
     The caller pings the client first if it can, because TCP sends no keep-alive probe within a second of the last
-    segment. Probes repeat every `_PROBE_INTERVAL_S`, since they can be lost. While data is unacknowledged, the kernel
-    sends no probes, only retransmissions with exponential backoff. Any segment from the peer counts as a response.
+    segment. Probes repeat every 0.2 s, since they can be lost. While data is unacknowledged, the kernel sends no
+    probes, only retransmissions with exponential backoff. Any segment from the peer counts as a response.
     """
 
     def __init__(self, connection: Probed, reactor: Reactor) -> None:

@@ -63,7 +63,8 @@ class Fetch(Protocol):
     def answer(self, body: bytes, kind: str, done: Callable[[bool], None]) -> None:
         """Respond with `body`, the messages in the serializer named `kind`. An empty body makes the client poll again.
 
-        `done` is called once, now or after the client has read the response, with False if the client had left.
+        `done` is called once, now or when the response has been sent. It gets False if the HTTP client had
+        disconnected.
         """
 
     def end(self, message: str) -> None:
@@ -80,7 +81,7 @@ def prefixed(body: bytes) -> bytes:
 
 @attrs.define(eq=False, repr=False, slots=False, kw_only=True)
 class Mailbox:
-    """A Twisted transport that queues a client's messages. Each request fetches one message or one batch."""
+    """A Twisted transport that queues messages for a long-poll client. Each poll fetches one message or one batch."""
 
     forwarded_client: ForwardedClient | None = attrs.field(alias="client")
     _peer: Any
@@ -176,7 +177,7 @@ class Mailbox:
             lost()
 
     def _take(self) -> list[bytes]:
-        """Remove and return the messages for the next response: one, or about 64 KiB if the client uses batching."""
+        """Remove and return the messages for the next response: one, or up to about 64 KiB with batching."""
         messages = [self._messages.popleft()]
         size = len(messages[0])
         while self._separator is not None and self._messages and size < _FULL_BYTES:
@@ -267,7 +268,7 @@ class Mailbox:
         self.reading = False
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
-        """Continue to handle the client's messages, in a later iteration."""
+        """Resume handling the messages that the client has sent, in a later event-loop iteration."""
         self.reading = True
         self.on_resume()
 
@@ -436,7 +437,7 @@ class LongPollConnection(ClientConnection):
         return removed
 
     def on_invalid_message(self, body: bytes) -> None:
-        """Report an invalid message in the response to its request."""
+        """Make the `send` request that carried an invalid message fail with an HTTP error."""
         self._problem = "This is not a valid WAMP message; the session is closed."
 
     def ping(self) -> bool:
@@ -464,7 +465,10 @@ class LongPollConnection(ClientConnection):
         callback(self.phase is Phase.OPEN)
 
     def on_closed(self, reason: Failure | None = None) -> None:
-        """Answer all pending `send` requests with an error, and call the `left` callback, which removes the session."""
+        """Clean up as for any closed connection, and answer all pending `send` requests with an error.
+
+        Then call the `left` callback, which removes the long-poll session id.
+        """
         super().on_closed(reason)
         if self._order is not None:
             self._order.stop()

@@ -92,7 +92,9 @@ def _read_binary(data: bytes) -> tuple[ForwardedClient | None, int] | None:
         return ForwardedClient(UNIXAddress(None), _uses_tls(body[_UNIX_BYTES:])), end
     size = _ADDRESSES.get(kind)
     if size is None or length < 2 * size + 4:
-        raise ForwardingError(f"a PROXY header with family 0x{kind:02x} and {length} bytes of addresses")
+        raise ForwardingError(
+            f"a PROXY header whose family 0x{kind:02x} is unsupported or needs more than {length} bytes"
+        )
     port = int.from_bytes(body[2 * size : 2 * size + 2], "big")
     address = ipaddress.ip_address(body[:size])
     return ForwardedClient(make_peer(address, port), _uses_tls(body[2 * size + 4 :])), end
@@ -177,7 +179,7 @@ class _HeaderReader(OpeningConnection):
 
 class Admission(typing.Protocol):
     def rejects(self) -> bool:
-        """Return True, and count a refusal, if the node is suspended or has no file descriptor for a new connection."""
+        """Return True, and count a refusal, if the node has had no lease for 1.5 s or is out of file descriptors."""
 
 
 @attrs.define(eq=False, repr=False, slots=False, kw_only=True)

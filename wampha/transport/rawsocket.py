@@ -65,7 +65,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
     # ---- input
 
     def consume(self, data: bytes) -> None:
-        """Handle all complete frames, and keep an incomplete one."""
+        """Handle the opening handshake, then complete frames until input pauses. Keep the remaining bytes for later."""
         if self.phase is CLOSING:
             return
         at = 0

@@ -28,16 +28,17 @@ LAST_S: Final = 0.1  # GOODBYE has no id, so it waits this long for earlier mess
 
 class OrderedReceiver(Protocol):
     def handle_request(self, request: Any) -> None:
-        """Handle the next request in the restored order."""
+        """Handle the next HTTP request, in the order of WAMP request ids."""
 
     def skip_duplicate(self, request: Any) -> None:
-        """Answer a request whose message has arrived before."""
+        """Answer an HTTP request with success, but don't route its WAMP message: that message has arrived before."""
 
 
 class SendOrder:
     """Reorders one long-poll client's JSON messages by request id.
 
-    Messages without a request id pass at once. Only GOODBYE is delayed briefly, so that earlier messages can arrive.
+    A message waits about 1 s for each gap in the ids before it. Messages that carry no request id of the client, such
+    as YIELD, pass at once. Only GOODBYE waits 0.1 s, so that earlier messages can arrive.
     """
 
     def __init__(self, reactor: Reactor, receiver: OrderedReceiver) -> None:

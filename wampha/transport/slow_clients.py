@@ -63,7 +63,7 @@ class SlowClients:
         return len(self._clients)
 
     def status(self) -> dict[str, Any]:
-        """Return the number of slow clients, their total queued bytes, and the sizes of the largest backlogs."""
+        """Return the number of slow clients, their total queued bytes, and the bytes in the five largest backlogs."""
         largest = heapq.nlargest(_SHOWN, (client.held_bytes for client in self._clients))
         return {"clients": len(self._clients), "bytes": self.total_bytes, "largest_bytes": largest}
 
@@ -80,7 +80,10 @@ class SlowClients:
             self._shed()
 
     def report_later(self, backlog: Backlog) -> None:
-        """Report a backlog's dropped events within a second. Call this at the first drop since the last report."""
+        """Publish a meta event about a backlog's dropped events within a second.
+
+        Call this at the first drop since the last such meta event.
+        """
         self._lossy.append(backlog)
         self._start()
 

@@ -61,7 +61,7 @@ class Deadlines:
         self.closing = self._ticks(limits.goodbye_timeout_s)
 
     def may_abort(self) -> bool:
-        """Return True, and count it, if one more timed-out client may be disconnected now: 200 per timer step."""
+        """Return True if one more timed-out client may be disconnected now. Above 200 per timer step, the rest wait."""
         self._aborts_left -= 1
         return self._aborts_left >= 0
 

@@ -53,9 +53,9 @@ class TrustedProxies:
     def client_of(self, transport: Any, headers: Mapping[str, str], *, needed: bool = True) -> ForwardedClient | None:
         """Return the client that a trusted proxy reports for a request, or None if the TCP peer is the client.
 
-        If the header is missing or invalid, log that and raise ForwardingError. If `needed` is False, a proxy may omit
-        the header, as its health checks do. Names in `headers` are in lower case, and repeated headers are joined by
-        commas.
+        If the header is missing or invalid, log that and raise ForwardingError. If `needed` is False, return None for a
+        missing header, as in a proxy's health checks. Names in `headers` are in lower case, and repeated headers are
+        joined by commas.
         """
         client = forwarded_client(transport)
         if client is not None or self.use_proxy_protocol or not self.trusts(transport.getPeer()):

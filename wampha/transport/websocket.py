@@ -262,7 +262,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         self.dropConnection(abort=False)
 
     def _audit_stripped_upgrade(self, cause: str) -> None:
-        """Audit a handshake that a proxy has broken: `Upgrade` is missing, but `Sec-WebSocket-Key` is present."""
+        """Write an audit record if a request without `Upgrade` or HTTP/1.1 has `Sec-WebSocket-Key`.
+
+        A proxy has then broken a WebSocket handshake. `cause` says how to fix that.
+        """
         if "sec-websocket-key" in self.http_headers:
             asked = {"peer": self.describe(), "path": path_of(self.http_status_line)}
             self.service.audit.record("handshake_refused", {**asked, "cause": cause})
@@ -370,7 +373,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         return at
 
     def onMessage(self, payload: bytes, isBinary: bool) -> None:  # noqa: N802, N803 - Autobahn's names
-        """Route a message that Autobahn assembled: one that was fragmented or followed a control frame."""
+        """Route a message that Autobahn parsed instead of the fast path, such as a fragmented one.
+
+        A text message with a binary subprotocol gets ABORT.
+        """
         if self.phase is not Phase.OPEN or self._serializer is None:
             return
         if self._serializer.BINARY and not isBinary:
@@ -449,7 +455,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self.outbox.close()
 
     def onCloseFrame(self, code: Any, reasonRaw: bytes) -> bool | None:  # noqa: N802, N803 - Autobahn's names
-        """End the session when the client's close frame arrives. `code` may be None, despite Autobahn's annotation."""
+        """Complete the closing handshake, and notify the router that the client is gone.
+
+        Autobahn calls this for the client's close frame. `code` may be None, despite Autobahn's annotation.
+        """
         if self.phase is Phase.OPEN:
             text = str(reasonRaw or b"", "utf8", "replace")
             # As `close()` in a browser.
@@ -465,7 +474,10 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         super()._max_message_size_exceeded(msg_size, max_msg_size, reason)
 
     def _fail_connection(self, code: int = 1001, reason: str = "going away") -> None:
-        """Send a close frame with `code` and end the session, because the client violated the WebSocket protocol."""
+        """Send a close frame with `code`, and notify the router that the client is gone.
+
+        Called when the client violates the WebSocket protocol or the message size limit.
+        """
         if self.phase is Phase.OPEN:
             self.service.counters.add("protocol_violations")
             self.ending = Ending(EndReason.VIOLATION, message=f"WebSocket: {reason}")

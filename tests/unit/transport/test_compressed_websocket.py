@@ -178,7 +178,7 @@ def test_a_bomb_closes_only_its_connection_and_is_counted(fragments: bool) -> No
         else ws_frame(bomb, TEXT | COMPRESSED)
     )
     transport.protocol.dataReceived(pieces + ws_frame(b"[1]"))
-    assert close_frame(transport) == (1009, "a compressed message is too large: it has more than 1048576 bytes")
+    assert close_frame(transport) == (1009, "a compressed message is too large: it inflates to more than 1048576 bytes")
     assert bench.counted == {"messages_too_large": 1, "protocol_violations": 1}
     other.protocol.dataReceived(ws_frame(b"[2]"))
     assert [each.received for each in bench.router.conversations] == [[], [[2]]]

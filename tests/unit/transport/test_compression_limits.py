@@ -69,7 +69,7 @@ def test_before_login_a_message_is_inflated_only_up_to_the_limit_for_hello(subpr
     transport.protocol.dataReceived(deflated(long_message(10 * KIB) + b"\x1e" * subprotocol.endswith("batched")))
     assert counts(bench) == [1]
     transport.protocol.dataReceived(deflated(long_message(MIB)))
-    assert close_frame(transport) == (1009, "a compressed message is too large: it has more than 20480 bytes")
+    assert close_frame(transport) == (1009, "a compressed message is too large: it inflates to more than 20480 bytes")
 
 
 # ---- time

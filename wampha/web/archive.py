@@ -73,7 +73,10 @@ class ArchivedFiles:
         )
 
     def prepare_ranges(self, entry: Entry, workers: Workers, callback: Callable[[], None]) -> None:
-        """Unpack a compressed file above 2 MiB to disk for range requests. Call `callback` afterwards, in any case."""
+        """Unpack a compressed file above 2 MiB to disk for range requests. Call `callback` afterwards, in any case.
+
+        At most 1 GiB per archive is unpacked. Above that, or if unpacking fails, range requests get the whole file.
+        """
         path, member = entry.path, self.archive.files[entry.path]
         if path in self._waiting:
             self._waiting[path].append(callback)

@@ -41,7 +41,10 @@ _decode: Final = msgspec.json.Decoder(_Document).decode
 
 
 class Bridge(JsonPost):
-    """The base class of `publisher`, `caller` and `webhook`. Each request becomes a message in the path's session."""
+    """The base class of `publisher`, `caller` and `webhook`. Each HTTP request becomes a PUBLISH or CALL.
+
+    All requests to one path share a WAMP session inside the node.
+    """
 
     CODE: ClassVar[int]  # the WAMP message type
     URI_KEY: ClassVar[str]  # the document's key for the topic or procedure
@@ -159,7 +162,10 @@ class Exchange:
         return f"<Exchange {self._request_id} {'ended' if self._ended else 'sent' if self._sent else 'waiting'}>"
 
     def try_send(self) -> None:
-        """Pass the message to the router, or wait for the lease (protocol rule 1) or for the end of backpressure."""
+        """Pass the message to the router, or wait for the lease (protocol rule 1) or for the end of backpressure.
+
+        The HTTP request gets 503 after 3 s without a lease, or at once if the node already rejects new clients.
+        """
         if self._ended or self._sent:
             return
         if not self._service.lease_gate.open():

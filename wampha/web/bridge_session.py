@@ -44,7 +44,7 @@ _ROLES: Final = {"caller": RoleCallerFeatures(), "publisher": RolePublisherFeatu
 
 
 class BridgeSession(Unconnected):
-    """A `routing.ports.Client` inside the node, which opens its session on demand."""
+    """The WAMP client inside the node that publishes and calls for one HTTP path. It opens its session on demand."""
 
     def __init__(self, *, router: Router, realm: str, role: str, peer: str, clock: Clock) -> None:
         """`peer` is the text that describes this session in place of a client's address."""

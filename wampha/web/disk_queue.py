@@ -34,7 +34,7 @@ class DiskQueue:
 
     @property
     def is_hanging(self) -> bool:
-        """Return True if all threads have waited for the disk for `_HANGING_S` seconds."""
+        """Return True if all of this path's threads are busy, and none has finished a task for 10 s."""
         return self._running >= THREADS_MAX and self._reactor.seconds() - self._progress_at > _HANGING_S
 
     def run(self, request: Any, work: Callable[[], Any], done: Callable[[Any], None]) -> None:

@@ -35,7 +35,10 @@ class _Redirects(HTTPRedirectHandler):
 
 
 def fetch(url: str, destination: Path, digests: Collection[str]) -> None:
-    """Download and verify the ZIP at `url`, unless `destination` exists or appears meanwhile. Raises ArchiveError."""
+    """Download and verify the ZIP at `url`, unless `destination` exists or appears meanwhile.
+
+    Raises ArchiveError if that fails, takes more than 15 minutes, or exceeds 1 GiB.
+    """
     try:
         with _locked_part_file(destination) as file:
             if file is None:

@@ -136,7 +136,7 @@ def is_html(files: FileSource, entry: Entry) -> bool:
 
 
 def visible_names(files: FileSource, directory: Sequence[str], candidates: Iterable[str]) -> Iterator[str]:
-    """Yield the sorted public names among the first `_LISTED_MAX` candidates. Directory names end with a slash."""
+    """Yield the sorted public names among the first 1000 candidates. Directory names end with a slash."""
     for name in sorted(islice(candidates, _LISTED_MAX)):
         entry = files.find((*directory, name))
         if entry is not None:

@@ -80,9 +80,9 @@ class LongPoll(Resource):
         return self._service.limits.message_bytes_max
 
     def has_session(self, segments: Sequence[bytes]) -> bool:
-        """Return True if the path segments `<id>/<action>` name an open session on this node, or another live node.
+        """Return True if the path segments `<id>/<action>` may belong to an open long-poll session.
 
-        The other node is not asked if the session really exists.
+        The session must exist on this node, or its id must name another live node. That node is not asked.
         """
         return (
             len(segments) == 2
@@ -235,7 +235,7 @@ class LongPoll(Resource):
         raise Refused(HTTPStatus.BAD_REQUEST, f"`protocols` must contain one of: {supported}.")
 
     def _count_connection(self, request: Any) -> None:
-        """Count a new session as one of its client's connections. Raise Refused if that exceeds a limit."""
+        """Count a new long-poll session as one connection of its client. Raise Refused if that exceeds a limit."""
         peer = request.getClientAddress()
         refusal = self._context.connection_limit.enter(peer)
         if refusal is not None:

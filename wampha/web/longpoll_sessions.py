@@ -39,7 +39,7 @@ UNREACHABLE: Final = "The node that holds this session cannot be reached. Open a
 
 
 class LongPollSession(Protocol):
-    """A session on this node (`transport.longpoll.LongPollConnection`) or on another node."""
+    """A long-poll session on this node or another: the equivalent of a WebSocket connection, not a WAMP session."""
 
     def send(self, body: bytes, sent: Sent) -> None:
         """Handle a message or batch from the client, then call `sent` once."""
@@ -51,14 +51,17 @@ class LongPollSession(Protocol):
         """Drop a `receive` request whose client has disconnected."""
 
     def unreached(self) -> None:
-        """End the session because a response with messages was lost, or may have been."""
+        """Close the long-poll session because a response with messages was lost, or may have been."""
 
     def leave(self) -> None:
-        """Close the session at the client's request."""
+        """Close the long-poll session at the client's request."""
 
 
 class LongPollRequest(Question, frozen=True, tag="LongPollRequest"):
-    """A client's request, as a query to the session's node. That node answers True if the session exists."""
+    """An HTTP request, forwarded to the node with its long-poll session.
+
+    That node answers True if the session exists.
+    """
 
     asker: Owner
     number: int  # unique for the asking node
@@ -111,7 +114,7 @@ class LongPollSessions:
         del self._sessions[session_id]
 
     def find(self, path: str, session_id: str) -> LongPollSession | None:
-        """Return the session with this id and path, or None. A session on another node may turn out not to exist."""
+        """Return the long-poll session with this id and path, or None. One on another node may not really exist."""
         local = self._sessions.get(session_id)
         if local is not None:
             return local[1] if local[0] == path else None
@@ -198,7 +201,7 @@ class LongPollSessions:
     def reply(self, asker: Owner, reply: LongPollReply, tries: int = _REPLY_TRIES) -> None:
         """Send a reply that has no WAMP messages to `asker`, the node that forwarded the client's request.
 
-        Retry if that node does not confirm the reply, because the client's request would otherwise hang.
+        If that node does not answer, try up to five times, because the client's request would otherwise hang.
         """
 
         def on_answer(delivered: bool | None) -> None:

@@ -27,7 +27,10 @@ PUBLISH_S: Final = 30.0
 
 
 class Publisher(Bridge):
-    """Responds with the publication id, once the event is on its way to all nodes that have subscribers."""
+    """Publishes an event per HTTP request. Responds with its publication id, or with an error status if refused.
+
+    Success means that the event is on its way to all nodes that have subscribers, not that they have received it.
+    """
 
     CODE = PUBLISH
     URI_KEY = "topic"

@@ -41,7 +41,7 @@ class Webhook(Publisher):
         return self.compose(request_id, self.settings.topic, {"acknowledge": True}, args)
 
     def send_reply(self, request: Any, reply: Reply) -> None:
-        """Respond with 202 and `success_response` if the event was published, or else with 500 and `error_response`."""
+        """Respond with 202 and `success_response` for PUBLISHED, or with 500 and `error_response` for an ERROR."""
         settings, published = self.settings, isinstance(reply, Published)
         body = (settings.success_response if published else settings.error_response).encode()
         request.setResponseCode(int(HTTPStatus.ACCEPTED if published else HTTPStatus.INTERNAL_SERVER_ERROR))

@@ -100,7 +100,7 @@ class Program(ChildOwner):
 
     @defer.inlineCallbacks
     def connect(self, factory: Any) -> Any:
-        """Connect to the program. Retry for 15 s while it starts, or 2 s if it is down, then fail with ConnectError."""
+        """Connect to the program. Retry for 15 s if its process runs, or else 2 s. Then fail with ConnectError."""
         factory.noisy = False  # Twisted would log two lines per connection
         reactor = self._programs.reactor
         started_at = reactor.seconds()

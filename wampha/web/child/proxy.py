@@ -27,7 +27,7 @@ class ProgramProxy(ReverseProxy):
         return Agent.usingEndpointFactory(self.context.reactor, self._program, pool)
 
     def backend_url(self, request: Any) -> bytes:
-        """Return the URL as the client wrote it, including the host."""
+        """Return the URL with the host, path and query that the client asked for. The scheme is always `http`."""
         host, uri = origin_of(request).host.encode(), request.uri
         return b"http://%b%b" % (host, uri if uri.startswith(b"/") else b"/" + uri)
 

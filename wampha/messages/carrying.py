@@ -37,7 +37,8 @@ def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) ->
 
     Raise MalformedPayload if the bytes are not valid in their format. Raise InvalidArgument if they are valid but
     cannot be forwarded: nested too deeply, with an unsupported value, or with a key in ArgumentsKw that is no string.
-    Raise WrongArgument if Arguments is not a list or ArgumentsKw is not a map.
+    Raise WrongArgument if Arguments is not a list or ArgumentsKw is not a map, and ProtocolViolation if more elements
+    follow them.
     """
     validation.check_count(parts.code, parts.elements or 0)
     try:

@@ -52,7 +52,7 @@ def read_header(serializer: str, prefix: Callable[[int], bytes]) -> Header | Non
 
 
 def message_type(serializer: str, data: bytes) -> int | None:
-    """Return the type code of a client's message. Return None if the first bytes have an unusual form."""
+    """Read the type code from the first bytes of a client's serialized message. Return None for a rare encoding."""
     if serializer == "json":
         found = _JSON_TYPE.match(data)
         return None if found is None else int(found[1])

@@ -52,7 +52,10 @@ def load(family: Family, data: bytes, *, depth_max: int = 600) -> Any:
 def load_untrusted(family: Family, data: bytes, *, depth_max: int) -> Any:
     """Decode exactly one value from unchecked data. Raises ValueError, RecursionError or `cbor2.CBORError`.
 
-    CBOR with unusual map keys may nest up to twice `depth_max`, so callers must check the depth of the result.
+    In JSON, binary that is not base64 raises `Untranscodable`.
+
+    Callers must check the depth of the result: `depth_max` applies only to CBOR, and doubles if a map has keys other
+    than strings and binary.
     """
     if family is JSON:
         value = _load_json(data)
@@ -137,7 +140,7 @@ def reason_of(error: BaseException) -> str:
 
 
 def portable(value: Any) -> Any:
-    """Return the value with only JSON's types and binary, which all serializers can write. Raises `Untranscodable`."""
+    """Convert the value to JSON's types and binary, which all serializers can write. Raises `Untranscodable`."""
     if _is_portable(value):  # the common case
         return value
     shared = load(JSON, dump(JSON, value))

@@ -145,7 +145,8 @@ class OptionsReader:
         """Decode and check the options. Return the `NO_OPTIONS` object if none remain.
 
         Raise WrongArgument if a known option has the wrong type. Raise ProtocolViolation if a value cannot be converted
-        to all formats, or the data is too long. Raise ValueError or `cbor2.CBORError` if the data is not a map.
+        to all formats, or the data is too long or nested too deeply. Raise ValueError or `cbor2.CBORError` if the data
+        is not a map.
         """
         cached = self._cache.get(data)
         return self._decode(data) if cached is None else cached

@@ -98,7 +98,7 @@ class InvokeMore(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Query(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """A request to the receiving node (`routing/cluster_queries.py`)."""
+    """A question that one node asks another (`routing/cluster_queries.py`). A `QueryReply` answers it."""
 
     number: int
     question: bytes  # MessagePack; opaque to the link, because releases know different requests
@@ -113,6 +113,8 @@ class QueryReply(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 class SessionsReported(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """A marker that follows all events that the sending node forwarded before its session update `number`.
+
+    A session update tells the cluster which sessions have joined or left that node.
 
     The receiving node delays that update's `on_leave` meta events until the marker arrives. So subscribers get a
     session's last events before they learn that it has left.

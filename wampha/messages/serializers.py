@@ -1,7 +1,7 @@
 """The serializers for client connections: subclasses of Autobahn's, with our own readers and writers.
 
-All listeners use the same instances. Autobahn makes a shallow copy for each connection, and the copies share their
-state on purpose. The program must call `txaio.use_twisted()` before it creates a serializer.
+All listeners and connections use the same instances, and so share their caches. The program must call
+`txaio.use_twisted()` before it creates a serializer.
 """
 
 from __future__ import annotations

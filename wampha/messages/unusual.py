@@ -79,7 +79,10 @@ class FallbackReader:
         return Uncarried(message, InvalidArgument(f"{wrong}."), wrong_argument=True)
 
     def read(self, data: bytes, error: Exception) -> Any:
-        """Parse a message for which the fast reader raised `error`."""
+        """Parse a message for which the fast reader raised `error`. Return `Uncarried` if only its payload is refused.
+
+        Raise ProtocolViolation for any other invalid message.
+        """
         if self._family is CBOR and data.startswith(_SELF_DESCRIBED):
             data = data.removeprefix(_SELF_DESCRIBED)
             try:

@@ -37,7 +37,7 @@ _ROUTER_ONLY: Final[Mapping[int, str]] = {
 
 
 class WrongArgument(ProtocolViolation):
-    """An element or option that the application supplies has the wrong type. `Wire.parse` fails only that request."""
+    """A URI, option or payload in a client's message has the wrong type. Only that request fails, not the session."""
 
 
 class Element(NamedTuple):

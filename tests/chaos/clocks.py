@@ -50,6 +50,8 @@ class WallClock:
             FAKETIME_TIMESTAMP_FILE=str(self._file),
             FAKETIME_NO_CACHE="1",
             FAKETIME_DONT_FAKE_MONOTONIC="1",
+            FAKETIME_FORCE_MONOTONIC_FIX="0",  # with this workaround, a thread's wait for the GIL never times out
+            NO_FAKE_STAT="1",  # a real clock step does not change the times of files
         )
 
     def step(self, seconds: int) -> None:

@@ -98,6 +98,7 @@ def test_members_come_and_go_and_move() -> None:
     check(restarts.run_members(1))
 
 
+@pytest.mark.alone  # a node that waits half a second for a CPU is suspended, whatever its clock shows
 @pytest.mark.skipif(clocks.library() is None and "CI" not in os.environ, reason="libfaketime is missing")
 def test_wall_clocks_are_stepped() -> None:
     check(clocks.run(1, after_s=0.3))

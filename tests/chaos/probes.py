@@ -121,7 +121,7 @@ class Stream(Probe):
     """Numbered events from a client of one node to a client of another, some 2,000 a second."""
 
     BATCH: Final = 20
-    PAUSE_S: Final = 0.01
+    PAUSE_S: ClassVar = 0.01
 
     def __init__(self, publishes: Place, hears: Place) -> None:
         self.published = 0
@@ -257,7 +257,7 @@ class Calls(Probe):
 class Returns(Probe):
     """Consecutive calls to a procedure whose callee fails over to another node."""
 
-    PAUSE_S: Final = 0.01
+    PAUSE_S: ClassVar = 0.01
 
     def __init__(self, caller: Place, callee: Place, refuge: Place) -> None:
         self.results: Final[list[tuple[float, str]]] = []  # (time, node of the callee that answered)
@@ -314,10 +314,12 @@ class Returns(Probe):
 class Publishes(Probe):
     """Acknowledged publications on a node, one after the other."""
 
-    def __init__(self, node: Place, pause_s: float = 0.002) -> None:
+    PAUSE_S: ClassVar = 0.002
+
+    def __init__(self, node: Place, pause_s: float | None = None) -> None:
         self.times: Final[list[float]] = []  # of each PUBLISHED
         self.ended: float | None = None
-        self._pause_s: Final = pause_s
+        self._pause_s: Final = self.PAUSE_S if pause_s is None else pause_s
         self._session: Final[Session] = node.session()
         super().__init__()
 

@@ -25,14 +25,15 @@ from tests.chaos import (
     weather,
     workers,
 )
-from tests.chaos.probes import Acknowledgements
+from tests.chaos.probes import Acknowledgements, Publishes, Returns, Stream
 from tests.chaos.results import Report
 
 
 @pytest.fixture(autouse=True)
 def coarse_timing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Probe less often: each probe costs every node two log entries, and no test here looks at the measured times."""
-    monkeypatch.setattr(Acknowledgements, "PAUSE_S", 0.05)
+    """Probe less often, because no test here looks at the measured times."""
+    for probe in (Acknowledgements, Publishes, Returns, Stream):
+        monkeypatch.setattr(probe, "PAUSE_S", 0.05)
 
 
 def check(reports: list[Report]) -> None:

@@ -5,11 +5,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 import pytest
 
+from tests.clients import services
 from tests.clients.crowd import longest_gap
 from tests.clients.scenarios import SCENARIOS, Outcomes, play
 from tests.clients.ways import FEW
@@ -22,7 +23,7 @@ WAYS: Final = {way.name: way for way in FEW if not any(map(way.why_not, TRIED))}
 
 
 @pytest.fixture(scope="module")
-def outcomes_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Outcomes]:
+def outcomes_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Outcomes]]:
     played: dict[str, Outcomes] = {}
 
     def outcomes(name: str) -> Outcomes:
@@ -33,7 +34,9 @@ def outcomes_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Out
             )
         return played[name]
 
-    return outcomes
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(services, "TICK_S", 0.4)  # only the measurement of recovery times needs more events
+        yield outcomes
 
 
 @pytest.mark.parametrize("way", WAYS)

@@ -45,7 +45,13 @@ PAGE = f"""<!doctype html><meta charset=utf-8><link rel=icon href=data:,><title>
     request.send();
   }};
   let again;
-  const harness = {{ tell: (...words) => said.push(words.join(" ")), nap, onAgain: (run) => {{ again = run; }} }};
+  let wake = () => {{}};
+  const listen = async () => {{ // returns the next lines, or none after a short time
+    if (!said.length) await new Promise((done) => {{ wake = done; setTimeout(done, 500); }});
+    return said.splice(0);
+  }};
+  const tell = (...words) => {{ said.push(words.join(" ")); wake(); }};
+  const harness = {{ tell, nap, onAgain: (run) => {{ again = run; }} }};
   {library}Program({LIBRARY}, {json.dumps(WAY)}, harness);
 </script>"""
 
@@ -77,8 +83,8 @@ with (
     page.wait_for("said")
     asked, ended = threading.Event(), threading.Event()
     on_again(asked.set, ended.set)
-    while not ended.wait(0.05):
-        for line in [*page.value("said.splice(0)"), *page.complaints]:
+    while not ended.is_set():
+        for line in [*page.value("listen()"), *page.complaints]:
             tell(line)
         page.complaints.clear()
         if asked.is_set():

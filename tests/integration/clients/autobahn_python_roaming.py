@@ -22,7 +22,7 @@ from autobahn.wamp.types import PublishOptions
 from twisted.internet import defer, task, threads
 
 TOPIC: Final = "test.shared"
-PERIOD_S: Final = 0.1
+PERIOD_S: Final = 0.25
 WAYS: Final = (("websocket", "cbor"), ("rawsocket", "msgpack"), ("websocket", "json"), ("rawsocket", "cbor"))
 PROOFS: Final[tuple[dict[str, Any], ...]] = (
     {},

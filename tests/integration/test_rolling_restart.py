@@ -13,7 +13,7 @@ from wampha import __version__
 from wampha.cluster.handshake import VERSIONS, Refusal
 
 ROOT = Path(__file__).parents[2]
-COMPILED = shutil.ignore_patterns("__pycache__", "dropin.cache*")  # other processes may be writing these
+UNFINISHED = shutil.ignore_patterns("*.pyc.*", "dropin.cache*")  # other processes may be writing these
 
 
 def test_all_nodes_are_restarted_in_turn_and_nothing_acknowledged_is_lost(
@@ -43,7 +43,7 @@ def agents(cluster: Cluster) -> set[str]:
 def another_release(folder: Path, version: str, speaks: tuple[int, int]) -> Path:
     """Copy the current code as a release with this version, which speaks these versions of the link protocol."""
     for package in ("wampha", "twisted"):
-        shutil.copytree(ROOT / package, folder / package, ignore=COMPILED)
+        shutil.copytree(ROOT / package, folder / package, ignore=UNFINISHED)
     for module, name, value in (("__init__", "__version__", repr(version)), ("cluster/handshake", "VERSIONS", speaks)):
         path = folder / "wampha" / f"{module}.py"
         text, count = re.subn(rf"^({name}\b.*?=) .*", rf"\1 {value}".replace('"', "'"), path.read_text(), flags=re.M)

@@ -82,11 +82,15 @@ class Host:
         finally:
             os.close(home)
 
-    def write_names(self, lines: str) -> None:
-        """Set the /etc/hosts of processes that `ip netns exec` starts here. Running processes see the change too."""
+    def write_names(self, lines: str) -> Path:
+        """Set the /etc/hosts of processes that `ip netns exec` starts here, and return the file's directory.
+
+        Running processes see the change too.
+        """
         folder = _SETTINGS / self.namespace
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "hosts").write_text(f"127.0.0.1 localhost\n{lines}")
+        return folder
 
     def use_name_service(self, address: str) -> None:
         """Set the DNS server of processes that `ip netns exec` starts here."""

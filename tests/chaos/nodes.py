@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import MappingProxyType
@@ -63,12 +64,12 @@ class HostNode(NodeProcess):
     def status(self) -> dict[str, Any]:
         """Request the node's status. With workers, wait for the first one, because it misses an earlier request."""
         if self.settings["node"].get("workers", 1) > 1:
-            eventually(lambda: f"] {self.name} serves" in self.log()[self._launched :], START_S, "it serves", self.log)
+            eventually(lambda: f"] {self.name} serves" in self.log(self._launched), START_S, "it serves", self.log)
         return super().status()
 
-    def _statuses(self) -> list[str]:
+    def _statuses(self, offset: int) -> list[str]:
         """Return the node's own status lines. Each further worker logs one too."""
-        return [line for line in super()._statuses() if json.loads(line)["name"] == self.name]
+        return [line for line in super()._statuses(offset) if json.loads(line)["name"] == self.name]
 
     def votes(self) -> int:
         """Count the log lines in which this node starts voting, as a founder or after a restart."""
@@ -193,8 +194,7 @@ class HostCluster(Nodes[HostNode]):
             return
         lines = "".join(f"{self.network[name].address} {name}.{DOMAIN}\n" for name in self.nodes)
         for name, node in self.nodes.items():
-            self.network[name].write_names(lines)
-            node.prefix[:] = ["ip", "netns", "exec", self.network[name].namespace]
+            node.etc = self.network[name].write_names(lines)
 
     def others(self, *nodes: HostNode) -> list[HostNode]:
         """Return all nodes except these."""
@@ -221,12 +221,11 @@ class HostCluster(Nodes[HostNode]):
         """
 
         def whole() -> bool:
-            said = [node.status() for node in self]
             return all(
                 status["serving"]
                 and not (status["role"] == "voter" and status["recovering"])
-                and sum(link["up"] for link in status["links"].values()) >= len(said) - 1
-                for status in said
+                and sum(link["up"] for link in status["links"].values()) >= len(self.nodes) - 1
+                for status in (node.status() for node in self)
             )
 
         eventually(whole, VOTES_S, "every node serves and has its links, and every voter votes")
@@ -262,7 +261,7 @@ class Watch:
         """Watch what `node` logs from now on, until a line for which `says` is true."""
         self.at: float | None = None
         self._node, self._says = node, says
-        self._start = len(node.log())
+        self._start = node.log_path.stat().st_size
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._watch, daemon=True)
         self._thread.start()
@@ -274,9 +273,7 @@ class Watch:
         return self.at
 
     def _watch(self) -> None:
-        import time
-
         while not self._ended.wait(0.01):
-            if any(map(self._says, self._node.log()[self._start :].splitlines())):
+            if any(map(self._says, self._node.log(self._start).splitlines())):
                 self.at = time.monotonic()
                 return

@@ -16,6 +16,7 @@ from tests.chaos.nodes import CLIENT_PORT
 from tests.clients.deployment import ADDRESS, Deployment
 from tests.clients.outcome import Outcome
 from tests.clients.ways import MODULES, Way
+from tests.support import warm
 from tests.support.nodes import eventually
 
 TICKET: Final = "secret"
@@ -57,8 +58,9 @@ class Client:
         self.lines: Final[deque[str]] = deque(maxlen=100)
         command = [*way.library.command, way.transport, way.serializer, URLS[way.transport], way.name]
         with deployment.clients.inside():
-            self._process: Final = subprocess.Popen(
+            self._process: Final = warm.Popen[str](
                 [*command, TICKET] if ticket else command,
+                imports=way.library.imports,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,

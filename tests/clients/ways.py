@@ -12,6 +12,8 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
+from tests.support import warm
+
 PROGRAMS: Final = Path(__file__).with_name("programs")
 MODULES: Final = Path(__file__).parents[1] / "integration/js/node_modules"
 _ALL: Final = ("json", "msgpack", "cbor")
@@ -39,6 +41,11 @@ class Library:
             return metadata.version(self.package)
         found: str = json.loads((MODULES / self.package / "package.json").read_text())["version"]
         return found
+
+    @property
+    def imports(self) -> tuple[str, ...]:
+        """Return the modules to preload for a Python program."""
+        return warm.TWISTED_CLIENTS if self.name in ("autobahn_twisted", "autobahn_runner") else warm.ASYNCIO_CLIENTS
 
     @property
     def command(self) -> tuple[str, ...]:

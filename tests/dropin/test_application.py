@@ -20,13 +20,14 @@ from typing import Any, Final
 import pytest
 import yaml
 
+from tests.support import warm
 from tests.support.browser import HOW, Page, browser, program
-from tests.support.nodes import START_S, eventually, spawn
+from tests.support.nodes import START_S, eventually
 from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.integration
 
-WAMPHA: Final = (sys.executable, "-m", "wampha")
+WAMPHA: Final = (str(Path(sys.executable).with_name("wampha")),)
 ROUTERS: Final = [WAMPHA, *((each,) for each in [os.environ.get("CROSSBAR")] if each)]
 HAPROXY: Final = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin") or "haproxy"
 LIBRARY: Final = Path(__file__).parents[1] / "integration/js/node_modules/autobahn-browser/autobahn.min.js"
@@ -123,7 +124,15 @@ class Application:
         """Start one of the application's processes."""
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         with self.log.open("ab") as log:
-            process = spawn([*command], self.folder, log, {"PATH": path})
+            process = warm.Popen[bytes](
+                command,
+                cwd=self.folder,
+                env={**os.environ, "PATH": path},
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
         self._processes.append(process)
         return process
 
@@ -196,7 +205,7 @@ def balancer(application: Application, port: int, servers: Sequence[int]) -> Non
 def cluster(application: Application, balanced: int) -> dict[str, tuple[subprocess.Popen[bytes], int]]:
     """Start three nodes from the converted file. Map each name to its process and monitoring port."""
     convert = [*WAMPHA, "convert", "crossbar-config", ".crossbar/config.json", "-o", "config.yaml"]
-    subprocess.run(convert, cwd=application.folder, check=True, capture_output=True, text=True)
+    warm.run(convert, START_S, cwd=application.folder).check_returncode()
     converted = yaml.safe_load((application.folder / "config.yaml").read_text())
     clients, links, monitors = (dict(zip("abc", free_ports(3), strict=True)) for _ in range(3))
     nodes = {}

@@ -8,7 +8,6 @@ import io
 import json
 import os
 import signal
-import subprocess
 import sys
 import threading
 from collections.abc import Iterator
@@ -20,6 +19,7 @@ from zipfile import ZIP_DEFLATED, ZipFile
 
 import pytest
 
+from tests.support import warm
 from tests.support.nodes import (
     START_S,
     STOP_S,
@@ -117,7 +117,7 @@ def test_a_crossbar_node_serves_while_it_fetches_its_archive(tmp_path: Path, ori
     node, log = crossbar_node(tmp_path, port, origin), tmp_path / "log"
     command = [str(Path(sys.executable).with_name("wampha")), "start", "--cbdir", str(node)]
     with log.open("wb") as out:
-        process = subprocess.Popen(
+        process = warm.Popen[bytes](
             command, cwd=tmp_path, env={**os.environ, "no_proxy": "127.0.0.1"}, stdout=out, stderr=out
         )
     try:

@@ -16,7 +16,7 @@ from tests.support.nodes import REALM, STOP_S, NodeProcess, eventually
 
 CLOSED: Final = "<&- >&- 2>&-"
 DAEMON: Final = f'exec "$1" --pidfile=node.pid --logfile=daemon.log wampha -c node.yaml {CLOSED}'
-ELSEWHERE: Final = 'exec "$1" -n --pidfile= --rundir=/ wampha -c node.yaml'
+PLUGIN: Final = ("wampha", "-c", "node.yaml")
 SIGNALED_EARLY: Final = """
 import os, signal, sys
 from twisted.scripts import twistd
@@ -96,7 +96,7 @@ def test_signals_during_startup_are_handled_once_the_node_runs(node: NodeProcess
 
 
 def test_the_configuration_is_found_after_a_change_of_directory(node: NodeProcess) -> None:
-    node.prefix += ["sh", "-c", ELSEWHERE, "sh"]
+    node.arguments = ["-n", "--pidfile=", "--rundir=/", *PLUGIN]
     node.launch().wait_until_serving()
     os.kill(node.pid, signal.SIGHUP)
     node.wait_for_log("reloaded the configuration")
@@ -114,7 +114,7 @@ def test_a_hanging_file_system_does_not_block_shutdown(node: NodeProcess, tmp_pa
 
 
 def test_twistd_reports_a_path_that_it_cannot_write(node: NodeProcess) -> None:
-    node.prefix += ["sh", "-c", 'exec "$1" -n --pidfile=none/node.pid wampha -c node.yaml', "sh"]
+    node.arguments = ["-n", "--pidfile=none/node.pid", *PLUGIN]
     assert node.launch().exit_status() == 1
     assert "none/node.pid; choose another path, as in: twistd --pidfile=FILE wampha" in node.log()
     assert "Traceback" not in node.log()
@@ -124,6 +124,7 @@ def test_modules_in_the_current_directory_do_not_shadow_the_standard_library(nod
     for name in ("queue", "secrets", "types"):
         (tmp_path / f"{name}.py").write_text("raise RuntimeError('this belongs to somebody else')")
     (tmp_path / "backend.py").write_text("from autobahn.twisted.wamp import ApplicationSession as Backend")
+    node.forks_children = False  # a fork has already imported these modules
     node.settings["node"]["workers"] = 2
     node.settings["components"] = [{"name": "backend", "class": "backend.Backend", "realm": REALM, "role": "anonymous"}]
     node.launch().wait_until_serving()
@@ -132,7 +133,7 @@ def test_modules_in_the_current_directory_do_not_shadow_the_standard_library(nod
 
 @pytest.mark.parametrize("option", ["pidfile", "logfile"])
 def test_an_unwritable_twistd_file_is_reported_in_one_line(node: NodeProcess, option: str) -> None:
-    node.prefix += ["sh", "-c", f'exec "$1" -n --pidfile= --{option}=/proc/node wampha -c node.yaml', "sh"]
+    node.arguments = ["-n", "--pidfile=", f"--{option}=/proc/node", *PLUGIN]
     assert node.launch().exit_status() == 1
     (line,) = node.log().splitlines()
     assert line.startswith(f"wampha cannot start: --{option}: /proc/node cannot be written: No such file or directory;")
@@ -151,6 +152,6 @@ def test_a_truncated_log_from_shell_redirection_has_no_null_bytes(node: NodeProc
 
 def test_a_log_that_is_a_named_pipe_need_not_have_a_reader(node: NodeProcess, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
-    node.prefix += ["sh", "-c", 'exec "$1" -n --pidfile= --logfile=pipe wampha -c node.yaml', "sh"]
+    node.arguments = ["-n", "--pidfile=", "--logfile=pipe", *PLUGIN]
     node.launch()
     eventually(node._accepts_a_session, STOP_S * 4, "a session")

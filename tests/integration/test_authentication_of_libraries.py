@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 import json
 import os
-import subprocess
 import sys
 import threading
 from collections.abc import Iterator, Mapping
@@ -38,6 +37,7 @@ from tests.integration.test_authentication import (
     prove,
     tampered,
 )
+from tests.support import warm
 from tests.support.meddler import Deeds, Meddler, ended, kept, reset
 from tests.support.nodes import START_S, Cluster, eventually, free_ports
 from tests.support.wampclient import ERROR, GOODBYE, HELLO, INTERRUPT, INVOCATION, TRANSPORTS, YIELD, Session, connect
@@ -328,15 +328,8 @@ Told = dict[tuple[str, ...], Any]
 
 def ask(library: str, cases: list[dict[str, Any]]) -> Told:
     """Run the library's script and return its result for each case."""
-    done = subprocess.run(
-        LIBRARIES[library],
-        input=json.dumps(cases),
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_S,
-        env={**os.environ, "NODE_PATH": str(HERE / "js" / "node_modules")},
-        check=False,
-    )
+    environment = {**os.environ, "NODE_PATH": str(HERE / "js" / "node_modules")}
+    done = warm.run(LIBRARIES[library], LIMIT_S, json.dumps(cases), env=environment)
     assert done.returncode == 0, done.stderr[-5000:]
     return {tuple(name): told for name, told in map(json.loads, done.stdout.splitlines())}
 

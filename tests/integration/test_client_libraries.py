@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any, Final
@@ -72,11 +71,7 @@ EXPECTED: Final[dict[str, Any]] = {
 def converse(client: tuple[str, ...], *arguments: str | int) -> dict[str, Any]:
     """Run a library's script and return what its two sessions saw."""
     command = [*client, *map(str, arguments)]
-    if client[0] == sys.executable:
-        done = warm.run_client(command[1:], LIMIT_S)
-    else:
-        environment = {**os.environ, "NODE_PATH": str(HERE / "js" / "node_modules")}
-        done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, env=environment, check=False)
+    done = warm.run(command, LIMIT_S, env={**os.environ, "NODE_PATH": str(HERE / "js" / "node_modules")})
     assert done.returncode == 0, done.stdout + done.stderr
     seen: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
     return seen

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 import pytest
 
+from tests.support import warm
 from tests.support.nodes import MEANT, START_S, NodeProcess, eventually
 from tests.support.wampclient import INVOCATION, YIELD, ConnectionEndedError, Session
 
@@ -37,7 +38,7 @@ class Program:
     """A running client program and its output."""
 
     def __init__(self, library: str, port: int) -> None:
-        self._process: Final = subprocess.Popen(
+        self._process: Final = warm.Popen[str](
             [word.format(port=port) for word in LIBRARIES[library]],
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,

@@ -91,6 +91,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     ]
     settings["realms"][1]["roles"].append({**ALL_RIGHTS, "name": "backend"})
     node = NodeProcess(folder, "single", port, settings)
+    node.forks_children = False  # these tests also check how the node starts a process
     node.environment["NODE_PATH"] = str(HERE / "js" / "node_modules")
     node.environment["TMPDIR"] = str(folder)
     node.expect_log("failing|Traceback")

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -116,7 +117,7 @@ def test_ws_library_alone_and_with_autobahn_js(node: NodeProcess) -> None:
 
 def test_autobahn_python(node: NodeProcess) -> None:
     script = str(HERE / "clients" / "autobahn_compressed.py")
-    done = warm.run_client([script, node.url, *map(str, SIZES)], LIMIT_S)
+    done = warm.run([sys.executable, script, node.url, *map(str, SIZES)], LIMIT_S)
     assert done.returncode == 0, done.stdout + done.stderr
     seen = json.loads(done.stdout.splitlines()[-1])
     assert seen == {"same": len(SIZES), "compressed": 9}  # eight events and WELCOME

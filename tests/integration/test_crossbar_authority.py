@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import pytest
 
+from tests.support import warm
 from tests.support.nodes import ALL_RIGHTS, START_S, NodeProcess, eventually, free_ports
 from tests.support.wampclient import ABORT, ERROR, HELLO, PUBLISH, PUBLISHED, ROLES, WELCOME, WebSocketConnection
 
@@ -36,7 +37,7 @@ def asking(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     try:
         node.launch().wait_until_serving()
         with output.open("w") as file:
-            authority = subprocess.Popen([sys.executable, SCRIPT, str(inner)], stdout=file, stderr=subprocess.STDOUT)
+            authority = warm.Popen[bytes]([sys.executable, SCRIPT, str(inner)], stdout=file, stderr=subprocess.STDOUT)
         eventually(lambda: len(output.read_text().split()) == 2, START_S, "both procedures", output.read_text)
         yield port
         node.check_log()

@@ -7,7 +7,6 @@ import shutil
 import signal
 import socket
 import ssl
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -19,6 +18,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from tests.support import warm
+from tests.support.commands import LIMIT_S
 from tests.support.nodes import SECRET, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
 from tests.support.tlsoffers import (
@@ -51,7 +52,7 @@ def tls_of(name: str) -> dict[str, str]:
 def encrypted(folder: Path) -> Cluster:
     """Return an unstarted cluster with certificates, set up as an operator would."""
     wampha = str(Path(sys.executable).with_name("wampha"))
-    subprocess.run([wampha, "certs", str(folder), "a", "b", "c"], check=True, capture_output=True)
+    warm.run([wampha, "certs", str(folder), "a", "b", "c"], LIMIT_S).check_returncode()
     made = Cluster(folder)
     for node in made:
         del node.settings["cluster"]["secret"]

@@ -18,6 +18,7 @@ from typing import Final
 import pytest
 
 from examples import nodes
+from tests.support import warm
 from tests.support.commands import commands
 from tests.support.nodes import Cluster, error_lines, eventually
 from tests.support.ports import fixed_ports, free_ports
@@ -44,7 +45,7 @@ def environment() -> dict[str, str]:
 def running(arguments: list[str], output: Path, **variables: str) -> Iterator[subprocess.Popen[bytes]]:
     """Run a process that writes to `output` during the `with` block."""
     with output.open("wb") as file:
-        process = subprocess.Popen(
+        process = warm.Popen[bytes](
             arguments, cwd=ROOT, stdout=file, stderr=subprocess.STDOUT, env={**environment(), **variables}
         )
     try:
@@ -56,9 +57,7 @@ def running(arguments: list[str], output: Path, **variables: str) -> Iterator[su
 
 def run_to_end(arguments: list[str]) -> str:
     """Run a process, check that it exits with status 0, and return its output."""
-    done = subprocess.run(
-        arguments, cwd=ROOT, env=environment(), capture_output=True, text=True, timeout=LIMIT_S, check=False
-    )
+    done = warm.run(arguments, LIMIT_S, cwd=ROOT, env=environment())
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -172,6 +171,7 @@ def test_cluster_example_serves_on_three_ports_and_a_second_run_reports_them_in_
 
 def test_a_node_that_cannot_start_says_why_on_the_console(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setattr("subprocess.Popen", warm.Popen)
     ports = free_ports(9)
     for index, kind in enumerate((nodes.CLIENT_PORTS, nodes.PEER_PORTS, nodes.MONITORING_PORTS)):
         for name, port in zip(kind, ports[3 * index :], strict=False):

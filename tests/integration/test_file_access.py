@@ -29,6 +29,7 @@ signal.signal(signal.SIGWINCH, lambda *_: (sys.addaudithook(record), os.write(2,
 def test_a_serving_node_accesses_files_only_in_threads(tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(RECORDER)
     node, (port,) = Cluster(tmp_path, size=1)["a"], free_ports(1)
+    node.prefix.append("env")  # starts a new interpreter, because a fork's preloaded modules would hide a late import
     node.environment["PYTHONPATH"] = str(tmp_path)
     node.settings["node"]["run_dir"] = str(tmp_path / "run")
     node.settings["monitoring"] = {"endpoint": f"tcp:{port}:interface=127.0.0.1"}

@@ -12,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from tests.support import warm
 from tests.support.nodes import NodeProcess, client_settings, eventually
 from tests.support.ports import free_ports
 from tests.support.wampclient import CALL, PUBLISH, AnsweredError, Session
@@ -33,7 +34,8 @@ def launch(library: str, transport: str, port: int) -> subprocess.Popen[bytes]:
         command = ["node", str(HERE / "js" / "idle.js"), transport, str(port)]
     else:
         command = [sys.executable, str(HERE / "clients" / "idle_python.py"), library, transport, str(port)]
-    return subprocess.Popen(command, env={**os.environ, "NODE_PATH": str(HERE / "js" / "node_modules")})
+    imports = warm.ASYNCIO_CLIENTS if library in ("asyncio", "xconn") else warm.TWISTED_CLIENTS
+    return warm.Popen(command, imports=imports, env={**os.environ, "NODE_PATH": str(HERE / "js" / "node_modules")})
 
 
 def has_joined(caller: Session, name: str) -> bool:

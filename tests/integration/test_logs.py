@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from tests.support import warm
 from tests.support.nodes import (
     ALL_RIGHTS,
     START_S,
@@ -98,7 +99,7 @@ def test_a_node_keeps_serving_while_its_log_reader_hangs(tmp_path: Path, workers
     command = [twistd(), "-n", "--pidfile=", "wampha", "-c", str(config)]
     with ExitStack() as stack:
         log = stack.enter_context(os.fdopen(read))
-        process = stack.enter_context(subprocess.Popen(command, stdout=write, stderr=subprocess.STDOUT))
+        process = stack.enter_context(warm.Popen[bytes](command, stdout=write, stderr=subprocess.STDOUT))
         stack.callback(process.kill)  # clean up on failure
         os.close(write)
         eventually(lambda: serves(port), 2 * START_S, "a session")  # workers start one by one
@@ -124,7 +125,7 @@ def test_a_node_reports_lost_log_lines(tmp_path: Path, workers: int) -> None:
             return int(json.load(answer)["nodes"][0]["log_lines_lost"])
 
     command = [twistd(), "-n", "--pidfile=", "wampha", "-c", str(config)]
-    with open("/dev/full", "w") as full, subprocess.Popen(command, stdout=full, stderr=full) as process:
+    with open("/dev/full", "w") as full, warm.Popen[bytes](command, stdout=full, stderr=full) as process:
         try:
             eventually(lambda: serves(port), 2 * START_S, "a session")
             eventually(lost, STOP_S, "lines that are lost")

@@ -15,6 +15,7 @@ import yaml
 
 from examples.nodes import CHAT
 from tests.integration.test_authentication import Browser, Door, by_cookie, prove, ticket
+from tests.support import warm
 from tests.support.chat import Chat
 from tests.support.commands import LIMIT_S, commands, environment
 from tests.support.nodes import Cluster, NodeProcess, eventually, free_ports
@@ -37,7 +38,7 @@ def running(command: list[str], folder: Path) -> Iterator[Path]:
     said = folder / "said"
     with (
         said.open("wb") as out,
-        subprocess.Popen(
+        warm.Popen[bytes](
             command,
             stdout=out,
             stderr=subprocess.STDOUT,

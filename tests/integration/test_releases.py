@@ -32,6 +32,7 @@ from tests.integration.test_client_libraries import (
     converse,
 )
 from tests.integration.test_kept_events import check_library
+from tests.support import warm
 from tests.support.nodes import META_REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.releases import FIRST, SECOND, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
@@ -76,7 +77,7 @@ def roaming(cluster: Cluster) -> Iterator[list[Roaming]]:
     """Run clients during the `with` block. Their observations are available afterwards."""
     crowd, names = [Roaming() for _ in range(CLIENTS)], {str(node.port): node.name for node in cluster}
     command = [sys.executable, str(ROAMING), str(CLIENTS), *names]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    with warm.Popen[str](command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
             assert process.stdout.readline() == "ready\n"

@@ -7,7 +7,6 @@ import os
 import re
 import shutil
 import signal
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from examples.nodes import CHAT
+from tests.support import warm
 from tests.support.browser import Page
 from tests.support.commands import LIMIT_S, environment
 from tests.support.nodes import eventually
@@ -43,7 +43,7 @@ class Chat:
         command = [str(Path(sys.executable).parent / program), *arguments]
         with (
             self._log.open("wb") as log,
-            subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log, env=environment()) as process,
+            warm.Popen[bytes](command, cwd=self.directory, stdout=log, stderr=log, env=environment()) as process,
         ):
             try:
                 eventually(lambda: _JOINED in self.log(), LIMIT_S, "the backend starts", self.log)

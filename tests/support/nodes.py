@@ -67,12 +67,14 @@ MEANT: Final = {
 }
 
 
-def eventually(holds: Callable[[], Any], within_s: float, what: str, log: Callable[[], str] = str) -> Any:
+def eventually(
+    holds: Callable[[], Any], within_s: float, what: str, log: Callable[[], str] = str, *, poll_s: float = POLL_S
+) -> Any:
     """Poll until `holds()` is true and return its value. After `within_s` seconds, fail with `what` and `log()`."""
     deadline = time.monotonic() + within_s
     while not (value := holds()):
         assert time.monotonic() < deadline, f"not within {within_s} s: {what}\n{log()}"
-        time.sleep(POLL_S)
+        time.sleep(poll_s)
     return value
 
 
@@ -132,10 +134,14 @@ class NodeProcess:
         self.settings["log"] = {"format": "text", **settings.get("log", {})}
         self.environment: Final[dict[str, str]] = {}  # extra environment variables for the process
         self.prefix: Final[list[str]] = []  # arguments before `twistd` on the command line
+        self.arguments: list[str] = []  # if set, these replace the usual arguments of `twistd`
+        self.etc: Path | None = None  # a directory in /etc/netns, whose files replace those in /etc
+        # If False, workers and class components start new interpreters. Measurements need their real start times.
+        self.forks_children = "PYTEST_CURRENT_TEST" in os.environ
         self._folder: Final = folder
         self._expected: Final[list[re.Pattern[str]]] = []
         self._checked = 0  # number of log characters already checked
-        self._launched = 0  # length of the log when the process started
+        self._launched = 0  # size of the log in bytes when the process started
         self._process: subprocess.Popen[bytes] | warm.Fork | None = None
 
     @property
@@ -148,17 +154,32 @@ class NodeProcess:
         """Start the process and return at once."""
         config = self._folder / f"{self.name}.yaml"
         config.write_text(json.dumps(self.settings, indent=1))  # JSON is YAML
-        self._launched = len(self.log())
-        arguments = ["-n", "--pidfile=", "wampha", "-c", str(config)]
+        self._launched = self.log_path.stat().st_size if self.log_path.exists() else 0
+        arguments = self.arguments or ["-n", "--pidfile=", "wampha", "-c", str(config)]
         with self.log_path.open("ab") as log:
-            if self.prefix or any(map(warm.is_for_interpreter, self.environment)):
-                self._process = spawn([*self.prefix, twistd(), *arguments], self._folder, log, self.environment)
-            else:
-                environment = {**os.environ, **self.environment}
-                self._process = warm.twistd(
-                    arguments, self._folder, log.fileno(), environment, number=ord(self.name[-1])
-                )
+            self._process = self._fork(arguments, log) if self._can_fork() else self._spawn(arguments, log)
         return self
+
+    def _can_fork(self) -> bool:
+        runs_script = self.prefix[:1] == [sys.executable] and "".join(self.prefix[1:2]).endswith(".py")
+        return (runs_script or not self.prefix) and not any(map(warm.is_for_interpreter, self.environment))
+
+    def _fork(self, arguments: list[str], log: IO[bytes]) -> warm.Fork:
+        has_children = "components" in self.settings or self.settings["node"].get("workers", 1) != 1
+        return warm.twistd(
+            arguments,
+            self._folder,
+            log.fileno(),
+            {**os.environ, **self.environment},
+            number=ord(self.name[-1]),
+            script=self.prefix[1:],
+            forks_children=has_children and self.forks_children,
+            etc=self.etc,
+        )
+
+    def _spawn(self, arguments: list[str], log: IO[bytes]) -> subprocess.Popen[bytes]:
+        enter = ["ip", "netns", "exec", self.etc.name] if self.etc else []
+        return spawn([*enter, *self.prefix, twistd(), *arguments], self._folder, log, self.environment)
 
     def wait_until_serving(self) -> None:
         """Wait until a client can join. Fail with the log if the process exits or takes too long."""
@@ -208,9 +229,13 @@ class NodeProcess:
         assert self._process is not None
         return self._process.wait(START_S)
 
-    def log(self) -> str:
-        """Return the node's whole log, including standard output and error."""
-        return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
+    def log(self, offset: int = 0) -> str:
+        """Return the node's log from this byte on, including standard output and error."""
+        if not self.log_path.exists():
+            return ""
+        with self.log_path.open(errors="replace") as file:
+            file.seek(offset)
+            return file.read()
 
     def wait_for_log(self, pattern: str, within_s: float = START_S) -> str:
         """Wait for a matching log line and return it."""
@@ -225,15 +250,15 @@ class NodeProcess:
 
     def status(self) -> dict[str, Any]:
         """Request the node's status with SIGUSR2, as soon as it listens, and return it."""
-        eventually(lambda: " is starting on " in self.log()[self._launched :], START_S, f"{self.name} starts", self.log)
-        seen = len(self._statuses())
+        eventually(lambda: " is starting on " in self.log(self._launched), START_S, f"{self.name} starts", self.log)
+        seen_bytes = self.log_path.stat().st_size
         os.kill(self.pid, signal.SIGUSR2)
-        found = eventually(lambda: self._statuses()[seen:], START_S, f"the status of {self.name}", self.log)
+        found = eventually(lambda: self._statuses(seen_bytes), START_S, f"the status of {self.name}", self.log)
         status: dict[str, Any] = json.loads(found[0])
         return status
 
-    def _statuses(self) -> list[str]:
-        return re.findall(r"^.* status (\{.*\})$", self.log(), re.MULTILINE)
+    def _statuses(self, offset: int) -> list[str]:
+        return re.findall(r" status (\{.*\})\n", self.log(offset))
 
     def expect_log(self, pattern: str) -> None:
         """Allow matching error lines from now on."""

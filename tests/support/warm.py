@@ -9,7 +9,8 @@ from __future__ import annotations
 import atexit
 import ctypes
 import gc
-import importlib
+import importlib.util
+import io
 import json
 import os
 import runpy
@@ -18,15 +19,15 @@ import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import warnings
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, AnyStr, Final
 
-NODES: Final = 3  # number of fork servers, so that the nodes of a cluster have different hash seeds
+NODES: Final = 2  # number of fork servers, so that every cluster has nodes with different hash seeds
 _TWISTD: Final = (
     "twisted.internet.epollreactor",
     "twisted.scripts._twistd_unix",
@@ -37,16 +38,27 @@ _TWISTD: Final = (
     "twisted.words.iwords",
     "wampha.tap",
 )
-_NODE: Final = "wampha.node.node"  # the first release does not have it
-_CLIENTS: Final = ("autobahn.twisted.component", "twisted.internet.epollreactor", "xconn.async_client")
+# A node imports these only when it starts, or when its configuration needs them. Earlier releases lack some.
+_NODE: Final = (
+    *_TWISTD,
+    *("wampha.node", "wampha.node.node", "wampha.node.runner", "wampha.node.workers.service"),
+    *("wampha.components.components", "wampha.config.crossbar.load", "wampha.web.server", "wampha.cli.start"),
+    *("wampha.cluster.resolver", "twisted.cred.strcred"),
+)
+TWISTED_CLIENTS: Final = ("autobahn.twisted.component", "twisted.internet.epollreactor", "xconn.async_client")
+ASYNCIO_CLIENTS: Final = ("autobahn.asyncio.component", "swampyer", "xconn.async_client")
 _COMMANDS: Final = (
     "twisted.internet.epollreactor",
-    *(f"wampha.cli.{name}" for name in ("call", "pub", "register", "sub")),
+    *(f"wampha.cli.{name}" for name in ("admin", "call", "check", "lists", "pub", "register", "status", "sub")),
 )
+_BIN: Final = Path(sys.executable).parent
 
 _REQUEST_BYTES_MAX: Final = 1 << 20
 _PR_SET_CHILD_SUBREAPER: Final = 36  # makes a process adopt its orphaned descendants
 _CLONE_NEWNET: Final = 0x40000000
+_CLONE_NEWNS: Final = 0x20000
+_MS_BIND: Final = 0x1000
+_MS_REC_SLAVE: Final = 0x4000 | 0x80000  # keeps new mounts inside the mount namespace
 _NETWORK: Final = "/proc/thread-self/ns/net"
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # Servers run in this namespace. In a test's namespace they would end with that test.
@@ -96,15 +108,53 @@ class Fork:
         self.send_signal(signal.SIGKILL)
 
 
+class Popen(subprocess.Popen[AnyStr]):
+    """A `subprocess.Popen` that forks `python SCRIPT`, `twistd` and `wampha`. It starts other commands as usual.
+
+    A fork always has its own session and unbuffered output. It never inherits standard input, and it ignores the
+    interpreter's variables in `env`, such as PYTHONPATH.
+    """
+
+    def __init__(self, command: Sequence[str | Path], *, imports: Sequence[str] = TWISTED_CLIENTS, **options: Any):
+        """`imports` are the modules to preload for a script."""
+        self._imports: Final = imports
+        super().__init__(list(map(str, command)), **options)
+
+    def _execute_child(self, *arguments: Any) -> None:
+        command, folder, environment, pipes = arguments[0], arguments[5], arguments[6], arguments[10:16]
+        if command[0] == sys.executable and command[1].endswith(".py"):
+            server, command, is_node = _server(0, self._imports, ""), command[1:], False
+        elif command[0] in (str(_BIN / "twistd"), str(_BIN / "wampha")):
+            is_node = _is_node(command)
+            server = _server(0, _NODE) if is_node else _server(0, _COMMANDS, "")
+        else:
+            super()._execute_child(*arguments)  # type: ignore[misc]  # a private method
+            return
+        given, _, _, out, _, errors = pipes  # -1: inherit
+        descriptors = [1 if out == -1 else out, 2 if errors == -1 else errors, *([] if given == -1 else [given])]
+        self.pid = _fork(server, command, Path(folder or "."), descriptors, environment, forks_children=is_node)
+        self._child_created = True
+        self._close_pipe_fds(*pipes)  # type: ignore[attr-defined]  # a private method
+
+
 def twistd(
-    arguments: Sequence[str], folder: Path, log: int, environment: Mapping[str, str] | None = None, *, number: int = 0
+    arguments: Sequence[str],
+    folder: Path,
+    log: int,
+    environment: Mapping[str, str],
+    *,
+    number: int = 0,
+    script: Sequence[str] = (),
+    **options: Any,
 ) -> Fork:
-    """Run `twistd` in `folder`, writing to the descriptor `log`. `number` selects the fork server."""
-    command = [str(Path(sys.executable).with_name("twistd")), *arguments]
-    path = (environment or os.environ).get("PYTHONPATH")
+    """Run `twistd` in `folder`, writing to the descriptor `log`. `number` selects the fork server.
+
+    `script` is a Python script with its first arguments, which runs `twistd` in turn. `options` are those of `_fork`.
+    """
+    path = environment.get("PYTHONPATH")
     is_ours = path == os.environ.get("PYTHONPATH")
-    server = _server(number % NODES, (*_TWISTD, _NODE)) if is_ours else _server(0, _TWISTD, path=path)
-    return _fork(server, command, folder, log, log, environment=environment)
+    server = _server(number % NODES, _NODE) if is_ours else _server(0, _NODE, path=path)
+    return Fork(_fork(server, [*script, str(_BIN / "twistd"), *arguments], folder, [log, log], environment, **options))
 
 
 def is_for_interpreter(variable: str) -> bool:
@@ -116,46 +166,58 @@ def wampha(
     arguments: Sequence[str], folder: Path, environment: Mapping[str, str], *, given: int, out: int, errors: int
 ) -> Fork:
     """Run the `wampha` command in `folder`, with the descriptor `given` as standard input."""
-    command = [str(Path(sys.executable).with_name("wampha")), *arguments]
-    server = _server(0, (*_TWISTD, _NODE)) if arguments[0] in ("run", "start") else _server(0, _COMMANDS, "")
-    return _fork(server, command, folder, out, errors, given=given, environment=environment)
+    command = [str(_BIN / "wampha"), *arguments]
+    is_node = _is_node(command)
+    server = _server(0, _NODE) if is_node else _server(0, _COMMANDS, "")
+    return Fork(_fork(server, command, folder, [out, errors, given], environment, forks_children=is_node))
 
 
-def run_client(command: Sequence[str], timeout_s: float) -> subprocess.CompletedProcess[str]:
-    """Run a script that uses Autobahn on Twisted to its end."""
-    with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as errors:
-        process = _fork(_server(0, _CLIENTS), command, Path.cwd(), out.fileno(), errors.fileno())
+def _is_node(command: Sequence[str]) -> bool:
+    return command[0].endswith("twistd") or command[1] in ("run", "start")
+
+
+def run(
+    command: Sequence[str | Path], timeout_s: float, given: str = "", **options: Any
+) -> subprocess.CompletedProcess[str]:
+    """Run a command with `given` as its input, and capture its output. `options` are those of `Popen`."""
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with Popen[str](command, text=True, **pipes, **options) as process:
         try:
-            status = process.wait(timeout_s)
-        except BaseException:
+            out, errors = process.communicate(given, timeout_s)
+        finally:
             process.kill()
-            process.wait(timeout_s)
-            raise
-        out.seek(0)
-        errors.seek(0)
-        return subprocess.CompletedProcess(command, status, out.read(), errors.read())
+    return subprocess.CompletedProcess(command, process.returncode, out, errors)
 
 
 def _fork(
     server: socket.socket,
     command: Sequence[str],
     folder: Path,
-    out: int,
-    errors: int,
+    descriptors: Sequence[int],
+    environment: Mapping[str, str] | None,
     *,
-    given: int | None = None,
-    environment: Mapping[str, str] | None = None,
-) -> Fork:
-    """Run a Python script with its arguments on the network of this thread, and without a terminal."""
-    request = {"command": list(command), "folder": str(folder), "environment": dict(environment or os.environ)}
+    forks_children: bool = False,
+    etc: Path | None = None,
+) -> int:
+    """Run a Python script with its arguments on the network of this thread, and without a terminal. Return its pid.
+
+    `descriptors` are standard output, standard error and optionally standard input. With `forks_children`, a node's
+    workers and class components are forks too (`warm_children.py`). The files in `etc` replace those in /etc.
+    """
+    request = {
+        "command": list(command),
+        "folder": str(folder.absolute()),
+        "environment": dict(environment or os.environ),
+        "forks_children": forks_children,
+        "etc": list(map(str, etc.iterdir())) if etc else [],
+    }
     network = os.open(_NETWORK, os.O_RDONLY)
     try:
         with _ONE_AT_A_TIME:
             _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
             try:
-                descriptors = [out, errors, network] if given is None else [out, errors, network, given]
-                socket.send_fds(server, [json.dumps(request).encode()], descriptors)
-                return Fork(int(server.recv(32)))
+                socket.send_fds(server, [json.dumps(request).encode()], [network, *descriptors])
+                return int(server.recv(32))
             finally:
                 _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
     finally:
@@ -172,7 +234,7 @@ def _server(
     with theirs:
         process = subprocess.Popen(
             [sys.executable, "-P", __file__, str(theirs.fileno()), str(_HOME), *modules],
-            cwd=Path(__file__).parents[2],
+            cwd="/",  # in the checkout, nodes would start their children with other options
             pass_fds=[theirs.fileno(), _HOME],
             stdin=subprocess.DEVNULL,
             start_new_session=True,
@@ -194,16 +256,17 @@ def _import(modules: Sequence[str]) -> None:
     """Import these modules but no reactor, whose descriptors cannot be shared between processes."""
     import txaio
 
-    txaio.use_twisted()
+    (txaio.use_asyncio if "autobahn.asyncio.component" in modules else txaio.use_twisted)()
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # ignore warnings from libraries
         for module in modules:
-            importlib.import_module(module)
+            with suppress(*([ModuleNotFoundError] if module.startswith("wampha.") else [])):
+                importlib.import_module(module)
     assert "twisted.internet.reactor" not in sys.modules
 
 
-def _serve(requests: socket.socket) -> list[str]:
-    """Fork for each request and answer with the new pid. In the fork, return the command."""
+def _serve(requests: socket.socket) -> dict[str, Any]:
+    """Fork for each request and answer with the new pid. In the fork, return the request."""
     while True:
         message, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES_MAX, 4)
         if not message:
@@ -216,7 +279,9 @@ def _serve(requests: socket.socket) -> list[str]:
                 requests.close()
                 os.close(reading)
                 os.close(writing)
-                return _become(json.loads(message), *descriptors)
+                request: dict[str, Any] = json.loads(message)
+                _become(request, *descriptors)
+                return request
             os.write(writing, str(child).encode())
             os._exit(0)
         os.waitpid(between, 0)  # the new process is now a child of the requester
@@ -225,8 +290,8 @@ def _serve(requests: socket.socket) -> list[str]:
             os.close(descriptor)
 
 
-def _become(request: dict[str, Any], out: int, errors: int, network: int, given: int | None = None) -> list[str]:
-    """Set up this fork like a newly started process, and return its command."""
+def _become(request: dict[str, Any], network: int, out: int, errors: int, given: int | None = None) -> None:
+    """Set up this fork like a newly started process."""
     os.setsid()
     os.chdir(request["folder"])
     os.environ.clear()
@@ -239,28 +304,77 @@ def _become(request: dict[str, Any], out: int, errors: int, network: int, given:
     if given is not None:
         os.dup2(given, 0)
         os.close(given)
-    command: list[str] = request["command"]
-    return command
+    _reopen_streams()
+    if request["etc"]:
+        _replace_in_etc(request["etc"])
+
+
+def _reopen_streams() -> None:
+    """Replace the standard streams. The old objects assume that their files are of the same kind as the server's."""
+    sys.stdin = sys.__stdin__ = os.fdopen(0, closefd=False)
+    out, errors = (io.FileIO(number, "w", closefd=False) for number in (1, 2))
+    sys.stdout = sys.__stdout__ = io.TextIOWrapper(out, errors=sys.stdout.errors, write_through=True)
+    sys.stderr = sys.__stderr__ = io.TextIOWrapper(errors, errors=sys.stderr.errors, write_through=True)
 
 
 def _enter(network: int) -> None:
     """Enter the given network namespace, unless this process is already in it."""
-    if os.fstat(network).st_ino != os.stat(_NETWORK).st_ino and _LIBC.setns(network, _CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "setns")
+    if os.fstat(network).st_ino != os.stat(_NETWORK).st_ino:
+        _call("setns", network, _CLONE_NEWNET)
     os.close(network)
+
+
+def _replace_in_etc(files: Sequence[str]) -> None:
+    """Mount these files over those in /etc, for this process only, as `ip netns exec` does."""
+    _call("unshare", _CLONE_NEWNS)
+    _call("mount", b"", b"/", None, ctypes.c_ulong(_MS_REC_SLAVE), None)
+    for file in map(Path, files):
+        _call("mount", bytes(file), bytes("/etc" / Path(file.name)), None, ctypes.c_ulong(_MS_BIND), None)
+
+
+def _call(function: str, *arguments: Any) -> None:
+    if getattr(_LIBC, function)(*arguments) != 0:
+        raise OSError(ctypes.get_errno(), function)
+
+
+def _exit_without_teardown(statuses: Sequence[object]) -> None:
+    """Exit now if the program has ended with a status. Freeing all modules would copy every shared page."""
+    if statuses and isinstance(statuses[0], int):
+        with suppress(OSError, ValueError, AttributeError):  # the regular exit reports an unusable stream
+            sys.stdout.flush()
+            sys.stderr.flush()
+            os._exit(statuses[0])
+
+
+def _load_children() -> Any:
+    """Import `warm_children.py` by its path. The package `tests` may be missing from `sys.path`."""
+    spec: Any = importlib.util.spec_from_file_location("warm_children", Path(__file__).with_name("warm_children.py"))
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
 
 
 def main(descriptor: int, home: int, modules: Sequence[str]) -> None:
     """Serve fork requests until the caller is gone. Each fork runs its requested program."""
+    statuses: list[object] = []
+    atexit.register(_exit_without_teardown, statuses)  # the first handler runs last
     _enter(home)
     gc.disable()
     _import(modules)
     gc.enable()
     gc.collect()
     gc.freeze()  # a collection in a fork would write to, and so copy, every page that it shares with this process
-    sys.argv[:] = _serve(socket.socket(fileno=descriptor))
-    sys.path.insert(0, str(Path(sys.argv[0]).parent))
-    runpy.run_path(sys.argv[0], run_name="__main__")
+    request = _serve(socket.socket(fileno=descriptor))
+    try:
+        if request["forks_children"]:
+            _load_children().install(_reopen_streams)
+        sys.argv[:] = request["command"]
+        sys.path.insert(0, str(Path(sys.argv[0]).parent))
+        runpy.run_path(sys.argv[0], run_name="__main__")
+    except SystemExit as ended:
+        statuses.append(ended.code or 0)
+        raise
+    statuses.append(0)
 
 
 if __name__ == "__main__":

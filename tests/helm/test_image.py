@@ -23,6 +23,7 @@ COMPRESSED_BYTES_MAX: Final = 32_000_000  # currently 29.6 million; the Debian p
 UNCHECKED: Final = 0b01  # .pyc header flags: hash-based, never checked against the source
 NAMES: Final = ("node-0", "node-1", "node-2")
 GRACE_S: Final = 30
+POLL_S: Final = 0.5  # each call of podman takes about 50 ms of CPU time
 RESTRICTED: Final = ("--read-only", "--read-only-tmpfs=false", "--cap-drop=all", "--security-opt=no-new-privileges")
 
 
@@ -125,7 +126,7 @@ def joins(way: Balancer, container: Container) -> Any:
         except (OSError, ConnectionEndedError):
             return None
 
-    return eventually(attempt, START_S, f"a session on {container.name}", container.logs)
+    return eventually(attempt, START_S, f"a session on {container.name}", container.logs, poll_s=POLL_S)
 
 
 def test_it_serves_read_only_as_any_user_in_one_process(alone: Container, clients: Ways) -> None:
@@ -269,7 +270,7 @@ def revive(node: Container) -> None:
 
     before = links()
     node.start()
-    eventually(lambda: links() >= before + len(NAMES) - 1, START_S, f"{node.name} is linked again", node.logs)
+    eventually(lambda: links() >= before + len(NAMES) - 1, START_S, f"{node.name} links", node.logs, poll_s=POLL_S)
 
 
 @pytest.fixture
@@ -293,7 +294,8 @@ def test_three_containers_form_a_cluster_and_survive_losing_the_leader(
     hears(one, two, "test.without")
     revive(three[dead])
     assert three[dead].address() != before
-    eventually(lambda: "votes again" in three[dead].logs(), START_S, f"{dead} votes again", three[dead].logs)
+    logs = three[dead].logs
+    eventually(lambda: "votes again" in logs(), START_S, f"{dead} votes again", logs, poll_s=POLL_S)
     again = sessions(dead)
     hears(again, one, "test.again")
     hears(two, again, "test.back")

@@ -115,7 +115,7 @@ def _without_absent(family: Family, data: bytes, absent: list[bool]) -> bytes:
     if absent[-1] and len(absent) > 1:
         data = data[: data.rindex(b",")] if family is JSON else data[: skip(data, 0, len(data))]
     if absent[0]:
-        data = b"[]" + data[len(b"null") :] if family is JSON else b"\x80" + data[1:]
+        data = data.replace(b"null", b"[]", 1) if family is JSON else b"\x80" + data[skip(data, 0, len(data)) :]
     return data
 
 

@@ -21,6 +21,7 @@ from wampha.messages.validation import ID_MAX, exceeds, is_absent, is_map
 from wampha.messages.values import CBOR
 
 _EMPTY_MAP: Final = 0xA0
+_SELF_DESCRIBED: Final = b"\xd9\xf7"  # the number of a tag that the decoder ignores, so null can have several bytes
 _ERROR: Final = 8
 
 # A double with only one encoding, which cannot overlap itself. If a payload does not contain these bytes, finding the
@@ -132,11 +133,11 @@ class CborReader:
         decoded = self._decode_elements(elements, count)
         if type(decoded[0]) is not list:
             if is_absent(decoded[0]):
-                elements = EMPTY_LIST[CBOR] + elements[1:]
+                elements = EMPTY_LIST[CBOR] + elements[skip(elements, 0, len(elements)) :]
             elif type(decoded[0]) not in SEALED or count > 1 or not is_transparent(options):
                 raise Unreadable
         if count > 1 and not is_map(decoded[1]):
-            if not is_absent(decoded[1]):
+            if not is_absent(decoded[1]) or elements.endswith(_SELF_DESCRIBED, 0, -1):
                 raise Unreadable
             return Payload(CBOR, 1, elements[:-1])
         return Payload(CBOR, count, elements)

@@ -139,6 +139,21 @@ def test_shapes_with_several_changes_are_accepted_or_listed(family: Family, mess
     assert known(judge(family, message)) in {None, *DIFFERENCES}
 
 
+@pytest.mark.parametrize(
+    ("family", "data", "read"),
+    [
+        (Family.JSON, b'[16, 1, {}, "t", null, []]', [[]]),
+        (Family.JSON, b'[16, 1, {}, "t",\n  null , {"a": 1} ]', [[], {"a": 1}]),
+        (Family.JSON, b'[16, 1, {}, "t",\n  null , {"a": "\\ud83d"} ]', [[], {"a": "\ufffd"}]),
+        (Family.CBOR, b"\x85\x10\x01\xa0\x61t\xd9\xd9\xf7\xf6", [[]]),  # null with the tag "self-described"
+        (Family.CBOR, b"\x86\x10\x01\xa0\x61t\x81\x01\xd9\xd9\xf7\xf6", [[1]]),
+        (Family.CBOR, b"\x86\x10\x01\xa0\x61t\xd9\xd9\xf7\xf6\x80", [[]]),
+    ],
+)
+def test_null_arguments_may_have_spaces_or_a_tag(family: Family, data: bytes, read: list[Any]) -> None:
+    assert WIRE[family].parse(data).payload.elements() == read
+
+
 @pytest.mark.parametrize("family", FAMILIES)
 @pytest.mark.parametrize("name", ["ERROR", "PUBLISH", "CALL", "YIELD"])
 def test_null_arguments_count_as_absent_and_are_not_forwarded(family: Family, name: str) -> None:

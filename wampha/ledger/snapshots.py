@@ -158,6 +158,7 @@ class SnapshotSender:
 
 class SnapshotReceiver:
     def __init__(self, leader: str, piece: Piece, sink: Sink) -> None:
+        self.leader: Final = leader
         self._from: Final = (leader, piece.term, piece.snapshot)
         self.sink: Final = sink
         self.taken = 0
@@ -196,12 +197,10 @@ class Snapshots:
         self._log_bytes += size
 
     def on_link_lost(self, name: str) -> None:
-        """Cancel the snapshot that is being sent to the peer `name`, and any snapshot that this node is receiving.
-
-        Both transfers start over if they are still needed.
-        """
+        """Cancel the snapshot transfer to or from the peer `name`. It starts over if it is still needed."""
         self._sending.on_link_lost(name)
-        self._receiving = None
+        if self._receiving and self._receiving.leader == name:
+            self._receiving = None
 
     def trim(self) -> None:
         """Drop the older half of the log if it exceeds its limit, but keep the entries that connected peers need.

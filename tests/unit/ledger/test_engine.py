@@ -312,6 +312,13 @@ class TestReceivedSnapshots:
         assert bench.taken(Taken)[-1] == Taken(1, 30, 0)
         assert (bench.restored, bench.counters["snapshots_refused"]) == ([], 0)
 
+    def test_a_lost_link_to_another_peer_does_not_restart_the_transfer(self) -> None:
+        bench = Bench()
+        bench.engine.received("b", Piece(1, 40, 30, 0, b"table", None), False)
+        bench.engine.peer_down("c")
+        bench.engine.received("b", Piece(1, 40, 30, 1, b"", ((COMMAND, 29, 1), (COMMAND, 30, 1))), False)
+        assert bench.restored == [b"table"]
+
     def test_d7_proposals_covered_by_a_snapshot_get_an_unknown_outcome(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1))

@@ -503,6 +503,15 @@ def test_many_stored_events_are_sent_in_order_over_several_iterations() -> None:
     assert [number for number, _ in events(peer)] == list(range(20, 50))
 
 
+def test_a_batch_counts_topics_in_bytes() -> None:
+    place = Place("b", limits=Limits(uri_bytes_max=8192))
+    for number in range(100):
+        place.cluster["a"].join().publish(f"com.t{number}." + "\U0001f600" * 2000, retain=True)
+    place.cluster.settle()
+    assert place.cluster["a"].counters["events_kept"] == 100
+    assert max(len(entry) for entry in place.cluster.log.entries) < COMMAND_BYTES_MAX
+
+
 def test_the_largest_batch_fits_into_the_log() -> None:
     topic = "com." + "x" * 1000
     rings = [Ring("prefix", topic[: 1000 - number], 1, 10**6) for number in range(32)]

@@ -18,7 +18,7 @@ from wampha.state.commands import Clear, Command, Entrusted, Keep
 from wampha.state.event_table import Handled, weight
 
 _KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
-_RING_BYTES: Final = 40  # size per history that an event enters, without the pattern
+_PATTERN_BYTES: Final = 40  # size of a deletion, or of each history that an event enters, without the URIs
 _SENT_MAX: Final = 20  # stored events sent per event-loop iteration; each may have very many subscribers
 _WAITING_BYTES_MAX: Final = 1024 * KIB  # above this, clients that store events must wait
 
@@ -129,7 +129,9 @@ class EventStoreWriter(LogWriter[_Write]):
 
 
 def _weight(request: StoreRequest) -> int:
+    """Return an upper bound for the size of a request in the log, in bytes."""
     if isinstance(request, Clear):
-        return len(request.realm) + len(request.topic)
-    rings = sum(_RING_BYTES + len(ring.topic) for ring in request.rings)
-    return weight(request.event) + len(request.realm) + rings
+        return _PATTERN_BYTES + len((request.realm + request.topic).encode())
+    event = request.event
+    names = "".join((request.realm, event.topic, *(ring.topic for ring in request.rings)))
+    return weight(event) - len(event.topic) + len(names.encode()) + _PATTERN_BYTES * len(request.rings)

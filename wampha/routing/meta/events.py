@@ -12,7 +12,14 @@ from typing import Any, Final
 
 import msgspec
 
-from wampha.errors import HistoryUnavailable, InvalidArgument, NoSuchSubscription, PayloadSizeExceeded
+from wampha.errors import (
+    HistoryUnavailable,
+    InvalidArgument,
+    NodeBehind,
+    NoSuchSubscription,
+    PayloadSizeExceeded,
+    Unavailable,
+)
 from wampha.messages.cbor_items import split
 from wampha.messages.payload import Payload, Untranscodable
 from wampha.messages.values import Family, dump
@@ -60,7 +67,10 @@ class RetainedApi:
     def clear(self, call: MetaCall) -> None:
         """Delete the retained events of the matching topics. Answer once all serving nodes have applied that."""
         match, topic = self._pattern(call)
-        self._realm.event_store_writer.check_room()
+        try:
+            self._realm.event_store_writer.check_room()
+        except NodeBehind:  # the call is already pending, so the transport must not submit it again
+            raise Unavailable("Too many events wait to be stored on this node; try again.") from None
         self._realm.event_store_writer.keep(Clear(self._realm.name, match, topic), lambda _: call.answer())
 
     def _pattern(self, call: MetaCall) -> tuple[str, str]:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, Cluster, Peer
+from wampha.errors import NodeBehind
 from wampha.limits import Limits
 from wampha.messages.model import Event, Result
 from wampha.messages.payload import Payload
@@ -92,6 +93,15 @@ def test_clear_needs_an_explicit_permission() -> None:
     place = Place("a", ALL)
     assert place.ask("clear", "com.a").error == "wamp.error.not_authorized"
     assert place.topics("com.a", "exact") == ["com.a"]
+
+
+def test_clear_is_refused_while_too_many_events_wait_to_be_stored() -> None:
+    place = Place("a")
+    with pytest.raises(NodeBehind):
+        for _ in range(30):
+            place.home.join().publish("com.large", Payload.of(["x" * 60_000]), retain=True)
+    assert place.ask("clear", "com.a").error == "wamp.error.unavailable"
+    assert isinstance(place.ask("clear", "com.a"), Result)
 
 
 @pytest.mark.parametrize("procedure", ["list", "clear"])

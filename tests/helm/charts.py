@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import copy
+import functools
+import json
 import shutil
 from pathlib import Path
 from typing import Any, Final
@@ -28,8 +30,16 @@ def lint(values: dict[str, Any]) -> list[str]:
 
 
 def render(values: dict[str, Any], *, url: str | None = None) -> list[Object]:
-    """Render the chart like `helm template`, or against the cluster at `url`. Raises Refused."""
-    return _objects(_manifests(values, url))
+    """Render the chart like `helm template`, or against the cluster at `url`. Raises Refused.
+
+    Without `url`, Helm runs once for each chart and equal values, so their random keys and secrets are equal too.
+    """
+    return _objects(_manifests(values, url) if url else _cached_manifests(CHART, json.dumps(values)))
+
+
+def render_again(values: dict[str, Any]) -> list[Object]:
+    """Render the chart like `helm template`, with new random keys and secrets."""
+    return _objects(_manifests(values, None))
 
 
 def _objects(manifests: dict[str, str]) -> list[Object]:
@@ -53,8 +63,13 @@ def render_within(folder: Path, values: dict[str, Any], *aliases: str) -> list[O
 
 def notes(values: dict[str, Any]) -> str:
     """Return the notes that Helm prints after an installation."""
-    (text,) = [text for name, text in _manifests(values, None).items() if name.endswith("NOTES.txt")]
+    (text,) = [text for name, text in _cached_manifests(CHART, json.dumps(values)).items() if name.endswith("NOTES.txt")]
     return text
+
+
+@functools.cache
+def _cached_manifests(folder: Path, values_json: str) -> dict[str, str]:
+    return _manifests(json.loads(values_json), None, folder)
 
 
 def _manifests(values: dict[str, Any], url: str | None, folder: Path | None = None) -> dict[str, str]:
@@ -62,8 +77,7 @@ def _manifests(values: dict[str, Any], url: str | None, folder: Path | None = No
     try:
         with helm_python.Chart.load(folder or CHART) as chart:
             if url is None:
-                chart.validate_schema(values)
-                return chart.render(values, name=RELEASE, namespace=NAMESPACE)
+                return chart.render(values, name=RELEASE, namespace=NAMESPACE)  # also checks the values' schema
             with helm_python.Config(namespace=NAMESPACE, kube_apiserver=url, storage_driver="memory") as cluster:
                 made = cluster.install(chart, RELEASE, values, namespace=NAMESPACE, dry_run="server")
                 return {"manifest": made["manifest"]}

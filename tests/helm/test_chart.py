@@ -17,7 +17,7 @@ import yaml
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from helm import generate
-from tests.helm.charts import CHART, NAMESPACE, RELEASE, Refused, lint, notes, render
+from tests.helm.charts import CHART, NAMESPACE, RELEASE, Refused, lint, notes, render, render_again
 from tests.helm.pods import Object, configuration, environment, find, lay_out, of_kind
 from wampha import __version__
 from wampha.certs import Authority, write
@@ -493,7 +493,7 @@ def test_enabling_tls_restarts_nodes_but_changing_its_minimum_version_does_not()
 
 
 def test_rendering_twice_gives_the_same_checksum() -> None:
-    assert checksum(render({})) == checksum(render({}))
+    assert checksum(render({})) == checksum(render_again({}))
 
 
 # ---- values that are refused

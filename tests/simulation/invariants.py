@@ -50,13 +50,14 @@ class Knowledge:
         cluster, at = knowledge
         if cluster is not None and cluster == self._cluster:
             for voter, time in at.items():
-                self._at[voter] = max(time, self._at.get(voter, 0.0))
+                if time > self._at.get(voter, 0.0):
+                    self._at[voter] = time
 
     def quorum_at(self, host: Host) -> float:
         """Return the latest time at which a majority is known to have been in the cluster."""
         self._refresh(host)
         voters = host.world.voters
-        return sorted((self._at.get(voter, 0.0) for voter in voters), reverse=True)[len(voters) // 2]
+        return sorted([self._at.get(voter, 0.0) for voter in voters], reverse=True)[len(voters) // 2]
 
     def _refresh(self, host: Host) -> None:
         if host.cluster != self._cluster:
@@ -88,7 +89,7 @@ class Invariants:
         self._applied: dict[tuple[str, int, int], int] = {}  # (name, life, cluster) -> applied index
         self._clusters: list[int] = []  # oldest first
         self._ended: set[int] = set()  # clusters that a later, serving cluster has replaced
-        self._rows: dict[tuple[Owner, RowKey], Acknowledged] = {}
+        self._rows: dict[RowKey, dict[Owner, Acknowledged]] = {}  # key -> owner -> row
         self.buried: set[Owner] = set()  # incarnations whose death some node has applied
 
     def violated(self, sentence: str) -> None:
@@ -205,7 +206,7 @@ class Invariants:
             return
         self.look()
         self.check_serving(host)
-        for row in list(self._rows.values()):
+        for row in self._all_rows():
             self._check_row(host, row)
 
     # ---- rows: 4, 5
@@ -220,23 +221,27 @@ class Invariants:
             self.violated(f"{host.name} acknowledged {key.uri}, which is not in its table")
             return
         assert host.cluster is not None
-        others = [row for (_, other), row in self._rows.items() if other == key and self._is_live(row)]
+        rows = self._rows.setdefault(key, {})
+        others = [row for row in rows.values() if self._is_live(row)]
         if key.table == REGISTRATIONS and others:
             self.violated(f"{key.uri} has two owners: {others[0].want.host.name}, {host.name}")
-        self._rows[want.owner, key] = Acknowledged(want, host.cluster, index)
+        rows[want.owner] = Acknowledged(want, host.cluster, index)
         self.check_rows(key)
 
     def forget(self, want: Want) -> None:
         """Stop checking a row, because it was withdrawn or its node was fenced."""
-        self._rows.pop((want.owner, want.key), None)
+        self._rows.get(want.key, {}).pop(want.owner, None)
 
     def check_rows(self, key: RowKey | None = None) -> None:
         """Check that every serving node has all acknowledged rows in its tables (invariants 4, 5)."""
-        rows = [row for (_, its), row in self._rows.items() if key in (None, its)]
+        rows = self._all_rows() if key is None else list(self._rows.get(key, {}).values())
         for host in self._world.alive:
             if not host.stopped and host.ledger.serving():
                 for row in rows:
                     self._check_row(host, row)
+
+    def _all_rows(self) -> list[Acknowledged]:
+        return [row for rows in self._rows.values() for row in rows.values()]
 
     def _check_row(self, host: Host, row: Acknowledged) -> None:
         if self._is_live(row) and row.cluster == host.cluster and _index_of(host, row.want) != row.index:

@@ -9,13 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.runs import SNAPSHOTS, repeat, run
+from tests.simulation.runs import SNAPSHOTS, repeat
 
 ROOT = Path(__file__).parents[2]
 SEEDS = range(12)
+SNAPSHOT_SEED = 1  # this seed runs in the test of snapshots
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [seed for seed in SEEDS if seed != SNAPSHOT_SEED])
 def test_three_voters_and_an_observer(seed: int) -> None:
     repeat(seed)
 
@@ -26,7 +27,7 @@ def test_five_voters_and_two_observers(seed: int) -> None:
 
 
 def test_snapshots_keep_the_log_short() -> None:
-    world = run(1)
+    world = repeat(SNAPSHOT_SEED)
     assert max(len(host.engine.entries()) for host in world.alive) < SNAPSHOTS["log_entries_max"] + 20
     assert len(world.commands()) > 2 * SNAPSHOTS["log_entries_max"]
 

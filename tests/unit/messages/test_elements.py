@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.model.trees import trees
 from tests.support.wire import ENCODE, FAMILIES, Wire
 from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
@@ -22,10 +23,10 @@ TEXTS = st.text(st.sampled_from('[]{}"\\a,:\nü'), max_size=40)
 SCALARS = (
     st.none() | TEXTS | st.integers(-(2**63), 2**64 - 1) | st.floats(allow_nan=False, allow_infinity=False, width=32)
 )
-TREES = st.recursive(
+TREES = trees(
     SCALARS,
     lambda inner: st.lists(inner, min_size=1, max_size=20) | st.dictionaries(TEXTS, inner, min_size=1, max_size=20),
-    max_leaves=30,
+    containers_max=5,
 )
 BINARY = st.binary(max_size=300)
 EXTENSIONS = st.builds(msgpack.ExtType, st.integers(0, 127), BINARY)

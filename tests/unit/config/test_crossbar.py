@@ -887,13 +887,14 @@ def test_a_missing_file_gets_an_error_message(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_invalid_values_are_removed_and_too_many_are_an_error(tmp_path: Path) -> None:
+def test_invalid_values_are_removed_and_too_many_are_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     history = [{"uri": f"com.t{number}", "limit": 10**9} for number in range(3)]
     realm = {**REALM, "store": {"event-history": [*history, {"uri": "com.good"}]}}
     settings, left = converted(tmp_path, node(WEB, realms=[realm]))
     assert len(settings["realms"][0]["history"]) == 4
     assert len(left) == 3 and all("should be at most 100000" in line for line in left)
-    many = {**REALM, "store": {"event-history": [{"uri": "a b"}] * 300}}
+    monkeypatch.setattr("wampha.config.crossbar.node._REFUSALS_MAX", 20)  # each removal validates all settings again
+    many = {**REALM, "store": {"event-history": [{"uri": "a b"}] * 30}}
     with pytest.raises(ConfigError, match="too little"):
         made(node(WEB, realms=[many]))
 

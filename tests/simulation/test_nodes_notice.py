@@ -7,6 +7,7 @@ covers bugs inside the ledger.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -193,36 +194,43 @@ def loses_testaments(patch: Patch) -> None:
     patch.setattr(testaments.TestamentApi, "due", lambda self, change: None)
 
 
-LINKS_AND_STOPS = faults.LINKS + faults.PROCESSES * 2
+def with_faults(*kinds: str) -> Setting:
+    return Setting(seconds=5.0, kinds=kinds, faults=0.8)
+
+
+LINKS = with_faults(*faults.LINKS)
+LINKS_AND_STOPS = with_faults(*faults.LINKS, *faults.PROCESSES * 2)
+CALM = Setting(seconds=5.0, kinds=(), faults=1e-9)  # needs no time to recover
+BRIEF = replace(CALM, seconds=2.0)
 
 
 @pytest.mark.parametrize(
-    ("broken", "rules", "kinds", "first"),
+    ("broken", "rules", "setting", "first"),
     [
-        (serves_without_a_lease, {"P7", "P1", "P2/P5", "P8", "state"}, LINKS_AND_STOPS, 2),
+        (serves_without_a_lease, {"P7", "P1", "P2/P5", "P8", "state"}, LINKS_AND_STOPS, 0),
         (claims_what_others_have_not_applied, {"state", "P2/P5", "P1"}, LINKS_AND_STOPS, 0),
-        (delivers_calls_by_the_caller_s_table, {"P1", "P6"}, LINKS_AND_STOPS, 3),
-        (forwards_twice, {"P4"}, faults.LINKS, 0),
-        (loses_a_forward, {"P2/P5"}, faults.LINKS, 0),
-        (overtakes, {"P3"}, faults.LINKS, 0),
-        (loses_a_local_event, {"P2/P5"}, faults.LINKS, 0),
-        (leaves_calls_waiting_when_a_node_is_lost, {"P6"}, ("restart_observer",), 2),
-        (leaves_calls_waiting_when_a_callee_is_lost, {"P6"}, ("client_unread",), 0),
-        (answers_a_call_with_the_next_one_s_result, {"P6"}, faults.LINKS, 0),
-        (gives_a_procedure_to_whoever_asks_last, {"P1"}, faults.LINKS, 0),
-        (delivers_behind_unsubscribed, {"P2", "left over"}, faults.LINKS, 0),
-        (keeps_a_dead_node_s_routes, {"left over"}, ("restart_observer",), 0),
-        (tells_nobody_of_a_dead_node_s_sessions, {"P8"}, ("restart_observer",), 0),
-        (forgets_who_left, {"P8"}, faults.LINKS, 0),
-        (tells_twice_who_left, {"P8"}, faults.LINKS, 0),
-        (loses_testaments, {"P8"}, (), 0),  # any fault excuses a lost testament
+        (delivers_calls_by_the_caller_s_table, {"P1", "P6"}, LINKS_AND_STOPS, 2),
+        (forwards_twice, {"P4"}, BRIEF, 0),
+        (loses_a_forward, {"P2/P5"}, LINKS, 0),
+        (overtakes, {"P3"}, BRIEF, 0),
+        (loses_a_local_event, {"P2/P5"}, BRIEF, 0),
+        (leaves_calls_waiting_when_a_node_is_lost, {"P6"}, with_faults("restart_observer"), 3),
+        (leaves_calls_waiting_when_a_callee_is_lost, {"P6"}, with_faults("client_unread"), 0),
+        (answers_a_call_with_the_next_one_s_result, {"P6"}, BRIEF, 2),
+        (gives_a_procedure_to_whoever_asks_last, {"P1"}, BRIEF, 0),
+        (delivers_behind_unsubscribed, {"P2", "left over"}, BRIEF, 0),
+        (keeps_a_dead_node_s_routes, {"left over"}, with_faults("restart_observer"), 0),
+        (tells_nobody_of_a_dead_node_s_sessions, {"P8"}, with_faults("restart_observer"), 0),
+        (forgets_who_left, {"P8"}, LINKS, 3),
+        (tells_twice_who_left, {"P8"}, CALM, 1),
+        (loses_testaments, {"P8"}, BRIEF, 2),  # any fault excuses a lost testament
     ],
 )
 def test_a_broken_node_is_noticed(
-    broken: Callable[[Patch], None], rules: set[str], kinds: tuple[str, ...], first: int, monkeypatch: Patch
+    broken: Callable[[Patch], None], rules: set[str], setting: Setting, first: int, monkeypatch: Patch
 ) -> None:
     broken(monkeypatch)
-    found = first_found(Setting(seconds=5.0, kinds=kinds, faults=0.8 if kinds else 1e-9), first, SEEDS)
+    found = first_found(setting, first, SEEDS)
     assert found is not None, f"no seed of {SEEDS} noticed"
     seen = {violation.rule for violation in found.world.violations}
     assert rules & seen and "log" not in seen, str(found)

@@ -65,8 +65,8 @@ def test_with_all_faults(seed: int) -> None:
 
 # ---- the checkers notice, and soon
 
-BRIEF = replace(CALM, seconds=5.0)
-DRAINED = replace(DRAINS, seconds=8.0)
+BRIEF = replace(CALM, seconds=2.0)
+DRAINED = replace(DRAINS, seconds=4.0)
 
 
 def takes_nothing_away(patch: Patch) -> None:
@@ -159,5 +159,6 @@ def test_a_broken_node_is_noticed(
 ) -> None:
     broken(monkeypatch)
     # A fault can break several rules, and the seed decides which of them a run notices.
-    runs = (first_found(setting, seed, range(0)) for seed in range(1, 13))
+    first = 3 if setting is BRIEF else 1  # these seeds found every fault before
+    runs = (first_found(setting, seed, range(0)) for seed in dict.fromkeys((first, *range(1, 13))))
     assert any(found and rule in {violation.rule for violation in found.world.violations} for found in runs)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -16,6 +17,7 @@ from wampha.routing.rpc.dealer import Dealer
 
 Patch = pytest.MonkeyPatch
 QUIET = Setting(shares=True, faults=1e-9, seconds=10.0, rate=60.0)
+LOST_CALLEES = Setting(shares=True, kinds=("client_unread", "restart_observer"), seconds=4.0)
 
 
 def callees(world: World) -> dict[str, int]:
@@ -28,8 +30,10 @@ def callees(world: World) -> dict[str, int]:
 
 @pytest.mark.parametrize("seed", range(2))
 def test_without_faults_calls_follow_the_invocation_policy(seed: int) -> None:
-    called = callees(run(seed, QUIET))
-    assert max(called.values()) > 2
+    """The same runs check that each subscriber gets the retained events, and all later ones."""
+    world = run(seed, replace(QUIET, keeps=True))
+    assert max(callees(world).values()) > 2
+    assert sum(event.retained for event in world.history.events) > 20
 
 
 @pytest.mark.parametrize("seed", [1, 2])
@@ -64,8 +68,8 @@ def repeats_what_may_have_been_done(patch: Patch) -> None:
 @pytest.mark.parametrize(
     ("broken", "rule", "setting"),
     [
-        (calls_the_last_for_the_first, "P1", QUIET),
-        (repeats_what_may_have_been_done, "P6", Setting(shares=True, kinds=("client_unread", "restart_observer"))),
+        (calls_the_last_for_the_first, "P1", replace(QUIET, seconds=4.0)),
+        (repeats_what_may_have_been_done, "P6", LOST_CALLEES),
     ],
 )
 def test_a_broken_node_is_noticed(

@@ -5,7 +5,11 @@ The build reads the whole checkout, so it includes the pages beside the code, an
 
 from __future__ import annotations
 
+import gc
+
 from wampha import __version__
+
+gc.set_threshold(100_000)  # with the default, the garbage collector takes a quarter of the build time
 
 project = "wampha"
 copyright = "The wampha authors"

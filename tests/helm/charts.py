@@ -63,7 +63,9 @@ def render_within(folder: Path, values: dict[str, Any], *aliases: str) -> list[O
 
 def notes(values: dict[str, Any]) -> str:
     """Return the notes that Helm prints after an installation."""
-    (text,) = [text for name, text in _cached_manifests(CHART, json.dumps(values)).items() if name.endswith("NOTES.txt")]
+    (text,) = [
+        text for name, text in _cached_manifests(CHART, json.dumps(values)).items() if name.endswith("NOTES.txt")
+    ]
     return text
 
 

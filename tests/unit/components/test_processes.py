@@ -8,12 +8,12 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from pytest_twisted import inlineCallbacks
+from pytest_twisted import async_yield_fixture, inlineCallbacks
 from twisted.internet import defer, reactor
 from twisted.internet.task import deferLater
 from twisted.logger import LogEvent, formatEvent, globalLogPublisher
@@ -56,9 +56,12 @@ def test_the_repr_shows_the_state(children: ChildProcesses) -> None:
     assert repr(ChildProcess(children, "it", ["true"], "here")) == "<ChildProcess it stopped pid=None restarts=0>"
 
 
-@pytest.fixture
-def children() -> ChildProcesses:
-    return ChildProcesses(reactor)
+@async_yield_fixture()
+async def children() -> AsyncIterator[ChildProcesses]:
+    """Stop all children after the test. Otherwise they restart, and log errors during later tests."""
+    children = ChildProcesses(reactor)
+    yield children
+    await children.stop()
 
 
 @defer.inlineCallbacks

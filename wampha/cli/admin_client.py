@@ -41,12 +41,17 @@ class _UnixConnection(http.client.HTTPConnection):
 def fetch_status(where: str | Path, login: OperatorLogin | None = None) -> dict[str, Any]:
     """Fetch the cluster's status from the node at a URL or Unix socket. Raises CommandFailed."""
     result = _send(where, "GET", "/status", login)
+    name = where if isinstance(where, Path) else shown_url(where)
+    failed = result.status in _REFUSALS or result.status >= http.client.INTERNAL_SERVER_ERROR
+    if failed and result.headers["Server"] == "wampha":
+        reason = result.body.decode(errors="replace").strip()
+        raise CommandFailed(Exit.UNREACHABLE, f"the node at {name} returned HTTP {result.status}: {reason}")
     try:
         status: Any = msgspec.json.decode(result.body)
     except msgspec.DecodeError:
         status = None
     if result.status != http.client.OK or not isinstance(status, dict) or "nodes" not in status:
-        raise CommandFailed(Exit.UNREACHABLE, f"{where} is not a wampha monitoring port; the default port is 9180")
+        raise CommandFailed(Exit.UNREACHABLE, f"{name} is not a wampha monitoring port; the default port is 9180")
     return status
 
 

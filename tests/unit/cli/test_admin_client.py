@@ -130,6 +130,14 @@ def test_a_port_of_another_program_is_reported(answer: bytes) -> None:
     assert url in result.stderr and result.stderr.count("\n") == 1
 
 
+@pytest.mark.parametrize(("code", "shown"), [(403, True), (503, True), (404, False), (426, False)])
+def test_status_shows_the_error_of_a_node(code: int, shown: bool) -> None:
+    with node(lambda _: reply(b"Try later.\n", f"{code} x\r\nServer: wampha")) as url:
+        result = run("status", "--url", url)
+    expected = f"returned HTTP {code}: Try later." if shown else "is not a wampha monitoring port"
+    assert result.exit_code == Exit.UNREACHABLE and f"{url} {expected}" in result.stderr
+
+
 def test_an_unknown_response_format_gives_a_message() -> None:
     with node(lambda _: reply(b'{"nodes": [{"name": 5, "links": []}], "node": "a"}')) as url:
         result = run("status", "--url", url)

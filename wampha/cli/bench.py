@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import click
 from twisted.internet import defer
+from twisted.internet.task import LoopingCall
 from twisted.python.failure import Failure
 
 from wampha.cli.connect import connect
@@ -22,6 +23,7 @@ from wampha.cli.target import Target, router_options
 from wampha.cli.values import Printer, is_terminal
 
 _PERCENTILES: Final = (("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("max", 1.0))
+_STALL_S: Final = 10.0  # events count as lost if none arrives for this long
 
 
 class Benchmark:
@@ -44,9 +46,10 @@ class Benchmark:
         self._done: Final[defer.Deferred[None]] = defer.Deferred()
         self._send: Callable[[int], None] | None = None
         self._filling = False
+        self._stalled = False  # no message has arrived since the last `fail_if_stalled`
 
     async def run(self, send: Callable[[int], None]) -> None:
-        """Call `send` with each message's number, and wait until all messages arrive. There is no timeout.
+        """Call `send` with each message's number, and wait until all messages arrive.
 
         Raises any error that `send` raises or that is passed to `fail`.
         """
@@ -64,6 +67,7 @@ class Benchmark:
         """
         if number not in self._missing:
             return
+        self._stalled = False
         self._missing[number] -= 1
         if self._missing[number]:
             return
@@ -76,6 +80,13 @@ class Benchmark:
         """Abort the benchmark with this error, unless it has already finished."""
         if not self._done.called:
             self._done.errback(failure)
+
+    def fail_if_stalled(self) -> None:
+        """Abort the benchmark if no message has arrived since the previous call. Call this every `_STALL_S`."""
+        if self._stalled:
+            lost = f"{len(self._missing)} of {self._next} {self.unit} did not arrive within {_STALL_S:g} s"
+            self.fail(CommandFailed(Exit.TIMEOUT, f"{lost}; check the role's permissions and the router's limits"))
+        self._stalled = True
 
     def figures(self) -> dict[str, Any]:
         """Return the count, the duration, the rate per second, and latency percentiles in milliseconds."""
@@ -151,6 +162,7 @@ def pub(target: Target, *, count: int, size: int, window: int, subscribers: int)
         for each in listeners:
             each.on_event = lambda event: benchmark.arrived(event.args[0])
             await each.request(wamp.Subscribe, topic, match="exact")
+        LoopingCall(benchmark.fail_if_stalled).start(_STALL_S, now=False)
         await benchmark.run(lambda number: publisher.publish(topic, [number, text], {}))
 
     _run_scenario(target, 1 + subscribers, benchmark, scenario)

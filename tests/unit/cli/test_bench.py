@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred
 
 from wampha.cli import bench
 from wampha.cli.bench import Benchmark
+from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.reconnect import FIRST_DELAY_S, LONGEST_DELAY_S, Backoff
 
 
@@ -50,6 +51,19 @@ def test_a_send_error_aborts_the_benchmark() -> None:
     running = Deferred.fromCoroutine(Benchmark("events", 2, 1).run(fail))
     running.addErrback(lambda failure: failure.trap(ValueError))
     assert running.called
+
+
+def test_a_lost_event_aborts_the_benchmark() -> None:
+    benchmark = Benchmark("events", 3, 3, receivers=2)
+    running = Deferred.fromCoroutine(benchmark.run(lambda _: None))
+    for number in (0, 1, 0):
+        benchmark.arrived(number)
+        benchmark.fail_if_stalled()
+    assert not running.called
+    benchmark.fail_if_stalled()
+    errors: list[CommandFailed] = []
+    running.addErrback(lambda failure: errors.append(failure.value))
+    assert errors[0].status == Exit.TIMEOUT and errors[0].message.startswith("2 of 3 events did not arrive")
 
 
 def test_immediate_arrival_does_not_recurse() -> None:

@@ -39,6 +39,12 @@ def container(name: str = "app.App", **transport: Any) -> dict[str, Any]:
     return {"type": "container", "components": [component]}
 
 
+def test_a_missing_key_is_not_reported_as_an_unsupported_type() -> None:
+    paths = {"ws": {"type": "websocket", "auth": {"anonymous": {"type": "static"}, "ticket": {"type": "dynamic"}}}}
+    notes = str(converted(paths, components=[{"type": "class", "realm": "realm1"}]))
+    assert "auth.ticket: has no authenticator" in notes and "components[0]: has no classname" in notes
+
+
 # ---- the role that every realm has
 
 

@@ -129,8 +129,11 @@ def _dynamic(part: Part, known: Known) -> dict[str, Any] | None:
         return known.functions.method(part)
     procedure, realm = part.take("authenticator", str), part.take("authenticator-realm", str)
     part.ignore("authenticator-role")  # the router may call every procedure
-    if kind != "dynamic" or procedure is None:
+    if kind != "dynamic":
         part.note(f'an authenticator of type "{kind}" is not supported; use type dynamic and name a procedure')
+        return {}
+    if procedure is None:
+        part.note("has no authenticator; name a procedure")
         return {}
     part.close()
     return {"type": "dynamic", "authenticator": procedure, **({"authenticator-realm": realm} if realm else {})}

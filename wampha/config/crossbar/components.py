@@ -174,9 +174,12 @@ class Components:
 
 def _classname(part: Part, kind: str, package: str | None) -> tuple[dict[str, Any], str] | None:
     """Return the `class` setting and a default component name, or None if the part names no class or WAMPlet."""
-    name = part.take("classname", str) if package is None else _wamplet(part, package)
-    if kind not in ("class", "wamplet") or name is None:
+    if kind not in ("class", "wamplet"):
         part.note(f'a component of type "{kind}" is not supported; use an Autobahn|Python class')
+        return None
+    name = part.take("classname", str) if package is None else _wamplet(part, package)
+    if name is None:
+        part.note("has no classname; name an Autobahn|Python class")  # an earlier note of `_wamplet` takes precedence
         return None
     given = name.rpartition(".")[2]
     if _BRIDGE.match(name) and given in _REPLACEMENTS:

@@ -426,12 +426,14 @@ def test_allowed_origins_are_converted(tmp_path: Path, options: dict[str, Any], 
     assert left == []
 
 
-def test_an_invalid_origin_is_listed(tmp_path: Path) -> None:
-    options = {"allowed_origins": ["example.com", "https://a.example.com"]}
+def test_each_invalid_origin_is_listed(tmp_path: Path) -> None:
+    options = {"allowed_origins": ["example.com", "https://a.example.com", "example.org"]}
     settings, left = converted(tmp_path, node({"type": "websocket", "endpoint": TCP, "options": options}))
     assert settings["listeners"][0]["origins"] == ["https://a.example.com", "null"]
-    assert [line.split(": ")[0] for line in left] == ["workers[0].transports[0].options.allowed_origins"]
-    assert '"example.com" is left out' in left[0]
+    assert [line.split(": ")[0] for line in left] == [
+        f"workers[0].transports[0].options.allowed_origins[{index}]" for index in (0, 2)
+    ]
+    assert '"example.com" is left out' in left[0] and '"example.org" is left out' in left[1]
 
 
 @pytest.mark.parametrize(

@@ -283,11 +283,12 @@ def _origins(options: Part) -> list[str]:
     """Convert the allowed origins. By default, Crossbar allows all hosts and the null origin."""
     allowed, null = options.take("allowed_origins", (list, tuple), (ANY,)), options.take("allow_null_origin", bool)
     result = []
-    for origin in allowed:
+    for index, origin in enumerate(allowed):
         try:
             result.append(_EVERY_HOST if origin == ANY and null is False else check_pattern(_with_scheme(origin)))
         except (ValueError, TypeError, AttributeError) as error:
-            options.skip("allowed_origins", f'"{origin}" is left out: an entry of `origins` {error}')
+            message = f'"{origin}" is left out: an entry of `origins` {error}'
+            options.notes.skip((*options.path, "allowed_origins", index), message)
     if null is not False and ANY not in result:
         result.append(NULL)
     return list(dict.fromkeys(result))

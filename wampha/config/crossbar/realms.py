@@ -111,8 +111,8 @@ def role(part: Part, *, has_meta_api: bool = True) -> tuple[dict[str, Any] | Non
         permissions = [each for each in permissions if not each["uri"].startswith(_META)]
         permissions.append({"uri": f"{_META}*", "allow": {}})
     converted = convert_permissions(permissions)
-    for message in converted.differences:
-        part.note(f'role "{name}" {message}', missing=False)
+    if converted.differences:
+        part.note("; ".join(f'role "{name}" {message}' for message in converted.differences), missing=False)
     return {"name": name, "permissions": converted.permissions}, converted.filtered
 
 

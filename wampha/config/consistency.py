@@ -271,7 +271,8 @@ def _cookies(data: Any) -> Iterator[Problem]:
         protocols = listener.get("protocols")
         if isinstance(protocols, tuple) and "websocket" not in protocols and "paths" not in path:
             yield path, "works only with WebSocket, which this listener does not accept"
-        if not isinstance(cookie, dict) or listener.get("tls") or cookie.get("secure"):
+        encrypted = listener.get("tls") or str(listener.get("endpoint")).startswith("ssl:")
+        if not isinstance(cookie, dict) or encrypted or cookie.get("secure"):
             continue
         if cookie.get("same_site") == "none":
             yield (*path, "same_site"), "may be none only with a tls section, or secure: true behind a proxy with TLS"

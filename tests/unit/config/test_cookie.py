@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from wampha.config import consistency
 from wampha.config.load import load
 from wampha.errors import ConfigError
 
@@ -58,6 +59,12 @@ def test_an_empty_cookie_section_gets_the_defaults(tmp_path: Path) -> None:
 )
 def test_unusable_cookie_settings_are_rejected(tmp_path: Path, old: str, new: str, line: str) -> None:
     assert re.match(line, problem(tmp_path, old, new)), problem(tmp_path, old, new)
+
+
+def test_an_ssl_endpoint_counts_as_tls() -> None:
+    auth = {"cookie": {"login": False, "same_site": "none", "name": "__Host-id"}}
+    assert not list(consistency._cookies({"listeners": ({"endpoint": "ssl:8443", "auth": auth},)}))
+    assert len(list(consistency._cookies({"listeners": ({"endpoint": "tcp:8443", "auth": auth},)}))) == 2
 
 
 def test_same_site_none_is_allowed_behind_a_tls_proxy(tmp_path: Path) -> None:

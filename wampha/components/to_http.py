@@ -25,6 +25,7 @@ from twisted.web.http import PotentialDataLoss
 from twisted.web.http_headers import Headers
 
 from wampha.logger import reason_of
+from wampha.messages.values import for_json
 from wampha.names.urls import shown_error, shown_url
 
 _TIMEOUT_S: Final = 60.0  # from sending a request to the end of its response
@@ -124,7 +125,7 @@ class Forwarder(ApplicationSession):
         if len(self._slots.waiting) >= _WAITING_EVENTS_MAX:
             _log.error("dropped an event of {topic}, because {url} is too slow", topic=topic, url=shown)
             return
-        body = json.dumps({"args": args, "kwargs": kwargs}, separators=(",", ":"), ensure_ascii=False)
+        body = json.dumps(for_json({"args": args, "kwargs": kwargs}), separators=(",", ":"), ensure_ascii=False)
         headers = Headers({"Content-Type": ["application/json"]})
         pending = self._slots.run(self._client.request, self.config.extra.get("method", "POST"), url, body, headers)
         pending.addCallback(self._check, topic, shown)

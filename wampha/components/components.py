@@ -50,7 +50,7 @@ class Component(ChildOwner):
         self._may_run = False  # it may run on this node
         self._wants_name = False  # this node has requested, or holds, the component's cluster-wide lock
         self._retry_timer: Cancellable | None = None  # requests the lock again after this node gave it up
-        self._old_processes = 0  # processes with earlier settings that have not exited yet
+        self._old_children: list[ChildProcess] = []  # these have earlier settings and have not exited yet
         self._socket: ComponentSocket | None = None
         self._next_socket: ComponentSocket | None = None  # bound for a run that has not started yet
         self._watch: FileWatch | None = None
@@ -85,8 +85,8 @@ class Component(ChildOwner):
         self._stop_watching()
         old, self.settings = self._child, settings
         self._child = self._make_child()
-        self._old_processes += 1
-        self._group.children.remove(old).addCallback(lambda _: self._on_old_process_exit())
+        self._old_children.append(old)
+        self._group.children.remove(old).addCallback(lambda _: self._on_old_process_exit(old))
 
     def end(self) -> defer.Deferred[None]:
         """Stop the component, then let another node take it over if it has `run: one`. The Deferred fires when done."""
@@ -125,16 +125,17 @@ class Component(ChildOwner):
         self._stop_watching()
         self._close_socket()
         self._set_next_socket(None)
-        self._child.stop(LOST_STOP_S)
+        for child in (self._child, *self._old_children):
+            child.stop(LOST_STOP_S)
         self._group.update_spare()
 
-    def _on_old_process_exit(self) -> None:
-        self._old_processes -= 1
+    def _on_old_process_exit(self, old: ChildProcess) -> None:
+        self._old_children.remove(old)
         if self._may_run:
             self._start()
 
     def _start(self) -> None:
-        if self._old_processes:
+        if self._old_children:
             return
         self._child.start()
         if self.settings.watch and self._watch is None:

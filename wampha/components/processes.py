@@ -181,6 +181,7 @@ class ChildProcess:
         self._started_at = 0.0
         self._pause_s = FIRST_PAUSE_S  # before the next restart
         self._timer: Cancellable | None = None  # restarts or kills the process
+        self._kill_at = 0.0  # when a stopping process gets SIGKILL
         self._stopped: list[defer.Deferred[None]] = []  # fire when the process has exited
         self.restarts = 0
         self.quick_exits = 0  # consecutive runs shorter than STABLE_S
@@ -221,7 +222,7 @@ class ChildProcess:
     def stop(self, within_s: float | None = None) -> defer.Deferred[None]:
         """Send SIGTERM, and SIGKILL after `within_s` (default: `stop_s`); don't restart. The Deferred fires on exit.
 
-        If the child is already stopping, keep its earlier deadline.
+        If the child is already stopping, keep its deadline unless `within_s` gives an earlier one.
         """
         gone: defer.Deferred[None] = defer.Deferred()
         was_wanted, self._wanted = self._wanted, False
@@ -230,17 +231,18 @@ class ChildProcess:
             self._cancel_timer()
             gone.callback(None)
             return gone
-        self._stopped.append(gone)
         if was_wanted:
-            self._cancel_timer()
             self._run.signal(signal.SIGTERM)
-            self._timer = self._clock.call_later(self._stop_s if within_s is None else within_s, self._kill)
+        if not self._stopped or (within_s is not None and self._clock.now() + within_s < self._kill_at):
+            self.set_stop_deadline(self._stop_s if within_s is None else within_s)
+        self._stopped.append(gone)
         return gone
 
     def set_stop_deadline(self, within_s: float) -> None:
         """If the child is stopping, reschedule its SIGKILL to `within_s` from now."""
         if self._run is not None and not self._wanted:
             self._cancel_timer()
+            self._kill_at = self._clock.now() + within_s
             self._timer = self._clock.call_later(within_s, self._kill)
 
     def signal(self, number: int) -> None:

@@ -187,6 +187,21 @@ def test_a_changed_component_restarts_after_its_old_process_exits(host: Host):
 
 
 @inlineCallbacks
+def test_a_lost_lock_also_stops_the_process_with_earlier_settings(host: Host):
+    host.components.stop_s = 60.0
+    host.components.reconfigure([component(run="one")])
+    host.components.on_serving()
+    won, lost = host.names.wanted["it"]
+    won()
+    old = host.pid()
+    yield until(lambda: ignores_sigterm(old))
+    host.components.reconfigure([component(run="one", role="guest")])
+    lost()
+    yield until(lambda: not alive(old))
+    yield host.components.stop()
+
+
+@inlineCallbacks
 def test_a_component_that_keeps_exiting_is_released_for_a_while(host: Host, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("wampha.components.processes.FIRST_PAUSE_S", 0.001)
     monkeypatch.setattr("wampha.components.components.RETRY_S", 0.1)

@@ -214,6 +214,24 @@ def test_stop_kills_descendants_that_ignore_sigterm(children: ChildProcesses, lo
     yield children.stop()
 
 
+@pytest.mark.parametrize("restart", [False, True])
+@pytest.mark.parametrize(("first_s", "second_s"), [(TIMEOUT_S, 0.05), (0.05, TIMEOUT_S)])
+@inlineCallbacks
+def test_the_earlier_stop_deadline_holds(
+    children: ChildProcesses, log: list[str], first_s: float, second_s: float, restart: bool
+):
+    child = ChildProcess(children, "it", ["sh", "-c", "trap '' TERM; echo there; sleep 60"], setting="here")
+    child.start()
+    yield until(lambda: "it: there" in log)
+    began = time.monotonic()
+    child.stop(first_s)
+    if restart:
+        child.start()
+    yield child.stop(second_s)
+    yield children.stop()
+    assert time.monotonic() - began < TIMEOUT_S / 2
+
+
 @inlineCallbacks
 def test_the_stop_deadline_can_be_extended(children: ChildProcesses, log: list[str]):
     slow = "trap 'sleep 0.6; echo done; exit' TERM; echo there; while :; do sleep 0.02; done"

@@ -216,14 +216,14 @@ BRIEF = replace(CALM, seconds=2.0)
         (loses_a_local_event, {"P2/P5"}, BRIEF, 0),
         (leaves_calls_waiting_when_a_node_is_lost, {"P6"}, with_faults("restart_observer"), 3),
         (leaves_calls_waiting_when_a_callee_is_lost, {"P6"}, with_faults("client_unread"), 0),
-        (answers_a_call_with_the_next_one_s_result, {"P6"}, BRIEF, 2),
+        (answers_a_call_with_the_next_one_s_result, {"P6"}, CALM, 0),
         (gives_a_procedure_to_whoever_asks_last, {"P1"}, BRIEF, 0),
         (delivers_behind_unsubscribed, {"P2", "left over"}, BRIEF, 0),
         (keeps_a_dead_node_s_routes, {"left over"}, with_faults("restart_observer"), 0),
         (tells_nobody_of_a_dead_node_s_sessions, {"P8"}, with_faults("restart_observer"), 0),
         (forgets_who_left, {"P8"}, LINKS, 3),
         (tells_twice_who_left, {"P8"}, CALM, 1),
-        (loses_testaments, {"P8"}, BRIEF, 2),  # any fault excuses a lost testament
+        (loses_testaments, {"P8"}, CALM, 0),  # any fault excuses a lost testament
     ],
 )
 def test_a_broken_node_is_noticed(

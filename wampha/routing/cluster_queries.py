@@ -87,8 +87,7 @@ class ClusterQueries:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._kinds: Final[dict[type[Question], _Kind]] = {}
-        # decodes all registered questions
-        self._decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(_Unheard)
+        self._decoder: msgspec.msgpack.Decoder[Any] | None = None  # for all registered questions; slow to build
         self._pending: Final[dict[int, _PendingQuery]] = {}  # by number, oldest first
         self._number = 0  # the last query's number; never reused
         self.stopped = False
@@ -116,7 +115,7 @@ class ClusterQueries:
     ) -> None:
         assert kind not in self._kinds, f"{kind.__name__} already has a handler"
         self._kinds[kind] = _Kind(handler, later, msgspec.msgpack.Decoder(answers))
-        self._decoder = msgspec.msgpack.Decoder(reduce(or_, self._kinds, _Unheard))
+        self._decoder = None
 
     def ask(
         self, question: Question, done: Callable[[QueryResult], None], *, nodes: Iterable[Owner] | None = None
@@ -154,6 +153,8 @@ class ClusterQueries:
         Reply "cannot answer" if the request's type is unknown or the answer is too long. Except for `answer_later`
         handlers, do so too if the send queue for that node is full: there is no client here to slow down.
         """
+        if self._decoder is None:
+            self._decoder = msgspec.msgpack.Decoder(reduce(or_, self._kinds, _Unheard))
         try:
             question = self._decoder.decode(query.question)
         except (ValueError, RecursionError):

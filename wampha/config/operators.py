@@ -37,7 +37,7 @@ class OperatorSettings(Section):
     @model_validator(mode="after")
     def _check_one(self) -> Self:
         if self.ticket is not None and self.ticket_hash is not None:
-            raise ValueError("should have ticket or ticket_hash, but not both")
+            raise ValueError("has both ticket and ticket_hash; remove one of them")
         return self
 
 

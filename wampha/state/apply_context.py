@@ -64,7 +64,7 @@ class ApplyContext:
         """Return True if a change to a subscription or callee of the node `owner` must be added to `changes`.
 
         It must if `owner` is this node, if a client in `realm` subscribes to the meta events for such changes, or if
-        `Machine.report_for` was never called. Otherwise only count the change in `unreported`.
+        `Machine.report_for` was never called. Otherwise this method increments `unreported` and returns False.
         """
         if self.local_name in (None, owner.name) or realm in self.tables.watched:
             return True

@@ -219,7 +219,10 @@ class Departure:
         return bool(self._invocations) and next(reversed(self._invocations)) > self._last_invocation
 
     def awaits_answers(self, now: float) -> bool:
-        """Return True if this drained session's migration should wait: it has pending calls with time left."""
+        """Return True if the session's migration should wait for the results of calls that it made.
+
+        It waits until the current drain step's `deadline` at most. In the second step, only later calls count.
+        """
         return now < self.deadline and (self.has_later_calls() if self.closing else bool(self._calls))
 
 

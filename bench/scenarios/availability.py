@@ -1,6 +1,7 @@
 """Availability: every 20 seconds a node is killed, paused (5 s), partitioned (5 s) or restarted.
 
-Each of 40 clients opens a session every second. In three of four sessions it also publishes, calls or subscribes.
+Each of 40 clients makes one *attempt* a second: it opens a session and, three times in four, publishes, calls or
+subscribes.
 It fails over to the next node after a refusal, 0.25 s without a session, or 2 s without an answer. It doubles these
 timeouts after trying all nodes, and gives up after 10 s. Every eighth client tries one node once, and counts only in
 the row "without failover".
@@ -46,7 +47,7 @@ LIMITS: Final = (
     "One node fails at a time. A standalone router cannot be partitioned, and serves no clients until it is back.",
     "All nodes run on one machine.",
     "The 2019 paper killed a node every 30 s on one core, and counted sessions opened within 1 s. Its own router (5 "
-    "nodes) served 1.2 %, Crossbar.io (1 node) 88.4 %, and the broker emitter (5 nodes) 100.0 %.",
+    "nodes) served 1.2 %, Crossbar.io (1 node) 88.4 %, and the Emitter broker (5 nodes) 100.0 %.",
 )
 FAULTS: Final = ("kill", "pause", "cut", "restart")
 

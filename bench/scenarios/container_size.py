@@ -16,7 +16,7 @@ from tests.helm import containers, images
 
 TITLE: Final = "Container size"
 LIMITS: Final = (
-    "The 2019 paper reports unpacked images of 9.0 MB (its own router), 35.3 MB (emitter) and 483 MB (Crossbar.io).",
+    "The 2019 paper reports unpacked images of 9.0 MB (its own router), 35.3 MB (Emitter) and 483 MB (Crossbar.io).",
 )
 STARTS: Final = 5
 

@@ -36,7 +36,8 @@ from tests.support.wampclient import Session
 
 TITLE: Final = "Horizontal scaling"
 LIMITS: Final = (
-    "The cluster of 2 nodes has one voter, and the cluster of 7 has five. The other clusters have only voters.",
+    "The clusters of 1 and 2 nodes have one voter, and the cluster of 7 has five. The others have only voters.",
+    "The time to SUBSCRIBED is a median, and the commit latency a mean of all commands in the same period.",
     "All nodes share one core, so the scenario measures their total CPU time, not cluster throughput.",
     "The *model error* compares the busiest node's CPU time per subscription with a line fitted to the smaller "
     "clusters. A negative error means that the line is too low, so the 50-node rate and time may be optimistic.",

@@ -22,12 +22,12 @@ their default settings. [Client libraries](../guide/clients.md) has the advice f
 
 Each figure is the longest time in which a client got no events or calls, including the fault itself. It is the worst
 value over the row's transports and serializers; *no* means that the client does not recover. The row *router* shows the
-longest time in which no node acknowledged a publisher on that node's host. Figures come from [several runs](#runs), so
-a client's can be below the router's.
+longest time without PUBLISHED for a test publisher that runs on the nodes' hosts and fails over at once. Rows come from
+[different runs](#runs), so a client's figure can be below the router's.
 """
 _COLUMNS: Final = """\
-* **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. xconn over RawSocket gets its own
-  run, because it keeps its connection open and would delay the shared node's stop by 5 s.
+* **SIGTERM and start**, **`kill -9` and start**: a single node restarts immediately. All clients share it, except xconn
+  over RawSocket, which keeps its connection open and so delays the node's stop by 5 s.
 * **rolling restart**, **SIGSTOP**: a cluster behind one address. All clients start on the node that gets SIGSTOP.
 * **network cut**: all packets between the clients and a single node are dropped silently.
 * **authenticator restarts**: the node restarts, and its authenticator follows 3 s later.
@@ -49,7 +49,7 @@ wamp3py uses its own protocol and does not work.
 
 Debian 12's autobahn-cpp works over RawSocket and WebSocket, with ticket and WAMP-CRA logins.
 
-The libraries below were built from source, those for Java and Rust only in part. Every WAMP feature that a
+The libraries below were built from source. Parts listed after "without" were not tested. Every WAMP feature that a
 library supports worked on a cluster of three nodes. All libraries also passed tests with 70 s of silence, a restart and
 `kill -9`; [some](../guide/clients.md) need your own reconnect code.
 
@@ -81,7 +81,8 @@ def _table(results: Results) -> Iterator[str]:
         cells = (_cell(results, scenario, ways) for scenario in faults)
         yield f"| {library} | {transports} | {' | '.join(cells)} |"
     yield ""
-    yield f"After {silence.title}, the first event and call took at most {_cell(results, silence, list(WAYS))}."
+    slowest = _cell(results, silence, list(WAYS))
+    yield f"Idle connections stay usable: after {silence.title}, the first event and call took at most {slowest}."
 
 
 def _cell(results: Results, scenario: Scenario, ways: list[Way]) -> str:

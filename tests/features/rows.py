@@ -132,7 +132,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(EVENTS, "a_binary_payload_is_the_only_argument_of_an_event_for_whom_it_is_new"),
         ),
         NEITHER,
-        remark="Autobahn's older passthru mode (`enc_*`); receivers that lack it get the payload as `args[0]`",
+        remark="Autobahn's older passthru mode (`enc_*`); a subscriber without it gets the payload as `args[0]`",
     ),
     Feature(
         "payload_transparency",
@@ -142,7 +142,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(CALLS, "a_binary_payload_becomes_one_argument_for_a_client_without_the_feature"),
         ),
         ENDS,
-        remark="the same for calls",
+        remark="so does a callee or caller without it",
     ),
     Feature(
         "progressive_call_results",
@@ -464,11 +464,11 @@ TRANSPORTS: Final[tuple[Way, ...]] = (
     Way(
         "WebSocket, `wamp.2.json.batched`",
         r"json\.batched\]",
-        "the router ends messages with 0x1e, or with 0x18 if the client uses 0x18",
+        "messages end with the byte 0x1e, or 0x18 if the client uses 0x18",
         _BATCHED,
     ),
     Way("WebSocket, `wamp.2.msgpack.batched`", r"msgpack\.batched\]", tests=_BATCHED),
-    Way("WebSocket, `wamp.2.cbor.batched`", r"cbor\.batched\]", "framed like MessagePack", _BATCHED),
+    Way("WebSocket, `wamp.2.cbor.batched`", r"cbor\.batched\]", "length-prefixed, like MessagePack", _BATCHED),
     *(
         Way(f"RawSocket, {name}", rf"rawsocket-{serializer}\]")
         for name, serializer in (("JSON", "json"), ("MessagePack", "msgpack"), ("CBOR", "cbor"))

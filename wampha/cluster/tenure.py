@@ -39,7 +39,10 @@ class Tenure(NamedTuple):
 
 @attrs.define(eq=False, repr=False)
 class TenureTracker:
-    """Tracks the period in which this process has held leases of its cluster, from regular calls of `sample`."""
+    """Tracks when this process first and last held a lease under its latest cluster id. Call `sample` regularly.
+
+    Nodes compare these periods to detect two separate clusters (protocol rule 58).
+    """
 
     _clock: Clock
     _cluster_id: int | None = attrs.field(init=False, default=None)

@@ -67,7 +67,7 @@ class InflationQueue:
 
 
 class CompressionLimits:
-    """The node-wide limits on inflating, on memory for inflated messages that wait, and on compressing output."""
+    """The node's limits on bytes inflated and compressed per event-loop iteration, and on inflated bytes that wait."""
 
     def __init__(self, reactor: Reactor) -> None:
         self.before_login: Final = InflationQueue(reactor, _BEFORE_LOGIN_BYTES)

@@ -28,7 +28,7 @@ LAST_S: Final = 0.1  # GOODBYE has no id, so it waits this long for earlier mess
 
 class OrderedReceiver(Protocol):
     def handle_request(self, request: Any) -> None:
-        """Route an HTTP request's WAMP message. `SendOrder` calls this after sorting the requests by WAMP request id."""
+        """Route an HTTP request's WAMP message. `SendOrder` calls this after sorting requests by WAMP request id."""
 
     def skip_duplicate(self, request: Any) -> None:
         """Answer an HTTP request with success, but don't route its WAMP message: that message has arrived before."""

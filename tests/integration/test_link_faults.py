@@ -31,6 +31,7 @@ pytestmark = pytest.mark.alone
 MIB: Final = 1024 * 1024
 FLOOD: Final = 1500
 FEEDERS: Final = 6
+EXCHANGES_MIN: Final = 10
 LARGE: Final = 4  # messages per feeder
 PAYLOAD: Final = "x" * 32_768  # 48 MiB in total: more than the socket buffers and the link's high-water mark
 
@@ -69,6 +70,18 @@ def sending(senders: list[Callable[[], None]]) -> Any:
             thread.join(30)
 
 
+def exchange_events(publisher: Session, bystander: Session, *, until: float) -> int:
+    """Publish to the bystander until this time, check that each event arrives promptly, and return their number."""
+    count = 0
+    while time.monotonic() < until:
+        publisher.publish("test.cool", [count], acknowledge=True)
+        assert bystander.next(EVENT, timeout_s=1.0)[4] == [count]
+        count += 1
+        if count > EXCHANGES_MIN:
+            time.sleep(0.01)
+    return count
+
+
 def resident_bytes(node: NodeProcess) -> int:
     pages = int(Path(f"/proc/{node.pid}/statm").read_text().split()[1])
     return pages * 4096
@@ -93,14 +106,10 @@ def test_publishers_to_a_paused_node_wait_and_all_events_arrive_in_order(
             with flooding(feeder, "test.hot") as thread:
                 began = time.monotonic()
                 eventually(lambda: here.status()["counters"].get("clients_paused"), 1.4, "the feeder is paused")
-                count = 0
-                while time.monotonic() < began + pause_s:
-                    publisher.publish("test.cool", [count], acknowledge=True)
-                    assert bystander.next(EVENT, timeout_s=1.0)[4] == [count]
-                    count += 1
+                count = exchange_events(publisher, bystander, until=began + pause_s)
                 assert thread.is_alive(), "the feeder was not made to wait"
                 assert resident_bytes(here) - before < 64 * MIB
-                assert count > 10
+                assert count > EXCHANGES_MIN
                 there.resume()
                 heard = [subscriber.next(EVENT)[4][0] for _ in range(FLOOD)]
         finally:
@@ -130,11 +139,7 @@ def test_many_publishers_of_large_messages_to_a_slow_node_lose_nothing(
         try:
             code = PUBLISH if kind == "events" else CALL
             with sending([partial(send_some, feeder, code, number, large) for number, feeder in enumerate(feeders)]):
-                began, count = time.monotonic(), 0
-                while time.monotonic() < began + 1.7:
-                    publisher.publish("test.cool", [count], acknowledge=True)
-                    assert bystander.next(EVENT, timeout_s=1.0)[4] == [count]
-                    count += 1
+                exchange_events(publisher, bystander, until=time.monotonic() + 1.7)
                 # Each client's message may be in memory twice: in pieces and whole. All messages would take 360 MiB.
                 assert resident_bytes(here) - before < (2 * FEEDERS + 6) * 16 * MIB
                 there.resume()

@@ -20,6 +20,7 @@ from typing import Final
 import pytest
 
 from tests.clients.ways import LIBRARIES, MODULES
+from tests.support import warm
 from tests.support.rawclients import raw_frame
 
 START_S: Final = 120.0  # nine programs start at once, on two cores that a whole test run may share
@@ -79,7 +80,9 @@ def program(name: str, port: int) -> Iterator[None]:
     (library,) = (each for each in LIBRARIES if each.name == name)
     command = [*library.command, "rawsocket", "json", f"rs://127.0.0.1:{port}", "ends"]
     environment = {**os.environ, "NODE_PATH": str(MODULES)}
-    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, env=environment)
+    process = warm.Popen[bytes](
+        command, imports=library.imports, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, env=environment
+    )
     try:
         yield
     finally:

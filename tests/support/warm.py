@@ -262,7 +262,23 @@ def _import(modules: Sequence[str]) -> None:
         for module in modules:
             with suppress(*([ModuleNotFoundError] if module.startswith("wampha.") else [])):
                 importlib.import_module(module)
+        if "wampha.tap" in modules:
+            _fill_caches()
     assert "twisted.internet.reactor" not in sys.modules
+
+
+def _fill_caches() -> None:
+    """Do the work that every node would repeat: load twistd's plugins, and let msgspec analyze the message classes."""
+    import msgspec
+    from twisted.application.service import IServiceMaker
+    from twisted.plugin import getPlugins
+
+    list(getPlugins(IServiceMaker))
+    classes = msgspec.Struct.__subclasses__()
+    for each in classes:
+        classes += each.__subclasses__()
+        with suppress(TypeError, NameError):  # some classes are never decoded
+            msgspec.msgpack.Decoder(each)
 
 
 def _serve(requests: socket.socket) -> dict[str, Any]:

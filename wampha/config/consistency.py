@@ -524,7 +524,11 @@ def _secret(data: Any) -> Iterator[Problem]:
     if all(bound.is_local for bound in binds if bound) and all(_is_loopback(each) for _, each in addresses):
         return
     if has:
-        yield ("cluster", "secret"), "must be set, without null, unless cluster.tls is set with the mode require"
+        yield (
+            ("cluster", "secret"),
+            "must be set, and a list must have no null entry, because other machines can reach this cluster; or else "
+            "set cluster.tls with the mode require",
+        )
     else:
         yield (
             ("cluster", "secret"),

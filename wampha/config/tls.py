@@ -40,7 +40,7 @@ class Tls(Section):
     @model_validator(mode="after")
     def _check_client(self) -> Self:
         if self.client_ca == ():
-            raise ValueError("should name a file in client_ca, or omit that key: an empty list would admit all clients")
+            raise ValueError("has an empty client_ca, which would admit all clients; list a CA file, or remove the key")
         if self.client_certificate == "optional" and not self.client_ca:
             raise ValueError("should have a client_ca, since client_certificate is optional")
         return self

@@ -50,8 +50,8 @@ def checked(folder: Path, given: dict[str, Any]) -> str:
         ({"secret": []}, "cluster.secret: should list 1 to 4 secrets"),
         ({"secret": [NEW] * 5}, "cluster.secret: should list 1 to 4 secrets"),
         ({"secret": [NEW, 12345678901234567]}, "write a number in quotes"),
-        ({"secret": [NEW, None]}, "cluster.secret: must be set, without null, unless"),
-        ({"secret": None, "tls": TLS | {"mode": "prefer"}}, "cluster.secret: must be set, without null, unless"),
+        ({"secret": [NEW, None]}, "cluster.secret: must be set, and a list must"),
+        ({"secret": None, "tls": TLS | {"mode": "prefer"}}, "cluster.secret: must be set, and a list must"),
         ({"secret": [NEW, "$WAMPHA_OLD_SECRET"]}, "cluster.secret[1]: warning: looks like a variable"),
     ],
 )

@@ -67,8 +67,8 @@ class Calls:
 
         Return False if a later call of the same caller may already have reached that callee.
 
-        Only a rerouted call can be overtaken: one that was sent to another node, or to a callee that may decline it
-        (`Offer.never_reroutes`). `Session.last_calls` stays None for a caller without such calls.
+        A call can be overtaken only when it is rerouted. That may happen if it goes to another node, or to a callee
+        that may decline it. `Session.last_calls` stays None until the caller makes such a call.
         """
         last_calls = pending.caller.last_calls
         if last_calls is None:

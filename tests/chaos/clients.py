@@ -33,7 +33,8 @@ from tests.support.wampclient import (
     Session,
 )
 
-TICK_S: Final = 0.02  # longest wait for a message before the client checks for other work
+TICK_S: Final = 0.02  # shortest wait for a message before the client checks for other work
+IDLE_S: Final = 0.25  # longest such wait; it delays only the end of the thread
 AGAIN_S: Final = 0.1  # between attempts to join
 ANSWER_S: Final = 30.0  # timeout for an answer at the end of a run; a call ends within seconds after any failure
 LATE_S: Final = 1.5  # time for the last messages to arrive
@@ -146,9 +147,15 @@ class RandomClient(threading.Thread):
         )
         self._pending = None
 
+    def _wait_s(self) -> float:
+        """Return the time to wait for a message, which ends when the next operation is due."""
+        if self._pending is not None or self._quiet.is_set():
+            return IDLE_S
+        return min(IDLE_S, max(TICK_S, self._due - time.monotonic()))
+
     def _receive(self) -> int | None:
         try:
-            message = self._session.connection.receive(TICK_S)
+            message = self._session.connection.receive(self._wait_s())
         except TimeoutError:
             return None
         now = time.monotonic()

@@ -273,7 +273,9 @@ class Watch:
         return self.at
 
     def _watch(self) -> None:
+        seen_bytes = self._start
         while not self._ended.wait(0.01):
-            if any(map(self._says, self._node.log(self._start).splitlines())):
+            before, seen_bytes = seen_bytes, self._node.log_path.stat().st_size
+            if seen_bytes > before and any(map(self._says, self._node.log(self._start).splitlines())):
                 self.at = time.monotonic()
                 return

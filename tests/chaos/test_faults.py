@@ -32,8 +32,9 @@ from tests.chaos.results import Report
 @pytest.fixture(autouse=True)
 def coarse_timing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Probe less often, because no test here looks at the measured times."""
-    for probe in (Acknowledgements, Publishes, Returns, Stream):
+    for probe in (Publishes, Returns, Stream):
         monkeypatch.setattr(probe, "PAUSE_S", 0.05)
+    monkeypatch.setattr(Acknowledgements, "PAUSE_S", 0.2)  # each round costs every node two log entries
 
 
 def check(reports: list[Report]) -> None:

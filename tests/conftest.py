@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 import tempfile
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -19,7 +19,7 @@ import txaio
 
 txaio.use_twisted()
 
-from hypothesis import HealthCheck, settings  # noqa: E402 - txaio comes first
+from hypothesis import HealthCheck, is_hypothesis_test, settings  # noqa: E402 - txaio comes first
 from twisted.logger import LogEvent, LogLevel, globalLogPublisher  # noqa: E402
 
 from tests.support.cpu_time import CpuTime  # noqa: E402
@@ -105,6 +105,28 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
         with suppress(OSError):  # some file systems have no locks
             fcntl.flock(file, fcntl.LOCK_EX)
         return (yield)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> object:
+    """Run a Hypothesis test directly. pytest-twisted would pass each of its examples through the reactor."""
+    if not is_hypothesis_test(pyfuncitem.obj):
+        return None
+    plugins = pyfuncitem.config.pluginmanager
+    call = plugins.subset_hook_caller("pytest_pyfunc_call", [sys.modules[__name__], plugins.get_plugin("twisted")])
+    return _on_a_large_stack(lambda: call(pyfuncitem=pyfuncitem))
+
+
+def _on_a_large_stack(call: Callable[[], object]) -> object:
+    """Run `call` in one large block of CPython's frame stack.
+
+    CPython maps and unmaps memory whenever calls cross the end of a 16 KiB block, as Hypothesis's recursion often does.
+    A frame of just over 256 KiB gets a block of 512 KiB, and the frames that follow use the rest.
+    """
+    return call()
+
+
+_on_a_large_stack.__code__ = _on_a_large_stack.__code__.replace(co_stacksize=1 << 15)
 
 
 @pytest.fixture(autouse=True)

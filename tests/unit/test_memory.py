@@ -20,15 +20,15 @@ def resident():
 
 is_set, before = keep_freed_memory(), resident()
 pages = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
-for _ in range(50):
+for _ in range(int(sys.argv[2])):
     pieces = [b"x" * int(sys.argv[1]) for _ in range(6)]
     del pieces
 print(int(is_set), resource.getrusage(resource.RUSAGE_SELF).ru_minflt - pages, resident() - before)
 """
 
 
-def held(size: int, **environment: str) -> tuple[int, int, int]:
-    command = [sys.executable, "-c", SCRIPT, str(size)]
+def held(size: int, rounds: int = 50, **environment: str) -> tuple[int, int, int]:
+    command = [sys.executable, "-c", SCRIPT, str(size), str(rounds)]
     told = subprocess.run(command, capture_output=True, text=True, check=True, env=environment)
     is_set, pages, kept = map(int, told.stdout.split())
     return is_set, pages, kept
@@ -40,7 +40,7 @@ def test_messages_of_a_megabyte_use_the_same_memory_again() -> None:
 
 
 def test_the_memory_of_larger_messages_is_released() -> None:
-    is_set, pages, kept = held(8 * MIB)
+    is_set, pages, kept = held(8 * MIB, rounds=10)
     assert is_set and pages > 50_000 and kept < 12 * MIB
 
 

@@ -11,6 +11,7 @@ from typing import Final
 
 import pytest
 
+from tests.support.syntax import statements_in
 from wampha.limits import Limits
 from wampha.metrics import CATALOGUE, COUNTS
 from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM, PREFIX
@@ -32,7 +33,7 @@ def strings_by_test(file: str) -> dict[str, list[str]]:
     tree = ast.parse((ROOT / file).read_text())
     return {
         test.name: [node.value for node in ast.walk(test) if isinstance(node, ast.Constant) and type(node.value) is str]
-        for test in ast.walk(tree)
+        for test in statements_in(tree)
         if isinstance(test, ast.FunctionDef) and test.name.startswith("test_")
     }
 

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.syntax import imports_of, statements_in
+
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "wampha"
 
@@ -61,7 +63,11 @@ class Import:
 
 
 def imports_in(file: Path, text: str) -> Iterator[Import]:
-    for node in ast.walk(ast.parse(text)):
+    return _imports(file, statements_in(ast.parse(text)))
+
+
+def _imports(file: Path, statements: Iterable[ast.AST]) -> Iterator[Import]:
+    for node in statements:
         if isinstance(node, ast.Import):
             yield from (Import(file, node.lineno, name.name) for name in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -86,7 +92,7 @@ FILES = sorted(PACKAGE.rglob("*.py"))
 @cache
 def all_imports() -> list[Import]:
     """Return all imports of the package. Parsing takes seconds, so it runs only on demand."""
-    return [found for file in FILES for found in imports_in(file, file.read_text())]
+    return [found for file in FILES for found in _imports(file, imports_of(file))]
 
 
 def impurity(found: Import) -> bool:
@@ -221,6 +227,7 @@ def test_an_import_cycle_is_noticed_even_through_type_annotations() -> None:
 def test_a_node_without_paths_loads_no_web_server() -> None:
     """`wampha.web` is imported only if a path is configured."""
     outside = [file for file in FILES if layer_of(file) != "web"]
-    first = [node for file in outside for node in ast.parse(file.read_text()).body if isinstance(node, ast.ImportFrom)]
+    unindented = [node for file in outside for node in imports_of(file) if node.col_offset == 0]
+    first = [node for node in unindented if isinstance(node, ast.ImportFrom)]
     assert [node.module for node in first if (node.module or "").startswith("wampha.web")] == []
     assert any(found.is_of("wampha.web") for found in all_imports() if found.file in outside)

@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 from packaging.specifiers import SpecifierSet
 
+from tests.support.syntax import imports_of
+
 ROOT = Path(__file__).parents[2]
 LOCKS = ("requirements.lock", "requirements-dev.lock")
 OLDEST = "3.11.2"  # the version in Debian 12
@@ -34,7 +36,7 @@ def required(section: str, key: str) -> dict[str, str]:
 
 def imported(path: Path) -> set[str]:
     """Return the packages that a file imports, except the standard library."""
-    nodes = list(ast.walk(ast.parse(path.read_text())))
+    nodes = imports_of(path)
     names = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
     names += [node.module or "" for node in nodes if isinstance(node, ast.ImportFrom)]
     return {name.split(".")[0] for name in names} - sys.stdlib_module_names

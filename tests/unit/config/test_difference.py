@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import wampha
+from tests.support.syntax import statements_in
 from wampha.config.difference import differences, merged
 from wampha.config.schema import SECRETS, Settings
 from wampha.limits import LIVE, Limits, LiveLimits
@@ -169,7 +170,7 @@ def kept_copies() -> set[str]:
     for file in package.rglob("*.py"):
         if file.parent.name == "config":
             continue
-        for node in ast.walk(ast.parse(file.read_text())):
+        for node in statements_in(ast.parse(file.read_text())):
             if isinstance(node, ast.FunctionDef) and node.name in ("__init__", "attach"):
                 kept |= {each.attr for each in ast.walk(node) if isinstance(each, ast.Attribute)}
     return kept & set(Limits.model_fields)

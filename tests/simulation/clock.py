@@ -35,7 +35,7 @@ class VirtualClock:
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> Timer:
         timer = Timer(call, args)
         self._sequence += 1
-        heapq.heappush(self._queue, (self.time + max(0.0, delay_s), self._sequence, timer))
+        heapq.heappush(self._queue, (self.time + delay_s if delay_s > 0 else self.time, self._sequence, timer))
         return timer
 
     def pending(self) -> int:
@@ -46,10 +46,12 @@ class VirtualClock:
         end = self.time + seconds
         while self._queue and self._queue[0][0] <= end:
             at, _, timer = heapq.heappop(self._queue)
-            self.time = max(self.time, at)
+            if at > self.time:  # noqa: PLR1730 - `max` is slow, and this runs for every step
+                self.time = at
             if timer.cancelled:
                 continue
-            timer.call(*timer.args)
+            args, timer.args = timer.args, ()  # they may include the timer, which would leave cyclic garbage
+            timer.call(*args)
             if until is not None and until():
                 return True
         self.time = max(self.time, end)
@@ -63,7 +65,9 @@ class SkewedClock:
         self._world, self._rate, self._offset = world, rate, offset
 
     def now(self) -> float:
-        return self._world.now() * self._rate + self._offset
+        world = self._world  # inlines `VirtualClock.now()`, because nodes read their clock very often
+        world.time = now = world.time + CREEP_S
+        return now * self._rate + self._offset
 
     def wall_ms(self) -> int:
         return self._world.wall_ms()

@@ -60,8 +60,9 @@ class Knowledge:
         return sorted([self._at.get(voter, 0.0) for voter in voters], reverse=True)[len(voters) // 2]
 
     def _refresh(self, host: Host) -> None:
-        if host.cluster != self._cluster:
-            self._cluster, self._at = host.cluster, {}
+        cluster = host.cluster
+        if cluster != self._cluster:
+            self._cluster, self._at = cluster, {}
         if host.remembers:
             self._at[host.name] = host.world.clock.time
 
@@ -152,31 +153,34 @@ class Invariants:
         for host in self._world.alive:
             if host.counters["invariants_violated"]:
                 self.violated(f"{host.name} found itself that an invariant does not hold, and began anew")
-            if host.stopped or host.cluster is None:
+            cluster = host.cluster
+            if host.stopped or cluster is None:
                 continue
-            self._check_member(host)
+            engine = host.engine
+            applied, leads = engine.applied, engine.is_leader
+            self._check_member(host, cluster, applied, leads)
             if host.ledger.serving():
-                served.add(host.cluster)
-                self.check_serving(host)
+                served.add(cluster)
+                self._check_lease(host, cluster, applied, leads)
         if len(served) > 1:
             self.violated(f"{len(served)} clusters are served at once")
         for cluster in served:
             self._ended.update(self._clusters[: self._clusters.index(cluster)])
 
-    def _check_member(self, host: Host) -> None:
-        cluster, engine = host.cluster, host.engine
+    def _check_member(self, host: Host, cluster: int, applied: int, leads: bool) -> None:
         if cluster not in self._clusters:
             self._check_founded(cluster)
             self._clusters.append(cluster)
-        if host.leads:
-            name = self._leaders.setdefault((cluster, engine.term), host.name)
+        if leads:
+            term = host.engine.term
+            name = self._leaders.setdefault((cluster, term), host.name)
             if name != host.name:
-                self.violated(f"two leaders in term {engine.term}: {name}, {host.name}")
+                self.violated(f"two leaders in term {term}: {name}, {host.name}")
         key = host.name, host.ledger.life, cluster
-        applied = self._applied.get(key, 0)
-        if engine.applied < applied:
-            self.violated(f"{host.name}: applied index fell from {applied} to {engine.applied}")
-        self._applied[key] = engine.applied
+        before = self._applied.get(key, 0)
+        if applied < before:
+            self.violated(f"{host.name}: applied index fell from {before} to {applied}")
+        self._applied[key] = applied
 
     def _check_founded(self, cluster: int) -> None:
         """Check that no earlier cluster still has a majority of members or pledged voters (invariant 7)."""
@@ -185,19 +189,19 @@ class Invariants:
             if 2 * len(held) > len(self._world.voters):
                 self.violated(f"a cluster was founded while {held} could decide in its predecessor")
 
-    def check_serving(self, host: Host) -> None:
+    def _check_lease(self, host: Host, cluster: int | None, applied: int, leads: bool) -> None:
         """Check invariants 2, 3 and 8 for a node that serves at this instant."""
         ledger, now = host.ledger, self._world.clock.time
-        claim = self._claims.get(host.cluster or 0, 0)
-        if host.engine.applied < claim:
-            self.violated(f"{host.name} serves, has applied {host.engine.applied}, but {claim} was claimed")
+        claim = self._claims.get(cluster or 0, 0)
+        if applied < claim:
+            self.violated(f"{host.name} serves, has applied {applied}, but {claim} was claimed")
         if ledger.owner in self.buried:
             self.violated(f"{host.name} serves as a dead incarnation")
-        if host.cluster in self._ended:
+        if cluster in self._ended:
             self.violated(f"{host.name} serves in a cluster that was superseded")
         silent = now - host.knowledge.quorum_at(host)
-        if silent > (LEADER_LEASE_S if host.leads else LEASE_S):
-            role = "leader" if host.leads else "follower"
+        if silent > (LEADER_LEASE_S if leads else LEASE_S):
+            role = "leader" if leads else "follower"
             self.violated(f"{host.name} serves as a {role} {silent:.3f} s after a majority was last heard of")
 
     def check_host(self, host: Host) -> None:
@@ -205,7 +209,7 @@ class Invariants:
         if not host.ledger.serving():
             return
         self.look()
-        self.check_serving(host)
+        self._check_lease(host, host.cluster, host.engine.applied, host.leads)
         for row in self._all_rows():
             self._check_row(host, row)
 

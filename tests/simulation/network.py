@@ -123,10 +123,9 @@ class Network:
             return False
         if not connection.open or (self.filter and not self.filter(sender.name, receiver, data)):
             return True
-        held = connection.held.setdefault(receiver, deque())
         message = data, sender.knows()
-        if held or (sender.name, receiver) in self.cuts:
-            held.append(message)
+        if connection.held.get(receiver) or (sender.name, receiver) in self.cuts:
+            connection.held.setdefault(receiver, deque()).append(message)
         else:
             self._pass(connection, receiver, message)
         return True
@@ -143,10 +142,11 @@ class Network:
                     self._pass(connection, receiver, held.popleft())
 
     def _pass(self, connection: Connection, receiver: str, message: Message) -> None:
-        sender = connection.other(receiver).name
-        arrival = max(self.clock.time + self._delay(sender, receiver), connection.ready[receiver])
+        sender, host = connection.ends
+        if sender.name == receiver:
+            sender, host = host, sender
+        arrival = max(self.clock.time + self._delay(sender.name, receiver), connection.ready[receiver])
         connection.ready[receiver] = arrival
-        host = connection.other(sender)
         self._in_flight += 1
         self.clock.call_later(arrival - self.clock.time, self._land, host, (connection, host, message))
 
@@ -197,7 +197,7 @@ class Network:
             if known and not known.open and host.name in known.up and self._is_missed(known, host):
                 host.run(self._down, (known, host))
         connection = self.connections.get(frozenset((one.name, two.name)))
-        if connection and {id(one), id(two)} != {id(host) for host in connection.ends}:
+        if connection and not (one in connection.ends and two in connection.ends):
             del self.connections[frozenset((one.name, two.name))]  # a new process takes the place of the former one
             connection.open, connection = False, None
         if connection is None:

@@ -39,16 +39,14 @@ class HostClock:
 
     def __init__(self, host: Host, machine: SkewedClock) -> None:
         self._host, self._machine = host, machine
-
-    def now(self) -> float:
-        return self._machine.now()
+        self.now = machine.now
 
     def wall_ms(self) -> int:
         return self._machine.wall_ms()
 
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> Timer:
-        timer = self._machine.call_later(delay_s, lambda: None)
-        timer.call, timer.args = self._host.run, (call, args, timer)
+        timer = self._machine.call_later(delay_s, self._host.run)
+        timer.args = (call, args, timer)
         return timer
 
 
@@ -254,11 +252,12 @@ class Host:
 
     @property
     def member(self) -> Any:
-        return self.ledger._member
+        return self.ledger._cluster_identity.member
 
     @property
     def engine(self) -> Any:
-        return self.member.engine if self.member else None
+        member = self.ledger._cluster_identity.member
+        return member.engine if member else None
 
     @property
     def cluster(self) -> int | None:
@@ -266,12 +265,14 @@ class Host:
 
     @property
     def leads(self) -> bool:
-        return self.alive and self.engine is not None and self.engine.is_leader
+        member = self.ledger._cluster_identity.member
+        return self.alive and member is not None and member.engine.is_leader
 
     @property
     def remembers(self) -> bool:
         """True if this node counts towards a quorum of its cluster."""
-        return self.alive and self.member is not None and self.name in self.world.voters and not self.engine.recovering
+        member = self.ledger._cluster_identity.member
+        return self.alive and member is not None and self.name in self.world.voters and not member.engine.recovering
 
     def is_bound_to(self, cluster: int) -> bool:
         """Return True if this node counts towards a quorum of the cluster, or is pledged to it."""

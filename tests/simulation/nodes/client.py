@@ -72,6 +72,7 @@ class Client:
         self._join: h.Operation | None = None
         self._request = 0
         self._pending: dict[tuple[int, int], h.Operation] = {}  # (code, request) -> operation
+        self._answered_calls: dict[tuple[int, int], h.Operation] = {}  # kept to detect a second answer
         self._numbers: dict[str, int] = {}
         network.boot(name)
 
@@ -112,6 +113,7 @@ class Client:
         self._protocol = None
         self._join = None
         self._pending.clear()
+        self._answered_calls.clear()
         self.subscriptions.clear()
         self.registrations.clear()
         self.unanswered.clear()
@@ -138,6 +140,7 @@ class Client:
         self.registrations.clear()
         self.unanswered.clear()
         self._pending.clear()
+        self._answered_calls.clear()
         return ending
 
     def drop(self) -> None:
@@ -309,17 +312,16 @@ class Client:
     def _ended(
         self, code: int, request: int, outcome: str, *, message: list[Any] = (), error: str = "", args: list[Any] = ()
     ) -> None:
-        operation = self._pending.get((code, request))
+        operation = self._pending.pop((code, request), None) or self._answered_calls.get((code, request))
         assert operation is not None, f"an answer to request {request} of kind {code}, which was not made"
         if code == 48:
+            self._answered_calls[code, request] = operation
             operation.answers += 1
             if operation.answers > 1:
                 return
             given = args or (message[3] if len(message) > 3 else [])
             if len(given) == 3 and given[:2] == [self.session, operation.number]:
                 operation.callee = given[2]
-        else:
-            del self._pending[code, request]
         if outcome == h.OK and code in (16, 32, 64):
             operation.id = message[2]
         self._return(operation, outcome, error)
@@ -378,8 +380,7 @@ class Client:
 
     def asked(self, op: str, uri: str, match: str = "exact") -> bool:
         """Return True if such an operation is waiting for its answer."""
-        waiting = (each for each in self._pending.values() if each.returned is None)
-        return any((each.op, each.uri, each.match) == (op, self._full(uri), match) for each in waiting)
+        return any((each.op, each.uri, each.match) == (op, self._full(uri), match) for each in self._pending.values())
 
     def later(self, delay_s: float, call: Callable[[], None]) -> None:
         """Run `call` in this client's process after a delay."""
@@ -387,7 +388,7 @@ class Client:
 
     def busy(self) -> int:
         """Return the number of operations that are waiting for an answer."""
-        return sum(1 for operation in self._pending.values() if operation.returned is None)
+        return len(self._pending)
 
 
 class _Opener(ClientFactory):

@@ -26,6 +26,7 @@ _MIX: tuple[tuple[str, float], ...] = (
     ("bequeath", 0.02),
     ("kill", 0.003),
 )
+_KINDS, _WEIGHTS = zip(*_MIX, strict=True)
 
 
 class Load:
@@ -78,8 +79,7 @@ class Load:
         if not ready or not self._active:
             return
         client = self._chance.choice(ready)
-        kinds, weights = zip(*_MIX, strict=True)
-        act: Callable[[Client], None] = getattr(self, f"_{self._chance.choices(kinds, weights)[0]}")
+        act: Callable[[Client], None] = getattr(self, f"_{self._chance.choices(_KINDS, _WEIGHTS)[0]}")
         client.process.enter(self._if_open, client, act)
 
     def _if_open(self, client: Client, act: Callable[[Client], None]) -> None:

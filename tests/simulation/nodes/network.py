@@ -144,7 +144,9 @@ class Network:
 
     def segment(self, socket: Socket, kind: str, data: Any = None) -> None:
         """Send a segment to the socket's peer."""
-        path = self.path(socket.here, socket.there)
+        path = socket.path
+        if path is None:
+            path = socket.path = self.path(socket.here, socket.there)
         if path.cuts:
             path.held.append((socket, kind, data))
         else:
@@ -157,9 +159,11 @@ class Network:
 
     def _schedule(self, path: Path, socket: Socket, kind: str, data: Any, extra_s: float) -> None:
         now = self.timeline.time
-        arrival = max(now + extra_s + self.chance.uniform(*path.delay_s), socket.last_arrival)
-        socket.last_arrival = arrival
-        self.timeline.after(arrival - now, self._arrive, socket, kind, data)
+        least, most = path.delay_s
+        arrival = now + extra_s + (least + (most - least) * self.chance.random())  # `uniform`, without the call
+        if arrival > socket.last_arrival:  # noqa: PLR1730 - `max` is slow, and this runs for every segment
+            socket.last_arrival = arrival
+        self.timeline.after(socket.last_arrival - now, self._arrive, socket, kind, data)
 
     def _arrive(self, socket: Socket, kind: str, data: Any) -> None:
         peer = socket.peer

@@ -31,16 +31,12 @@ class DelayedCall:
     def __init__(self, reactor: SimReactor, time: float, call: Callable[..., Any], args: tuple[Any, ...]) -> None:
         self._reactor, self._call, self._args = reactor, call, args
         self.called = self.cancelled = False
-        self._schedule(time)
-
-    def _schedule(self, time: float) -> None:
-        self._time = time
-        self._due = self._reactor.at(time, self._fire)
+        self._time, self._due = time, reactor.at(time, self._fire)
 
     def _fire(self) -> None:
         if not self.cancelled and not self.called:
             self.called = True
-            del self._reactor.timers[self]
+            del self._reactor.timers[self], self._due  # `_due` refers to this object, which would leave cyclic garbage
             self._call(*self._args)
 
     def getTime(self) -> float:  # noqa: N802 - Twisted's name
@@ -55,7 +51,7 @@ class DelayedCall:
         if self.called:
             raise AlreadyCalled
         self.cancelled = True
-        self._due[2] = None
+        self._due[2] = self._due[3] = None
         del self._reactor.timers[self]
 
     def reset(self, seconds: float) -> None:
@@ -68,7 +64,7 @@ class DelayedCall:
         if not self.active():
             raise AlreadyCalled if self.called else AlreadyCancelled
         self._due[2] = None
-        self._schedule(time)
+        self._time, self._due = time, self._reactor.at(time, self._fire)
 
 
 @implementer(IReactorTime, IReactorTCP, IReactorPluggableNameResolver)
@@ -78,19 +74,10 @@ class SimReactor:
     def __init__(self, network: Network, process: Process, rate: float = 1.0, origin: float = 0.0) -> None:
         self.network, self.process = network, process
         self.timers: dict[DelayedCall, None] = {}
-        self.dirty: list[Socket] = []
+        self.dirty: list[Socket] = process.dirty
         self.nameResolver = _Names(network)
         self._timeline = network.timeline
         self._rate, self._began, self._origin = rate, network.timeline.time, origin
-        process.turned.append(self._flush)
-
-    def _flush(self) -> None:
-        dirty = self.dirty
-        while dirty:
-            sockets = dirty[:]
-            dirty.clear()
-            for socket in sockets:
-                socket.flush()
 
     # ---- IReactorTime
 
@@ -115,10 +102,7 @@ class SimReactor:
     def at(self, time: float, call: Callable[[], None]) -> list[Any]:
         """Run `call` in the process when the process's clock shows `time`."""
         real = self._began + (time - self._origin) / self._rate
-        return self._timeline.after(real - self._timeline.time, self._enter_timer, call)
-
-    def _enter_timer(self, call: Callable[[], None]) -> None:
-        self.process.enter(call, timer=True)
+        return self._timeline.after(real - self._timeline.time, self.process.enter_timer, call)
 
     def getDelayedCalls(self) -> Sequence[DelayedCall]:  # noqa: N802 - Twisted's name
         return list(self.timers)

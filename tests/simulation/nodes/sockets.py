@@ -21,7 +21,7 @@ from twisted.internet.protocol import Protocol
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from tests.simulation.nodes.network import Network
+from tests.simulation.nodes.network import Network, Path
 from tests.simulation.nodes.timeline import Process
 
 BUFFER_BYTES = 64 * 1024  # Twisted's write buffer threshold, and its largest read
@@ -37,6 +37,8 @@ class Socket:
         self.network, self.process = network, process
         self.here, self.port = here
         self.peer: Socket = self  # set by `pair`
+        self.there = self.here  # the peer's machine
+        self.path: Path | None = None  # towards the peer; the network sets it with the first segment
         self.open = True  # in the kernel
         self.closed: Callable[[], None] = _nothing  # called when the kernel closes the socket
         self.last_arrival = 0.0  # arrival time of the last segment that this end sent
@@ -60,10 +62,7 @@ class Socket:
 
     def pair(self, peer: Socket) -> None:
         self.peer, peer.peer = peer, self
-
-    @property
-    def there(self) -> str:
-        return self.peer.here
+        self.there, peer.there = peer.here, self.here
 
     # ---- the kernel
 
@@ -181,7 +180,7 @@ class Socket:
     def _deliver(self) -> None:
         data = b"".join(self._in) if len(self._in) > 1 else self._in[0]
         self._in.clear()
-        take = min(len(data), BUFFER_BYTES)
+        take = len(data) if len(data) < BUFFER_BYTES else BUFFER_BYTES
         if self.network.chance.random() < self.network.split:
             take = self.network.chance.randint(1, take)
         if take < len(data):

@@ -44,7 +44,8 @@ class Timeline:
             at, _, call, args = pop(heap)
             if call is None:
                 continue
-            self.time = max(self.time, at)
+            if at > self.time:  # noqa: PLR1730 - `max` is slow, and this runs for every step
+                self.time = at
             self.steps += 1
             call(*args)
             if until is not None and until():
@@ -56,7 +57,7 @@ class Timeline:
 class Process:
     """A process that handles one event at a time, unless it is paused, busy or dead.
 
-    `failed` gets any exception that an event raises. The functions in `turned` run after each event.
+    `failed` gets any exception that an event raises. The sockets in `dirty` are flushed after each event.
     """
 
     def __init__(self, timeline: Timeline, chance: random.Random, name: str) -> None:
@@ -64,7 +65,7 @@ class Process:
         self.alive, self.stopped = True, False
         self.cost_s = 0.0  # processing time per event
         self.failed: Callable[[Exception], None] = _raise
-        self.turned: list[Callable[[], None]] = []
+        self.dirty: list[Any] = []
         self._chance = chance
         self._busy_until = 0.0
         self._waiting: deque[tuple[bool, Callable[..., Any], tuple[Any, ...]]] = deque()
@@ -81,6 +82,14 @@ class Process:
             self._drain_later()
         else:
             self._turn(call, args)
+
+    def enter_timer(self, call: Callable[[], None]) -> None:
+        """Run a timer's `call` as `enter` does, with a shortcut for an idle process."""
+        timeline = self.timeline
+        if self.stopped or self._waiting or timeline.time < self._busy_until or timeline.current is self:
+            self.enter(call, timer=True)
+        elif self.alive:
+            self._turn(call, ())
 
     def stop(self) -> None:
         """Pause the process, as SIGSTOP does. Its machine keeps running."""
@@ -110,8 +119,9 @@ class Process:
             call(*args)
         except Exception as exception:
             self.failed(exception)
-        for turned in self.turned:
-            turned()
+        dirty = self.dirty
+        while dirty:
+            dirty.pop(0).flush()
         self.timeline.current = None
         if self.cost_s:
             self._busy_until = self.timeline.time + self.cost_s * self._chance.uniform(0.5, 1.5)

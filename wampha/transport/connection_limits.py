@@ -51,13 +51,11 @@ class ConnectionLimit:
         trusted `proxy` is exempt from the limit per address. `full` forces a rejection.
         """
         address = address_of(peer)
-        refusal = FULL if full else self._refusal(address, proxy, more=1)
+        self._count(address, 1)  # before the check, so that two workers cannot both take the last place
+        refusal = FULL if full else self._refusal(address, proxy)
         if refusal is None:
-            self._count(address, 1)
-            refusal = self._refusal(address, proxy, more=0)  # another worker may have taken the last place meanwhile
-            if refusal is None:
-                return None
-            self._count(address, -1)
+            return None
+        self._count(address, -1)
         self._rejected += 1
         return refusal if self._rejected <= _TURNED_AWAY_MAX else ""
 
@@ -79,11 +77,9 @@ class ConnectionLimit:
         If the client's address has reached its connection limit, change nothing and return an error message.
         """
         address = address_of(client)
-        refusal = self._address_refusal(address, more=1)
-        if refusal is None:
-            self._count_at(address, 1)
-            refusal = self._address_refusal(address, more=0)  # as in `enter`
-            self._count_at(address if refusal else address_of(proxy), -1)
+        self._count_at(address, 1)  # before the check, as in `enter`
+        refusal = self._address_refusal(address)
+        self._count_at(address if refusal else address_of(proxy), -1)
         return refusal
 
     def _count(self, address: str, change: int) -> None:
@@ -103,23 +99,23 @@ class ConnectionLimit:
     def is_full(self) -> bool:
         return self._connected + self.shared.elsewhere(_ALL) >= self._limits.connections_max
 
-    def _refusal(self, address: str, proxy: bool, *, more: int) -> str | None:
-        """Return an error message for the client if `more` further connections would exceed a limit, or else None."""
+    def _refusal(self, address: str, proxy: bool) -> str | None:
+        """Return an error message for the client if the counted connections exceed a limit, or else None."""
         limit, connected = self._limits.connections_max, self._connected + self.shared.elsewhere(_ALL)
-        if connected + more > limit:
+        if connected > limit:
             self._counters.add("connections_refused_max")
-            self._warn_full(connected + more - 1)
+            self._warn_full(connected - 1)
             return FULL
-        if self._warned and connected < limit * _RECOVERED:
+        if self._warned and connected - 1 < limit * _RECOVERED:
             self._warned = False
             self._log.info("accepting new clients again")
-        return None if proxy else self._address_refusal(address, more=more)
+        return None if proxy else self._address_refusal(address)
 
-    def _address_refusal(self, address: str, *, more: int) -> str | None:
+    def _address_refusal(self, address: str) -> str | None:
         limit = self._limits.address_connections_max
         if not limit or not address:
             return None
-        if self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) + more > limit:
+        if self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) > limit:
             self._counters.add("connections_refused_address")
             self._audit.record("connection_refused", {"address": address, "limit": "address_connections_max"})
             return CROWDED

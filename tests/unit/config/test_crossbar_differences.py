@@ -113,9 +113,7 @@ def test_a_port_with_an_empty_client_ca_list_is_not_opened() -> None:
     tls = {"certificate": "server.crt", "key": "server.key", "ca_certificates": []}
     with pytest.raises(ConfigError) as caught:
         converted(endpoint={**TCP, "tls": tls})
-    assert any(
-        problem.startswith(f"{AT}.endpoint.tls: should name a file in client_ca") for problem in caught.value.problems
-    )
+    assert any(problem.startswith(f"{AT}.endpoint.tls: has an empty client_ca") for problem in caught.value.problems)
 
 
 def test_a_disabled_meta_api_is_denied_to_all_roles() -> None:

@@ -41,7 +41,7 @@ class SessionsHolding(SessionsOf, frozen=True, tag="SessionsHolding"):
 
 
 class Listed(msgspec.Struct, frozen=True, array_like=True):
-    """One WAMP session in the session list of the dashboard and the command line.
+    """Describes a WAMP session for the session list of the dashboard and the command line.
 
     If the session's node did not answer, the data comes from the replicated table, and the optional fields are None.
     """

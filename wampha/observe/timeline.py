@@ -25,7 +25,7 @@ class Sample(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class NodeRecord(msgspec.Struct):
-    """One node's chart values, and when it was last seen, declared dead and removed from the dashboard.
+    """Holds a node's chart values, and when it was last seen, declared dead and removed from the dashboard.
 
     Each time is a Unix time in milliseconds, or 0 for never.
     """
@@ -62,7 +62,7 @@ class PastProblem(msgspec.Struct):
 
 
 class Timeline(msgspec.Struct):
-    """One node's record of the cluster's last 24 hours: chart values, dead nodes and problems.
+    """Holds what this node recorded in the last 24 hours: the cluster's chart values, dead nodes and problems.
 
     Nodes exchange and store it, so new fields need defaults.
     """

@@ -155,13 +155,15 @@ class HistoryApi:
         return route
 
     def _events(self, route: Route) -> list[StoredEvent]:
-        """Return the events in the realm's event histories that match the subscription, each once and in log order."""
+        """Return the events in the configured histories that match the subscription, each once and in log order."""
         archive = self._ledger.tables.kept.of(self._realm)
         if archive is None:
             return []
         matches = matcher(route.match, route.topic)
         found: list[list[StoredEvent]] = []
         for (match, topic), history in archive.histories.items():
+            if not self._retention.is_configured(match, topic):
+                continue
             if (match, topic) == (route.match, route.topic):
                 found.append(list(history.events))
             elif match != EXACT or matches(topic):

@@ -129,6 +129,10 @@ class Retention:
         self._audit.record("event_too_large_to_keep", fields)
         self._counters.problems.report("event_too_large", _TOO_LARGE, for_s=_PROBLEM_S)
 
+    def is_configured(self, match: str, pattern: str) -> bool:
+        """Return True if the configuration has an event history with exactly this pattern."""
+        return self._histories.get(match, pattern) is not None
+
     def has_history_of(self, match: str, pattern: str) -> bool:
         """Return True if some topic could match both this pattern and a configured event history."""
         return any(overlap(ring.match, ring.topic, match, pattern) for ring in self._histories)

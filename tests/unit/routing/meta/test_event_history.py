@@ -13,8 +13,9 @@ from wampha.limits import Limits
 from wampha.messages.model import Error, Published, Result
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
-from wampha.routing.access.permissions import ACTIONS, Permission
+from wampha.routing.access.permissions import ACTIONS, Permission, Permissions
 from wampha.routing.meta import events
+from wampha.routing.realm_rules import RealmRules
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Down, Ring
 from wampha.state.event_table import StoredEvent
@@ -115,6 +116,17 @@ def test_events_of_several_histories_come_once_and_in_order() -> None:
         place.publish(number, topic="com.audit" if number % 2 else "com.log.auth")
     assert place.events(place.subscribed("com.", match="prefix")) == list(range(6))
     assert place.events(place.subscribed("com.log.auth")) == [0, 2, 4]
+
+
+def test_a_removed_history_is_hidden_until_it_is_configured_again() -> None:
+    last, audit = Ring("exact", "com.log.auth", 1, 10**6), Ring("exact", "com.audit", 9, 10**6)
+    place = Place("b", LOG, last, audit)
+    place.publish(1, 2)
+    place.publish(3, topic="com.audit")
+    exact, prefix = place.subscribed(), place.subscribed("com.", match="prefix")
+    for rings, of_exact, of_prefix in [((last,), [2], [2]), ((LOG, audit), [1, 2], [1, 2, 3])]:
+        place.home.router.reconfigure([RealmRules("realm1", {"user": Permissions((ALL,))}, histories=rings)])
+        assert (place.events(exact), place.events(prefix)) == (of_exact, of_prefix)
 
 
 def test_payloads_of_every_family_and_empty_ones_are_returned(place: Place) -> None:

@@ -209,8 +209,11 @@ class Streams:
     def delivery_check(self) -> Callable[[], bool]:
         """Return a function that returns True once none of the messages sent so far awaits an acknowledgement.
 
-        Messages that were discarded, or whose receiver is dead, no longer count.
+        Messages that were discarded, or whose receiver is dead, no longer count. Oversized events are reported as lost
+        at once, because the messages queued behind them get their numbers only then.
         """
+        for stream in tuple(self._streams.values()):
+            self._report_oversize(stream)
         marks = [(entry, entry.stream.sent) for entry in self._entries.values()]
 
         def settled() -> bool:

@@ -6,6 +6,7 @@ import gc
 import weakref
 
 import pytest
+from twisted.internet import task
 
 from tests.unit.cluster.harness import VOTERS, Network, Peer, Puppet, Wire, data_puppet, forward, member, settle
 from wampha.cluster.frames import (
@@ -1001,6 +1002,17 @@ def test_confirm_waits_for_the_peers_acknowledgement(network, clock):
         settle(clock, 0.05)
         one.links.forward(two.owner, forward(3))
     assert confirmed
+
+
+def test_confirm_waits_for_the_messages_behind_oversized_events(network: Network, clock: task.Clock) -> None:
+    one, two = _pair(network, limits=Limits(link_frame_bytes_max=MIB))
+    for number in range(4):
+        one.links.forward(two.owner, forward(number, bytes(10 if number % 2 else 2 * MIB)))
+    received: list[int] = []
+    one.links.confirm(lambda: received.append(len(two.of_kind("data"))))
+    settle(clock, 1)
+    assert received == [2]
+    assert one.counters["link_frames_lost"] == 2
 
 
 def test_confirm_waits_for_a_reconnect(network, clock):

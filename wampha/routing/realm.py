@@ -93,6 +93,7 @@ class Realm:
         self.rules = rules
         self.open = True  # a closed realm is dropped once its sessions have ended
         self.sessions: Final[dict[Session, None]] = {}  # local sessions, including those migrating here
+        self.resuming = 0  # pending migrations and recoveries; their sessions may not be in `sessions` yet
         self.event_store_writer: Final = services.event_store_writer
         self._audit: Final = ports.audit
         self._on_empty: Final = on_empty
@@ -234,8 +235,8 @@ class Realm:
 
     @property
     def idle(self) -> bool:
-        """True if the realm has no local session or subscription, and no event to store or topic to unsubscribe."""
-        return not self.sessions and self.subscriptions.idle and self.broker.idle
+        """True if the realm has no local or resuming session, subscription, event to store or topic to unsubscribe."""
+        return not self.sessions and not self.resuming and self.subscriptions.idle and self.broker.idle
 
     def release(self) -> None:
         """Break the reference cycles of an idle realm that was dropped, so that its memory is freed at once."""

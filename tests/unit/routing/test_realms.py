@@ -189,6 +189,29 @@ def test_a_session_resumes_on_a_node_that_did_not_know_its_realm() -> None:
     assert there(nodes["b"]) == {"tenants.x"}
 
 
+@pytest.mark.parametrize("node_dies", [False, True], ids=["migration", "recovery"])
+@pytest.mark.parametrize("succeeds", [True, False], ids=["resumed", "refused"])
+def test_a_realm_stays_while_a_session_resumes_in_it(node_dies: bool, succeeds: bool) -> None:
+    nodes = cluster()
+    one = nodes["a"].join(realm="tenants.x", resumable=True)
+    nodes["b"].join(realm="tenants.x").client_leaves()
+    nodes.report_sessions()
+    pass_s(nodes["b"], LINGER_S - 1)
+    token = one.opening[0].details["resume_token"]
+    one.client_handler.lost()
+    if node_dies:
+        nodes.die("a")
+    back = Peer(nodes["b"], realm="tenants.x", resume_session=one.session, resume_token=token)
+    pass_s(nodes["b"], 1 if succeeds else LINGER_S)  # the other nodes do not answer meanwhile
+    for _ in range(20):
+        nodes.report_sessions(0.2)
+    assert isinstance(back.take()[0], Welcome if succeeds else Reconnect)
+    assert there(nodes["b"]) == ({"tenants.x"} if succeeds else set())
+    back.client_leaves()
+    pass_s(nodes["b"], 2 * LINGER_S)
+    assert there(nodes["b"]) == set()
+
+
 def asks(node: Node, realm: str, told: list[ProcedureResult]) -> None:
     """Make this node call the authenticator for a login."""
     question = AuthCall(CallProcedure(realm, "com.authenticate", ()), told.append, may_wait=False)

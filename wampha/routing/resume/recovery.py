@@ -112,6 +112,7 @@ class Recoveries:
         transport = transport_of(connection.client.describe())
         names = (lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
         revive = Revive(lost.id, lost.realm, *names, transport, lost.digest)
+        realm.resuming += 1
         self._session_updates.report_now(revive, partial(self._decided, recovery))
 
     def _admit(self, recovery: Recovery) -> tuple[Grant, ListenerAuth | None, Rights]:
@@ -149,6 +150,7 @@ class Recoveries:
 
     def _decided(self, recovery: Recovery, met: tuple[int, ...] | None) -> None:
         lost, connection, realm = recovery.lost, recovery.connection, recovery.realm
+        realm.resuming -= 1
         if met is None:
             self._decline(lost)
             connection.refused(

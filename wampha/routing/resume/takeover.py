@@ -109,10 +109,11 @@ class Takeovers:
             raise SessionUnavailable(Unavailable.uri, _TRY_AGAIN)
         takeover = Takeover(connection, hello, realm, owner, moved_to)
         self._takeovers[hello.resume_session] = takeover
+        realm.resuming += 1
         try:
             self._look_for(takeover)
         except Unavailable as error:
-            del self._takeovers[hello.resume_session]
+            self._forget(takeover)
             raise SessionUnavailable(error.uri, error.message) from None
 
     def clear(self) -> None:
@@ -306,5 +307,6 @@ class Takeovers:
 
     def _forget(self, takeover: Takeover) -> None:
         del self._takeovers[takeover.hello.resume_session]
+        takeover.realm.resuming -= 1
         if takeover.timer is not None:
             takeover.timer.cancel()

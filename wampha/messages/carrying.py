@@ -6,6 +6,7 @@ If no receiver could decode a payload, only its request fails: the sender gets a
 from __future__ import annotations
 
 import json
+import re
 from typing import Any, Final
 
 import cbor2
@@ -14,7 +15,7 @@ import msgspec
 
 from wampha.errors import InvalidArgument
 from wampha.messages import validation
-from wampha.messages.cbor_items import BREAK, INDEFINITE_LIST, skip
+from wampha.messages.cbor_items import BREAK, INDEFINITE_LIST, SELF_DESCRIBED, skip
 from wampha.messages.loading import load_msgpack, load_untrusted, reason_of, replace_lone_surrogates
 from wampha.messages.options import SEALED
 from wampha.messages.parts import Parts
@@ -41,6 +42,8 @@ def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) ->
     follow them.
     """
     validation.check_count(parts.code, parts.elements or 0)
+    if family is CBOR and SELF_DESCRIBED in parts.payload:
+        parts = parts._replace(payload=_without_self_described(parts.payload))
     try:
         values = _values(family, parts, depth_max + 1)  # one more level for the enclosing list
     except RecursionError:
@@ -57,6 +60,18 @@ def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) ->
     if not (sealed and len(values) == 1 and type(values[0]) in SEALED):
         validation.check_payload(parts.code, values)
     return _normalized(family, parts.payload, values)
+
+
+def _without_self_described(data: bytes) -> bytes:
+    """Remove the tag "self-described CBOR" from Arguments and ArgumentsKw, but not from the values in them.
+
+    cbor2 decodes a list with this tag as a tuple. An Autobahn receiver would reject that and end its session.
+    """
+    try:
+        end = skip(data, 0, len(data))
+    except (LookupError, RecursionError):  # the decoder reports the error
+        return data
+    return _LEADING_TAGS.sub(b"", data[:end]) + _LEADING_TAGS.sub(b"", data[end:])
 
 
 def _values(family: Family, parts: Parts, depth_max: int) -> list[Any]:
@@ -119,4 +134,5 @@ def _without_absent(family: Family, data: bytes, absent: list[bool]) -> bytes:
     return data
 
 
+_LEADING_TAGS: Final = re.compile(rb"\A(?:%b)+(?!\Z)" % SELF_DESCRIBED)  # a tag without content stays malformed
 _check_json: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode  # checks only the syntax

@@ -10,6 +10,7 @@ _INDEFINITE: Final = 31
 BREAK: Final = 0xFF  # ends an item of indefinite length
 INDEFINITE_LIST: Final = 0x9F  # starts a list of indefinite length
 WIDTHS: Final = {24: 1, 25: 2, 26: 4, 27: 8}  # low five bits of a head -> bytes of its argument
+SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"  # tag 55799, an optional prefix without meaning (RFC 8949, 3.4.6)
 
 PAIRS: Final = 65535  # a tag that is registered as invalid; `with_pairs` marks maps with it
 _PAIRS_HEAD: Final = b"\xd9\xff\xff"

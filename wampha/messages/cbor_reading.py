@@ -13,7 +13,7 @@ import cbor2
 
 from wampha.messages import model
 from wampha.messages.cbor_items import ONE_BYTE_FOLLOWS, TEXT, UNSIGNED, WIDTHS, argument, skip
-from wampha.messages.loading import CBOR_RULES, load_item
+from wampha.messages.loading import FAST_CBOR_RULES, load_item
 from wampha.messages.options import EMPTY_LIST, SEALED, OptionsReader, is_transparent
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.reading import INVOCATION, ElementLimitExceeded, Unreadable
@@ -21,7 +21,6 @@ from wampha.messages.validation import ID_MAX, exceeds, is_absent, is_map
 from wampha.messages.values import CBOR
 
 _EMPTY_MAP: Final = 0xA0
-_SELF_DESCRIBED: Final = b"\xd9\xf7"  # the number of a tag that the decoder ignores, so null can have several bytes
 _ERROR: Final = 8
 
 # A double with only one encoding, which cannot overlap itself. If a payload does not contain these bytes, finding the
@@ -137,7 +136,7 @@ class CborReader:
             elif type(decoded[0]) not in SEALED or count > 1 or not is_transparent(options):
                 raise Unreadable
         if count > 1 and not is_map(decoded[1]):
-            if not is_absent(decoded[1]) or elements.endswith(_SELF_DESCRIBED, 0, -1):
+            if not is_absent(decoded[1]):
                 raise Unreadable
             return Payload(CBOR, 1, elements[:-1])
         return Payload(CBOR, count, elements)
@@ -147,10 +146,10 @@ class CborReader:
             raise Unreadable
         depth_max = self._depth_max + 1
         if _SENTINEL in elements:
-            whole: list[Any] = load_item(bytes((0x80 + count,)) + elements, depth_max)
+            whole: list[Any] = load_item(bytes((0x80 + count,)) + elements, depth_max, FAST_CBOR_RULES)
             return whole
         framed = bytes((0x81 + count,)) + elements + _SENTINEL
-        decoded: list[Any] = cbor2.loads(framed, **CBOR_RULES, max_depth=depth_max)
+        decoded: list[Any] = cbor2.loads(framed, **FAST_CBOR_RULES, max_depth=depth_max)
         if type(decoded[-1]) is not float or decoded[-1] != _SENTINEL_VALUE:
             raise Unreadable
         return decoded

@@ -246,6 +246,8 @@ _TAGS: Final = {
 
 # `strict_hashable_types` allows only string and binary keys in maps.
 CBOR_RULES: Final[dict[str, Any]] = {"semantic_decoders": _TAGS, "strict_hashable_types": True}
+# The fast reader leaves the tag "self-described CBOR" to the fallback reader, because the decoded value would hide it.
+FAST_CBOR_RULES: Final[dict[str, Any]] = {**CBOR_RULES, "semantic_decoders": {**_TAGS, 55799: _refuse_tag}}
 _PAIRS_RULES: Final[dict[str, Any]] = {"semantic_decoders": {**_TAGS, PAIRS: _decode_pairs}}
 
 # (package, a call that must fail, text in its error)

@@ -10,6 +10,7 @@ from wampha.errors import InvalidArgument, PayloadSizeExceeded, ProtocolViolatio
 from wampha.limits import KIB, Limits
 from wampha.messages import openings, validation
 from wampha.messages.carrying import MalformedPayload, PayloadTooDeep, payload_of
+from wampha.messages.cbor_items import SELF_DESCRIBED
 from wampha.messages.cbor_reading import CborReader
 from wampha.messages.loading import load_untrusted, portable, reason_of
 from wampha.messages.model import Uncarried
@@ -21,7 +22,6 @@ from wampha.messages.values import CBOR, JSON, Family, Untranscodable, dump
 from wampha.metrics import Counters
 
 FORMAT_NAMES: Final = {Family.JSON: "JSON", Family.MSGPACK: "MessagePack", Family.CBOR: "CBOR"}
-_SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"  # an optional prefix without meaning (RFC 8949, 3.4.6)
 # Session messages up to this size are always accepted. A client can hold that much memory without logging in.
 OPENING_BYTES: Final = 16 * KIB
 
@@ -71,7 +71,7 @@ class FallbackReader:
         Raise ProtocolViolation if the header is unreadable too.
         """
         if self._family is CBOR:
-            data = data.removeprefix(_SELF_DESCRIBED)
+            data = data.removeprefix(SELF_DESCRIBED)
         parts = self._split(data)
         header = validation.bare_header(self._decode(data if parts is None else parts.header))
         message = self._reread(header, wrong)
@@ -83,8 +83,8 @@ class FallbackReader:
 
         Raise ProtocolViolation for any other invalid message.
         """
-        if self._family is CBOR and data.startswith(_SELF_DESCRIBED):
-            data = data.removeprefix(_SELF_DESCRIBED)
+        if self._family is CBOR and data.startswith(SELF_DESCRIBED):
+            data = data.removeprefix(SELF_DESCRIBED)
             try:
                 return self._fast.read(data)
             except ProtocolViolation:

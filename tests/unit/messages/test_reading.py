@@ -274,6 +274,27 @@ def test_unusual_cbor_of_a_message_is_read(wire: Wire, data: str) -> None:
     assert wire[Family.CBOR].parse(bytes.fromhex(data)) == Publish(7, {}, "a", Payload(Family.CBOR, 1, b"\x81\x01"))
 
 
+@pytest.mark.parametrize(
+    ("elements", "sent", "forwarded"),
+    [
+        (1, "d9d9f7 8101", "8101"),
+        (1, "d9d9f7 d9d9f7 9f01ff", "9f01ff"),
+        (1, "d9d9f7 81 d9d9f7 8101", "81 d9d9f7 8101"),  # a tag among the values belongs to the application
+        (2, "8101 d9d9f7 a1616101", "8101 a1616101"),
+        (2, "d9d9f7 80 d9d9f7 a16161 a10102", "80 a16161 a10102"),
+    ],
+)
+def test_self_described_cbor_arguments_lose_their_tag(wire: Wire, elements: int, sent: str, forwarded: str) -> None:
+    message = wire[Family.CBOR].parse(bytes.fromhex(f"{0x84 + elements:x} 10 07 a0 6161 {sent}"))
+    assert message == Publish(7, {}, "a", Payload(Family.CBOR, elements, bytes.fromhex(forwarded)))
+
+
+@pytest.mark.parametrize("payload", ["d9d9f7", "d9d9f7 8201", "8101 d9d9f7"])
+def test_a_self_described_cbor_tag_without_its_content_is_malformed(wire: Wire, payload: str) -> None:
+    with pytest.raises(ProtocolViolation):
+        wire[Family.CBOR].parse(bytes.fromhex(f"85 10 07 a0 6161 {payload}"))
+
+
 def test_cbor_payload_is_verbatim_even_when_unusual(wire: Wire) -> None:
     args = bytes.fromhex("9f 1801 7f6161ff c11a514b67b0 f7 a1410102 ff")
     assert wire[Family.CBOR].parse(bytes.fromhex("85 10 07 a0 61 61") + args).payload.data == args

@@ -48,6 +48,7 @@ class Component(ChildOwner):
         self._singletons: Final = group.singletons
         self._child = self._make_child()
         self._may_run = False  # it may run on this node
+        self._ending = False  # `end` was called, so it never starts again
         self._wants_name = False  # this node has requested, or holds, the component's cluster-wide lock
         self._retry_timer: Cancellable | None = None  # requests the lock again after this node gave it up
         self._old_children: list[ChildProcess] = []  # these have earlier settings and have not exited yet
@@ -90,10 +91,11 @@ class Component(ChildOwner):
 
     def end(self) -> defer.Deferred[None]:
         """Stop the component, then let another node take it over if it has `run: one`. The Deferred fires when done."""
-        self._may_run = False
+        self._may_run, self._ending = False, True
         self._stop_watching()
         self._set_next_socket(None)
-        return self._group.children.remove(self._child).addCallback(lambda _: self._give_up())
+        exits = [self._group.children.remove(self._child), *(old.stop() for old in self._old_children)]
+        return defer.DeferredList(exits).addCallback(lambda _: self._give_up())
 
     @property
     def on_standby(self) -> bool:
@@ -115,6 +117,8 @@ class Component(ChildOwner):
     # ---- starting and stopping
 
     def _begin(self) -> None:
+        if self._ending:
+            return
         self._may_run = True
         self._start()
         self._group.update_spare()
@@ -188,7 +192,8 @@ class Component(ChildOwner):
     # ---- each run of the process
 
     def make_exclusive(self) -> None:
-        self._child.make_exclusive()
+        for child in (self._child, *self._old_children):
+            child.make_exclusive()
 
     def _make_child(self) -> ChildProcess:
         settings = self.settings

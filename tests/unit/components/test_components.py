@@ -8,6 +8,7 @@ import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from pytest_twisted import inlineCallbacks
@@ -17,6 +18,7 @@ from twisted.internet.task import deferLater
 from tests.support.threads import InlineThreads
 from tests.unit.components.test_processes import alive, until
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.components.child_process import Guard
 from wampha.components.components import Components
 from wampha.config.components import ComponentSettings
 from wampha.metrics import Counters
@@ -199,6 +201,48 @@ def test_a_lost_lock_also_stops_the_process_with_earlier_settings(host: Host):
     lost()
     yield until(lambda: not alive(old))
     yield host.components.stop()
+
+
+@inlineCallbacks
+def test_the_lock_is_held_until_the_process_with_earlier_settings_exits(host: Host):
+    host.components.reconfigure([component(run="one")])
+    host.components.on_serving()
+    host.names.wanted["it"][0]()
+    old = host.pid()
+    host.components.reconfigure([component(run="one", role="guest")])
+    stopped = host.components.stop()
+    held = bool(host.names.wanted)
+    yield stopped
+    assert held, "another node could start a second instance"
+    assert not alive(old)
+    assert not host.names.wanted
+
+
+@inlineCallbacks
+def test_a_stopping_component_does_not_start_when_it_wins_the_lock(host: Host):
+    host.components.reconfigure([component(run="one")])
+    host.components.on_serving()
+    won, lost = host.names.wanted["it"]
+    won()
+    lost()
+    stopped = host.components.stop()
+    won()
+    yield stopped
+    assert len(host.ports) == 1, "a second process started, although the node released the lock"
+
+
+@inlineCallbacks
+def test_a_node_that_joins_a_cluster_guards_the_process_with_earlier_settings(host: Host):
+    host.components.clustered = False
+    host.components.reconfigure([component(run="one")])
+    host.components.on_serving()
+    host.names.wanted["it"][0]()
+    old = host.pid()
+    host.components.reconfigure([component(run="one", role="guest")])
+    with patch.object(Guard, "mark_exclusive") as mark_exclusive:
+        host.components.on_clustered()
+    yield host.components.stop()
+    mark_exclusive.assert_called_once_with(old)
 
 
 @inlineCallbacks

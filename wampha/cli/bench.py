@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 import sys
 from array import array
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from functools import partial
 from time import perf_counter
 from typing import Any, Final
@@ -23,7 +23,7 @@ from wampha.cli.target import Target, router_options
 from wampha.cli.values import Printer, is_terminal
 
 _PERCENTILES: Final = (("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("max", 1.0))
-_STALL_S: Final = 10.0  # events count as lost if none arrives for this long
+_STALL_S: Final = 10.0  # messages count as lost if none arrives for this long, or for a longer --connect-timeout
 
 
 class Benchmark:
@@ -81,11 +81,12 @@ class Benchmark:
         if not self._done.called:
             self._done.errback(failure)
 
-    def fail_if_stalled(self) -> None:
-        """Abort the benchmark if no message has arrived since the previous call. Call this every `_STALL_S`."""
+    def fail_if_stalled(self, timeout_s: float = _STALL_S) -> None:
+        """Abort the benchmark if no message has arrived since the previous call. Call this every `timeout_s`."""
         if self._stalled:
-            lost = f"{len(self._missing)} of {self._next} {self.unit} did not arrive within {_STALL_S:g} s"
-            self.fail(CommandFailed(Exit.TIMEOUT, f"{lost}; check the role's permissions and the router's limits"))
+            lost = f"{len(self._missing)} of {self._next} {self.unit} did not arrive within {timeout_s:g} s"
+            advice = "check the receiver, the role's permissions and the router's limits, or raise --connect-timeout"
+            self.fail(CommandFailed(Exit.TIMEOUT, f"{lost}; {advice}"))
         self._stalled = True
 
     def figures(self) -> dict[str, Any]:
@@ -157,15 +158,14 @@ def pub(target: Target, *, count: int, size: int, window: int, subscribers: int)
     topic, text = f"com.example.bench.{secrets.token_hex(4)}", "x" * size
     benchmark = Benchmark("events", count, window, receivers=subscribers, progress=is_terminal(sys.stderr))
 
-    async def scenario(sessions: list[Session]) -> None:
-        publisher, *listeners = sessions
-        for each in listeners:
-            each.on_event = lambda event: benchmark.arrived(event.args[0])
-            await each.request(wamp.Subscribe, topic, match="exact")
-        LoopingCall(benchmark.fail_if_stalled).start(_STALL_S, now=False)
-        await benchmark.run(lambda number: publisher.publish(topic, [number, text], {}))
+    def subscribe(subscriber: Session) -> defer.Deferred[Any]:
+        subscriber.on_event = lambda event: benchmark.arrived(event.args[0])
+        return subscriber.request(wamp.Subscribe, topic, match="exact")
 
-    _run_scenario(target, 1 + subscribers, benchmark, scenario)
+    def publish(publisher: Session, number: int) -> None:
+        publisher.publish(topic, [number, text], {})
+
+    _run_scenario(target, 1 + subscribers, benchmark, subscribe, publish)
     _report(benchmark, {"bench": "pub", "size": size, "subscribers": subscribers})
 
 
@@ -185,18 +185,14 @@ def call(target: Target, *, count: int, size: int, window: int, procedure: str |
     name, text = procedure or f"com.example.bench.{secrets.token_hex(4)}", "x" * size
     benchmark = Benchmark("calls", count, window, progress=is_terminal(sys.stderr))
 
-    async def scenario(sessions: list[Session]) -> None:
-        caller, *callees = sessions
-        for callee in callees:
-            callee.on_invocation = partial(_echo, callee)
-            await callee.request(wamp.Register, name, match="exact")
+    def register(callee: Session) -> defer.Deferred[Any]:
+        callee.on_invocation = partial(_echo, callee)
+        return callee.request(wamp.Register, name, match="exact")
 
-        def send_call(number: int) -> None:
-            caller.call(name, [number, text], {}).addCallbacks(lambda _: benchmark.arrived(number), benchmark.fail)
+    def send_call(caller: Session, number: int) -> None:
+        caller.call(name, [number, text], {}).addCallbacks(lambda _: benchmark.arrived(number), benchmark.fail)
 
-        await benchmark.run(send_call)
-
-    _run_scenario(target, 2 if procedure is None else 1, benchmark, scenario)
+    _run_scenario(target, 2 if procedure is None else 1, benchmark, register, send_call)
     _report(benchmark, {"bench": "call", "size": size, "window": window})
 
 
@@ -204,11 +200,18 @@ def _echo(callee: Session, invocation: Any) -> None:
     callee.send(wamp.Yield(invocation.request, args=invocation.args))
 
 
-Scenario = Callable[[list[Session]], Coroutine[Any, Any, None]]
+def _run_scenario(
+    target: Target,
+    number: int,
+    benchmark: Benchmark,
+    prepare: Callable[[Session], defer.Deferred[Any]],
+    send: Callable[[Session, int], None],
+) -> None:
+    """Open `number` sessions, round robin over the URLs. The first one sends, after `prepare` has set up the others.
 
-
-def _run_scenario(target: Target, number: int, benchmark: Benchmark, scenario: Scenario) -> None:
-    """Open `number` sessions, round robin over the URLs, and run the scenario. Fail if any session ends early."""
+    Fail if any session ends early, or if the router or a receiver stops responding.
+    """
+    timeout_s = max(_STALL_S, target.connect_timeout_s)
 
     async def work(reactor: Any) -> None:
         sessions: list[Session] = []
@@ -218,16 +221,24 @@ def _run_scenario(target: Target, number: int, benchmark: Benchmark, scenario: S
                 sessions[-1].until_ended().addCallbacks(
                     lambda reason: benchmark.fail(SessionLost(reason)), benchmark.fail
                 )
-            await scenario(sessions)
+            sender, *receivers = sessions
+            for receiver in receivers:
+                await prepare(receiver).addTimeout(timeout_s, reactor)
+            watchdog = LoopingCall(benchmark.fail_if_stalled, timeout_s)
+            watchdog.clock = reactor
+            watchdog.start(timeout_s, now=False)
+            await benchmark.run(partial(send, sender))
+        except defer.TimeoutError:
+            silent = f"the router did not confirm a subscription or registration within {timeout_s:g} s"
+            raise CommandFailed(Exit.TIMEOUT, f"{silent}; check its log, or raise --connect-timeout") from None
         except SessionLost as error:
             raise CommandFailed(Exit.UNREACHABLE, f"connection lost: {error}") from None
         except ErrorReply as reply:
             raise reply.as_failure() from None
         finally:
-            for session in sessions:
-                session.goodbye()
-            for session in sessions:
-                await session.leave(reactor)
+            # All sessions leave at once, so their timeouts do not add up.
+            for leaving in [defer.Deferred.fromCoroutine(session.leave(reactor)) for session in sessions]:
+                await leaving
 
     run(work)
 

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import random
 from itertools import count
+from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from twisted.internet.defer import Deferred
+from twisted.internet.task import Clock
+from twisted.python.failure import Failure
 
 from wampha.cli import bench
 from wampha.cli.bench import Benchmark
 from wampha.cli.exit_status import CommandFailed, Exit
+from wampha.cli.reactor import Work
 from wampha.cli.reconnect import FIRST_DELAY_S, LONGEST_DELAY_S, Backoff
+from wampha.cli.session import Session, role, wamp
+from wampha.cli.target import Target
 
 
 def test_the_window_limits_messages_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -64,6 +71,59 @@ def test_a_lost_event_aborts_the_benchmark() -> None:
     errors: list[CommandFailed] = []
     running.addErrback(lambda failure: errors.append(failure.value))
     assert errors[0].status == Exit.TIMEOUT and errors[0].message.startswith("2 of 3 events did not arrive")
+
+
+class SilentRouter:
+    """A fake transport to a router that never answers a call or a GOODBYE, and delivers no events."""
+
+    def __init__(self, target: Target, *, confirms: bool) -> None:
+        """With `confirms`, the router answers SUBSCRIBE and REGISTER."""
+        self._confirms = confirms
+        self.session = Session(target)
+        self.session.onOpen(self)
+        self.session.onMessage(wamp.Welcome(1, {"broker": role.RoleBrokerFeatures()}))
+
+    def isOpen(self) -> bool:  # noqa: N802 - Autobahn's name
+        return True
+
+    def send(self, message: Any) -> None:
+        reply = {wamp.Subscribe: wamp.Subscribed, wamp.Register: wamp.Registered}.get(type(message))
+        if reply and self._confirms:
+            self.session.onMessage(reply(message.request, 1))
+
+    def abort(self) -> None:
+        self.session.lost("aborted")
+
+
+@pytest.mark.parametrize(
+    ("command", "confirms", "message"),
+    [
+        ("call", True, "64 of 64 calls did not arrive within 10 s"),
+        ("call --connect-timeout 1", True, "64 of 64 calls did not arrive within 10 s"),
+        ("call --connect-timeout 20 --procedure a.b", True, "64 of 64 calls did not arrive within 20 s"),
+        ("pub --subscribers 100", True, "64 of 64 events did not arrive within 10 s"),
+        ("call", False, "did not confirm a subscription or registration within 10 s"),
+        ("pub", False, "did not confirm a subscription or registration within 10 s"),
+    ],
+)
+def test_a_silent_router_ends_the_command(
+    monkeypatch: pytest.MonkeyPatch, command: str, confirms: bool, message: str
+) -> None:
+    async def connect(reactor: Any, target: Target) -> Session:
+        return SilentRouter(target, confirms=confirms).session
+
+    def run(work: Work) -> None:
+        clock = Clock()
+        failures: list[Failure] = []
+        Deferred.fromCoroutine(work(clock)).addErrback(failures.append)
+        clock.pump([1] * 60)
+        assert failures, "the command still waits after a minute"
+        failures[0].raiseException()
+
+    monkeypatch.setattr(bench, "connect", connect)
+    monkeypatch.setattr(bench, "run", run)
+    done = CliRunner().invoke(bench.bench, command, catch_exceptions=False)
+    assert done.exit_code == Exit.TIMEOUT and message in done.stderr
 
 
 def test_immediate_arrival_does_not_recurse() -> None:

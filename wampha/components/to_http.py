@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Mapping
 from email.message import Message
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, NoReturn
 from urllib.parse import urlencode, urljoin, urlsplit
 
 from autobahn.twisted.wamp import ApplicationSession
@@ -80,7 +80,7 @@ class _Client:
     def request(self, method: str, url: str, body: str, headers: Headers) -> defer.Deferred[Response]:
         """Send a request. The Deferred fails on a connection error, a timeout or an oversized response."""
         pending = defer.ensureDeferred(self._request(method, url, body.encode(), headers))
-        return pending.addTimeout(_TIMEOUT_S, reactor)
+        return pending.addTimeout(_TIMEOUT_S, reactor, _raise_timeout)
 
     async def _request(self, method: str, url: str, body: bytes, headers: Headers) -> Response:
         producer = FileBodyProducer(io.BytesIO(body)) if body else None
@@ -88,6 +88,11 @@ class _Client:
         reader = _Body()
         response.deliverBody(reader)
         return Response(response.code, response.headers, _text(await reader.complete, response.headers))
+
+
+def _raise_timeout(_: object, timeout_s: float) -> NoReturn:
+    """Name the timeout as the cause. Twisted's web client would report only that the request was cancelled."""
+    raise TimeoutError(f"no complete response within {timeout_s:g} s")
 
 
 def _text(body: bytes, headers: Headers) -> str:
@@ -131,7 +136,7 @@ class Forwarder(ApplicationSession):
         pending.addCallback(self._check, topic, shown)
         pending.addErrback(
             lambda failure: _log.error(
-                "an event of {topic} did not reach {url}: {why}",
+                "an event of {topic} may or may not have reached {url}: {why}",
                 topic=topic,
                 url=shown,
                 why=shown_error(reason_of(failure), url),

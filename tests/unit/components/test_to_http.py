@@ -1,10 +1,14 @@
-"""The request bodies that `Forwarder` sends."""
+"""The request bodies that `Forwarder` sends, and its log line for a failed request."""
 
 from __future__ import annotations
 
 from unittest.mock import patch
 
+import pytest
 from autobahn.wamp.types import ComponentConfig
+from twisted.internet.protocol import connectionDone
+from twisted.internet.testing import MemoryReactorClock, StringTransport
+from twisted.logger import capturedLogs, formatEvent
 
 from wampha.components import to_http
 
@@ -14,3 +18,21 @@ def test_bytes_are_forwarded_as_nul_and_base64() -> None:
     with patch.object(to_http._Client, "request") as request:
         forwarder._forward("app.news", "http://127.0.0.1/", b"abc", "ä", nested=[{b"abc": b""}])
     assert request.call_args.args[2] == r'{"args":["\u0000YWJj","ä"],"kwargs":{"nested":[{"\u0000YWJj":"\u0000"}]}}'
+
+
+@pytest.mark.parametrize("received", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n1"])
+def test_the_log_does_not_call_an_event_lost_after_a_timeout(monkeypatch: pytest.MonkeyPatch, received: bytes) -> None:
+    reactor, transport = MemoryReactorClock(), StringTransport()
+    monkeypatch.setattr(to_http, "reactor", reactor)
+    to_http.Forwarder(ComponentConfig("realm1", {"method": "PUT"}))._forward("app.news", "http://127.0.0.1/hook")
+    reactor.advance(1)
+    protocol = reactor.tcpClients[0][2].buildProtocol(None)
+    protocol.makeConnection(transport)
+    assert transport.value().startswith(b"PUT /hook")
+    protocol.dataReceived(received)
+    with capturedLogs() as events:
+        reactor.advance(60)
+        protocol.connectionLost(connectionDone)
+    assert [formatEvent(event) for event in events] == [
+        "an event of app.news may or may not have reached http://127.0.0.1/hook: no complete response within 60 s"
+    ]

@@ -301,11 +301,12 @@ class Components:
         """Start, stop or restart components to match `wanted`. Components with unchanged settings keep running."""
         self._wanted = wanted
         by_name = {settings.name: settings for settings in wanted}
+        ends: dict[str, defer.Deferred[None]] = {}
         for name, component in list(self._components.items()):
             settings = by_name.get(name)
             if settings is None or settings.run != component.settings.run:
                 del self._components[name]
-                self._ending[name] = component.end().addCallback(self._ended, name)
+                ends[name] = self._ending[name] = component.end()
             elif settings != component.settings:
                 component.change(settings)
         for name, settings in by_name.items():
@@ -313,6 +314,8 @@ class Components:
                 component = self._components[name] = Component(settings, self)
                 if self._serving:
                     component.on_serving()
+        for name, end in ends.items():  # last, because `_ended` runs at once for a component without a process
+            end.addCallback(self._ended, name)
 
     def _ended(self, _: None, name: str) -> None:
         self._ending.pop(name, None)

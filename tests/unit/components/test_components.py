@@ -245,6 +245,17 @@ def test_a_node_that_joins_a_cluster_guards_the_process_with_earlier_settings(ho
     mark_exclusive.assert_called_once_with(old)
 
 
+@pytest.mark.parametrize("names", [("it",), ("it", "other")])
+def test_components_on_standby_can_be_removed_and_added_again(host: Host, names: tuple[str, ...]) -> None:
+    wanted = [component(name, run="one") for name in names]
+    host.components.on_serving()
+    host.components.reconfigure(wanted)
+    host.components.reconfigure([])
+    assert not host.names.wanted
+    host.components.reconfigure(wanted)
+    assert tuple(host.names.wanted) == names
+
+
 @inlineCallbacks
 def test_a_component_that_keeps_exiting_is_released_for_a_while(host: Host, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("wampha.components.processes.FIRST_PAUSE_S", 0.001)

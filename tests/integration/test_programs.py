@@ -95,7 +95,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     ]
     node = NodeProcess(folder, "single", port, settings)
     node.environment["TMPDIR"] = str(folder)
-    node.expect_log("was deleted; restarting|/broken|/missing|cannot reach the program for|/ was ended by SIGKILL")
+    node.expect_log("was deleted; restarting|/broken|/missing|a request to the program for|/ was ended by SIGKILL")
     with node.serving():
         yield node
 

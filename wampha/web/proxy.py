@@ -9,7 +9,7 @@ import attrs
 from twisted.internet.interfaces import IPushProducer
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
-from twisted.web.client import Agent, HTTPConnectionPool, ResponseDone
+from twisted.web.client import Agent, HTTPConnectionPool, RequestTransmissionFailed, ResponseDone, ResponseFailed
 from twisted.web.http import NO_BODY_CODES, PotentialDataLoss
 from twisted.web.http_headers import Headers
 from twisted.web.iweb import UNKNOWN_LENGTH
@@ -138,8 +138,8 @@ class ReverseProxy(Resource):
         rest = location.removeprefix(self._url)
         return (self._path + rest or b"/") if rest != location and rest[:1] in (b"", b"/", b"?") else location
 
-    def log_unreachable(self, problem: str) -> None:
-        self._log.warn("cannot reach the backend {url}: {problem}", url=self._url.decode(), problem=problem)
+    def log_failure(self, problem: str) -> None:
+        self._log.warn("a request to the backend {url} failed: {problem}", url=self._url.decode(), problem=problem)
 
 
 @implementer(IPushProducer)
@@ -211,8 +211,10 @@ class ProxiedRequest(Protocol):
             self._proxy.context.counters.add("web_requests_timed_out")
             self._refuse(HTTPStatus.GATEWAY_TIMEOUT, "The backend for this path timed out.")
         else:
-            self._proxy.log_unreachable(reason_of(failure))
-            self._refuse(HTTPStatus.BAD_GATEWAY, "The backend for this path cannot be reached.")
+            self._proxy.log_failure(reason_of(failure))
+            connected = failure.check(ResponseFailed, RequestTransmissionFailed)  # the request may have taken effect
+            problem = "sent no valid response" if connected else "cannot be reached"
+            self._refuse(HTTPStatus.BAD_GATEWAY, f"The backend for this path {problem}.")
 
     def _refuse(self, status: HTTPStatus, message: str) -> None:
         self._end()

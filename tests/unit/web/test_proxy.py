@@ -9,8 +9,9 @@ from twisted.internet import defer
 from twisted.internet.address import IPv4Address
 from twisted.internet.error import ConnectionRefusedError as RefusedError
 from twisted.internet.testing import StringTransport
+from twisted.logger import capturedLogs, formatEvent
 from twisted.python.failure import Failure
-from twisted.web.client import ResponseDone, ResponseFailed
+from twisted.web.client import ResponseDone, ResponseFailed, ResponseNeverReceived
 from twisted.web.http_headers import Headers
 
 from tests.support.transports import Bench
@@ -160,6 +161,16 @@ def test_an_unreachable_backend_gives_502_and_a_slow_one_504(agent: Agent) -> No
     assert browser.answer().status == 504
     assert site.bench.counted["web_requests_timed_out"] == 1
     assert browser.ask("/one").status == 200
+
+
+def test_a_backend_that_got_the_request_is_not_called_unreachable(agent: Agent) -> None:
+    browser = website().connect()
+    browser.send(GET.format("/api", "").encode())
+    with capturedLogs() as events:
+        agent.answers[0].errback(ResponseNeverReceived([Failure(ConnectionResetError("reset"))]))
+    answer = browser.answer()
+    assert (answer.status, answer.body) == (502, b"The backend for this path sent no valid response.\n")
+    assert "a request to the backend http://127.0.0.1:3000 failed: reset" in map(formatEvent, events)
 
 
 def test_a_truncated_response_aborts_the_connection(agent: Agent) -> None:

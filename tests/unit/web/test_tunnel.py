@@ -128,7 +128,7 @@ def test_an_invalid_answer_gives_502(answer: bytes) -> None:
     scene = Scene()
     scene.handshake()
     scene.backend.send(answer)
-    scene.assert_refused(502)
+    assert b"no valid response" in scene.assert_refused(502)
 
 
 def test_a_backend_that_is_down_gives_502() -> None:
@@ -144,7 +144,7 @@ def test_a_backend_that_closes_within_its_101_gives_502() -> None:
     scene.backend.send(SWITCHING[:-2])
     scene.backend.disconnecting = True
     scene.backend.lose()
-    scene.assert_refused(502)
+    assert b"no valid response" in scene.assert_refused(502)
 
 
 def test_a_slow_backend_gives_504() -> None:

@@ -41,9 +41,9 @@ class ProgramProxy(ReverseProxy):
         """Leave redirects unchanged, because the program sees the public URL."""
         return location
 
-    def log_unreachable(self, problem: str) -> None:
+    def log_failure(self, problem: str) -> None:
         self._log.warn(
-            "cannot reach the program for {path}: {problem}",
+            "a request to the program for {path} failed: {problem}",
             path=self.context.settings.path,
             problem=problem,
         )

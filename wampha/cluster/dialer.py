@@ -156,6 +156,7 @@ class Contacts:
     _requested_from: dict[str, str] = attrs.field(init=False, factory=dict)
     # peer that must dial this node -> ticks without a link
     _awaited: dict[str, int] = attrs.field(init=False, factory=dict)
+    _own_requests: set[defer.Deferred[Any]] = attrs.field(init=False, factory=set)  # those that are still connecting
 
     _last_addresses: LastAddresses = attrs.field(init=False)
 
@@ -186,10 +187,12 @@ class Contacts:
             self.keep_connected(voter)
 
     def stop(self) -> None:
-        """Stop all dialers. Existing connections stay open."""
+        """Stop all dialers and dial requests. Existing connections stay open."""
         self._active = False
         for dialer in self._dialers.values():
             dialer.stop()
+        for request in tuple(self._own_requests):
+            request.cancel()
 
     def keep_connected(self, name: str, channel: Channel = Channel.CONTROL) -> None:
         """Dial the peer now and after each disconnect. Do nothing if the peer is the side that dials."""
@@ -222,8 +225,13 @@ class Contacts:
         for name, ticks in tuple(self._awaited.items()):
             due = ticks in (_DIAL_REQUEST_TICKS, 2 * _DIAL_REQUEST_TICKS) or ticks % _DIAL_REQUEST_INTERVAL_TICKS == 0
             if due and self._active:
-                request = defer.maybeDeferred(self._last_addresses.dial, self._addresses[name], name, Channel.CONTROL)
-                request.addErrback(lambda _: None)  # the peer is down, and will dial when it starts
+                self._send_dial_request(name)
+
+    def _send_dial_request(self, name: str) -> None:
+        """Connect to a peer to ask it to dial this node. Ignore a failure: a peer that is down dials when it starts."""
+        request = defer.maybeDeferred(self._last_addresses.dial, self._addresses[name], name, Channel.CONTROL)
+        self._own_requests.add(request)
+        request.addBoth(lambda _: self._own_requests.discard(request))
 
     def on_dial_request(self, name: str, host: str) -> None:
         """Dial the peer `name` now at `host`, the IP address from which it has asked to be dialled.

@@ -127,6 +127,15 @@ def test_dial_requests_are_sent_after_2_and_4_seconds_and_then_every_8(contacts)
     assert asked_at == [(seconds, "two:1") for seconds in (2, 4, 8, 16, 24)]
 
 
+def test_stop_cancels_the_dial_requests_that_are_still_connecting(contacts):
+    made, attempts = contacts("n1")
+    for _ in range(8):
+        made.tick(())
+    assert [attempt.called for _, attempt in attempts[-2:]] == [False, False]
+    made.stop()
+    assert [attempt.called for _, attempt in attempts] == [True] * 4
+
+
 def test_a_dial_request_overrides_the_address_until_dialling_fails(contacts, clock):
     made, attempts = contacts("n2")
     assert [address for address, _ in attempts] == ["one:1"]  # an old address, which does not answer

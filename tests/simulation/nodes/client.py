@@ -122,7 +122,11 @@ class Client:
             self.history.add(h.Ending(self.name, self.session, self.node, self._timeline.time, cause, reason))
             self.session = 0
         if self.reconnects and self.process.alive:
-            self._reactor.callLater(self._chance.uniform(0.02, 0.5), self.connect)
+            self._reactor.callLater(self._chance.uniform(0.02, 0.5), self._reconnect)
+
+    def _reconnect(self) -> None:
+        if self.reconnects:  # `finish` may have been called since the connection closed
+            self.connect()
 
     def leave(self) -> None:
         """Send GOODBYE, and record the session as ended without waiting for the reply."""

@@ -243,6 +243,9 @@ class Host:
         self.world.on_tick(self)
         self.rows.ticked()
 
+    def is_quiet(self) -> bool:
+        return self.name in self.world.quiet
+
     # ---- looking inside
 
     @property
@@ -315,6 +318,7 @@ class World:
         self.hosts: dict[str, Host] = {}
         self.ghosts: list[Host] = []  # partitioned processes that still run while a new one has their name
         self.certified = certified
+        self.quiet: set[str] = set()  # the names of the nodes that report no client traffic (rule 19)
         self.incarnations: dict[str, list[int]] = {}  # by name, as a process finds them in its run directory
         self.invariants = Invariants(self)
         self.trace: list[str] = []

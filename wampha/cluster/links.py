@@ -65,7 +65,7 @@ __all__ = ("Links", "configuration_hash", "configuration_terms")
 
 _LASTED_TICKS: Final = 2  # a link that stayed open this long resets the dialer's backoff
 _ESCAPE: Final = codecs.getencoder("unicode_escape")  # loaded now, because no file descriptor may be free later
-_EARLY_S: Final = 0.1  # the interval between the ledger ticks of an idle node
+_EARLY_S: Final = 0.1  # an idle ledger ticks every 0.1 to 0.15 s
 _NO_MISMATCH: Final = (Refusal.GARBAGE, Refusal.DIRECTION, Refusal.DEAD, Refusal.TIMEOUT, Refusal.CROWD)
 _SETTLE_S: Final = 0.05  # how often `confirm` checks for acknowledgements
 

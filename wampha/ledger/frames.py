@@ -142,6 +142,7 @@ class Ping(Frame, frozen=True, tag=2):
     recovering: bool
     wants_open: bool
     patient: bool = False  # the leader may delay its reply until its next heartbeat
+    quiet: bool = False  # the sender has no traffic, so that heartbeat may come later (rule 19)
 
 
 class Reply(Frame, frozen=True, tag=3):

@@ -260,11 +260,12 @@ class RaftMember:
         self.safe = index
         return True
 
-    def ping(self, owner: Owner, life: int, *, leaving: bool, wants_open: bool) -> Ping:
+    def ping(self, owner: Owner, life: int, *, leaving: bool, wants_open: bool, quiet: bool = False) -> Ping:
         """Build the ping with which this node asks the leader for a lease (protocol rule 10).
 
         A node that is `leaving` asks for none, but still sends back the leader's timestamp, which the leader needs for
-        its quorum. With `wants_open`, a restarted voter also asks for its right to vote.
+        its quorum. With `wants_open`, a restarted voter also asks for its right to vote. With `quiet`, this node agrees
+        to slower heartbeats (rule 19).
         """
         term = self.engine.term
         return Ping(
@@ -278,6 +279,7 @@ class RaftMember:
             recovering=self.engine.recovering,
             wants_open=wants_open,
             patient=True,
+            quiet=quiet,
         )
 
     def on_ping(self, owner: Owner, ping: Ping) -> bool:
@@ -343,8 +345,8 @@ class RaftMember:
     def on_reply(self, reply: Reply, owner: Owner) -> bool:
         """Extend this node's lease from the leader's reply to a ping (protocol rule 15).
 
-        Ignore a reply for another term or member id. Return True if it is the first reply that this node has accepted
-        in the current term.
+        Ignore a reply for another term or member id. Return True if the leader needs its timestamp back at once:
+        this is its first reply in the current term, or it was silent for half of its own lease.
         """
         if reply.term != self.engine.term or reply.incarnation != owner.incarnation or self.book:
             return False
@@ -359,9 +361,9 @@ class RaftMember:
             self.engine.batching_term = reply.term
         if reply.short_leases:
             self._short_leases_term = reply.term
-        first = self._echo is None or self._echo[0] != reply.term
+        previous = self._echo[1] if self._echo and self._echo[0] == reply.term else -math.inf
         self._echo = (reply.term, reply.stamp)
-        return first
+        return reply.stamp - previous > self._timing.leader_lease_s / 2
 
     def stop(self) -> None:
         self.engine.stop()

@@ -114,6 +114,10 @@ class Peers:
         """
         return len(self._unanswered) == members - 1
 
+    def all_are_quiet(self, members: int) -> bool:
+        """Return True if `all_await_reply` is true, and each of those pings agrees to slower heartbeats (rule 19)."""
+        return self.all_await_reply(members) and all(ping.quiet for ping, _ in self._unanswered.values())
+
     def _answer(self, member: RaftMember, name: str) -> None:
         ping, asked = self._unanswered.pop(name)
         reply = member.answer(Owner(name, ping.incarnation), ping, asked)
@@ -136,7 +140,7 @@ class Peers:
         if reply.dead and reply.incarnation == identity.owner.incarnation:
             identity.fence("the cluster declared this node dead")
         elif member.on_reply(reply, identity.owner):
-            self._ping_leader(member)  # the leader needs an echo before it can grant a lease
+            self._ping_leader(member)  # the leader needs a recent echo to grant leases, and to keep its own
 
     def _on_claim(self, name: str, claim: Claim) -> None:
         member = self._identity.member
@@ -165,16 +169,17 @@ class Peers:
         for peer in sorted(self.connected):
             self._send(peer, Claim(member.cluster, member.safe))
 
-    def ping(self) -> None:
+    def ping(self, *, quiet: bool = False) -> None:
         """Ping the leader to renew this node's lease, or ping all voters if no leader was heard lately (rule 10).
 
-        On the leader, send the postponed replies to the other nodes' pings instead.
+        On the leader, send the postponed replies to the other nodes' pings instead. With `quiet`, this node agrees to
+        slower heartbeats (rule 19).
         """
         member = self._identity.member
         if member and member.engine.heard_leader(2 * self._timing.election_max_s):
             for name in list(self._unanswered):
                 self._answer(member, name)
-            self._ping_leader(member)
+            self._ping_leader(member, quiet=quiet)
         else:
             self._probe(self._now())
 
@@ -183,15 +188,16 @@ class Peers:
         if member.engine.applied != self._reported:
             self._ping_leader(member)
 
-    def _ping_leader(self, member: RaftMember) -> None:
+    def _ping_leader(self, member: RaftMember, *, quiet: bool = False) -> None:
         leader = member.engine.leader
         if leader and leader != self._name:
             identity = self._identity
             self._reported = member.engine.applied
             wants_open = identity.bootstrap is not None and identity.bootstrap.wants_open(self._now())
-            self._send(
-                leader, member.ping(identity.owner, identity.life, leaving=identity.leaving, wants_open=wants_open)
+            ping = member.ping(
+                identity.owner, identity.life, leaving=identity.leaving, wants_open=wants_open, quiet=quiet
             )
+            self._send(leader, ping)
 
     def _probe(self, now: float) -> None:
         identity = self._identity

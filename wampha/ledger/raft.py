@@ -8,7 +8,8 @@
 
 The ledger ticks every 50 ms, and also runs once after each burst of frames and proposals. An idle node ticks with the
 leader's heartbeat instead. Once such a tick leaves nothing to do, the node is *settled*: further ticks only renew
-leases, until something other than a heartbeat happens.
+leases, until something other than a heartbeat happens. If no node has client traffic either, the cluster is *quiet*,
+and the leader sends its heartbeats less often.
 
 A restarted voter joins and serves immediately, but it is *recovering*. It does not count towards a quorum until the
 leader restores its vote, about 1.2 s after its start (protocol rules 40-44).
@@ -132,6 +133,7 @@ class RaftLedger:
         self._settled = False  # the last tick left nothing to do, and only heartbeats have arrived since
         self.ticking = False  # `LedgerEvents.ticked` will be called after the current work
         self._worked_at = clock.now()
+        self._heartbeat_s = self._timing.append_s  # the interval that the leader has chosen for its next heartbeat
 
     def __repr__(self) -> str:
         return f"<RaftLedger {self._name} serving={self._reported_serving} applied={self.applied} safe={self.safe}>"
@@ -343,6 +345,9 @@ class RaftLedger:
     # ---- ticks
 
     def _tick(self) -> None:
+        member = self._member
+        if member and member.book:
+            member.record_delay(max(0.0, self._clock.now() - self._worked_at - self._heartbeat_s))
         self._set_timer()
         self._run_tick()
 
@@ -362,20 +367,25 @@ class RaftLedger:
         self._idle = self._is_idle()
         wait_s = self._timing.tick_s
         member = self._member
+        self._heartbeat_s = self._timing.quiet_s if self._is_quiet() else self._timing.append_s
         if self._idle and member is not None:
             leads = member.engine.is_leader
-            wait_s = self._timing.append_s if leads else self._timing.election_min_s - self._timing.ping_s
+            wait_s = self._heartbeat_s if leads else self._timing.election_min_s - self._timing.ping_s
         elif member is not None and member.book is not None:  # an acknowledgement may be waiting for a lease to expire
             now = self._clock.now()
             wait_s = min(wait_s, max(0.001, member.book.next_end(now) - now))
         self._ticker.set(wait_s)
+
+    def _is_quiet(self) -> bool:
+        """Return True if this node is settled, and neither it nor any follower has traffic (protocol rule 19)."""
+        return self._settled and self._events.is_quiet() and self._peers.all_are_quiet(len(self.tables.up))
 
     def _is_idle(self) -> bool:
         """Return True if this node serves, has a live leader, and all serving nodes have applied its whole log."""
         member = self._member
         if member is None or not self._reported_serving:
             return False
-        engine, within_s = member.engine, 1.5 * self._timing.append_s
+        engine, within_s = member.engine, 1.5 * self._timing.quiet_s
         return engine.is_fully_applied(member.tables.term, member.safe) and engine.has_live_leader(within_s)
 
     def _work(self) -> None:
@@ -383,8 +393,6 @@ class RaftLedger:
         passed_s, self._worked_at = now - self._worked_at, now
         # A healthy but busy leader may stall for up to the election timeout. Only the excess counts as a pause.
         paused_s = passed_s - self._timing.election_min_s
-        if self._member and self._member.book:
-            self._member.record_delay(max(0.0, passed_s - self._timing.append_s))
         if self._settled and self._idle and paused_s < 0 and self._renew_leases(now):
             return
         self._peers.discount_pause(paused_s, now)
@@ -442,7 +450,7 @@ class RaftLedger:
         if member.book is not None and not self._peers.all_await_reply(len(member.tables.up)):
             return False
         if self._ping_is_due(now):
-            self._peers.ping()
+            self._peers.ping(quiet=self._events.is_quiet())
         if member.book is None:
             return True
         if not member.engine.send_idle_heartbeat():

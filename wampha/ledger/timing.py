@@ -71,6 +71,11 @@ class Timing:
         """
         return min(self.lease_s, self.granted_s + self.ping_s)
 
+    @cached_property
+    def quiet_s(self) -> float:
+        """The heartbeat interval while no node has traffic (protocol rule 19). Each heartbeat also triggers a ping."""
+        return 0.3 * min(self.election_min_s, self.leader_lease_s)
+
     @property
     def stretched_lease_s(self) -> float:
         """The longest lease plus a margin for clock drift. After this time, a lease has expired on every node."""

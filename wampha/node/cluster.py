@@ -48,9 +48,9 @@ _LIFECYCLE_CHANGES: Final = frozenset((*_MEMBER_CHANGES, LeaderChanged))
 # ids, and wampy.js encodes ids above 2^32 as floats in CBOR.
 _ID_OFFSET_MIN: Final = 1 << 31
 _ID_OFFSETS: Final = 1 << 30
-_AWAKE_AFTER_LEDGER_TICKS: Final = 100  # an idle ledger ticks every 0.1 s
+_AWAKE_AFTER_LEDGER_TICKS: Final = 100  # an idle ledger ticks every 0.1 s, until the whole cluster is quiet
 _AWAKE_AFTER_INPUT_TICKS: Final = 10
-_IDLE_STEP_TICKS: Final = 8  # under a second: the router treats a longer gap as a pause of the process
+_IDLE_STEP_TICKS: Final = 6  # under a second: the router treats a longer gap as a pause of the process
 
 
 class LedgerListener(Protocol):
@@ -155,7 +155,7 @@ class LedgerEventDispatcher(LedgerEvents):
     def ticked(self) -> None:
         """Run the periodic work of the router and the links. Called on each tick of the ledger's timer.
 
-        An idle cluster member runs the router's work only on every eighth tick, because only slow timeouts are left. It
+        An idle cluster member runs the router's work only on every sixth tick, because only slow timeouts are left. It
         is idle once it has had no input for a second, and no log entry or change of its lease for ten seconds. The
         links run on every tick, so leases and heartbeats keep their timing.
         """
@@ -172,6 +172,9 @@ class LedgerEventDispatcher(LedgerEvents):
                 self._parts.router.ticked()
         finally:  # send the ledger's heartbeats even if the router failed
             self._links.on_ledger_tick()
+
+    def is_quiet(self) -> bool:
+        return self._awake_ticks < 0 and not self._parts.delivery.write_batcher.had_input
 
 
 @attrs.define(eq=False, repr=False, slots=False)

@@ -305,7 +305,7 @@ class Router:
         self.session_manager.fenced(answers, reason)
 
     def ticked(self) -> None:
-        """Run the retries and timeouts of all routing parts. Called every 50-100 ms, or 0.8 s if idle (rule 33)."""
+        """Run the retries and timeouts of all routing parts (rule 33). See `LedgerEvents.ticked` for the interval."""
         self._rows.ticked()
         self.singletons.ticked()
         self._session_updates.on_tick()

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from typing import Any
 
 import pytest
 
+from tests.simulation.chaos import Chaos
+from tests.simulation.runs import LINKS, NODES
 from tests.simulation.scenes import a_cluster, acknowledge
+from tests.simulation.world import World
 from tests.unit.ledger.harness import Bench
 from wampha.ledger import raft
 from wampha.ledger.frames import Answer, Append, Ping, Raft, Reply, decode
 from wampha.ledger.raft import RaftLedger
-from wampha.ledger.timing import Timing
+from wampha.ledger.timing import RHO, Timing
 
 TIMING = Timing.of()
 
@@ -66,6 +70,65 @@ def test_an_idle_follower_decodes_no_repeated_heartbeat(monkeypatch: pytest.Monk
     assert {type(frame) for frame in decoded} == {Ping, Reply}
     assert all(host.engine.term == term and not host.engine.election_due() for host in world.alive)
     assert acknowledge(world, world.followers[0], "a.topic") < 0.02
+
+
+def a_quiet_cluster(seed: int = 1, **options: Any) -> World:
+    world = a_cluster(seed, observers=1, **options)
+    world.quiet.update(world.hosts)
+    world.run(1.0)
+    return world
+
+
+def heartbeat_s(world: World) -> float:
+    """Return the time between the next two heartbeats that a follower gets."""
+    engine, times = world.followers[0].engine, []
+    for _ in range(2):
+        assert world.run(1.0, lambda last=engine.last_append_at: engine.last_append_at != last)
+        times.append(engine.last_append_at)
+    return float(times[1] - times[0])
+
+
+def test_heartbeats_are_slow_only_while_no_node_has_traffic(turns: Counter[str]) -> None:
+    world = a_quiet_cluster()
+    turns.clear()
+    for name in world.hosts:
+        world.run(2.0)
+        assert heartbeat_s(world) == pytest.approx(0.15, abs=0.01)
+        world.quiet.remove(name)
+        world.run(2 * TIMING.quiet_s)
+        assert heartbeat_s(world) == pytest.approx(0.1, abs=0.01)
+        world.quiet.add(name)
+    assert not turns
+    assert all(host.told == [True] for host in world.alive)
+    assert world.leader.member.late_s < 0.001
+
+
+def test_slow_heartbeats_delay_no_request() -> None:
+    world = a_quiet_cluster()
+    for number, host in enumerate(world.alive):
+        world.run(1.04)
+        assert acknowledge(world, host, f"topic.{number}") < 0.02
+
+
+@pytest.mark.parametrize(("quiet", "pause_s"), [(False, 0.39), (True, 0.34)])
+def test_all_nodes_keep_their_leases_through_a_short_pause(quiet: bool, pause_s: float) -> None:
+    world = a_quiet_cluster() if quiet else a_cluster(observers=1)
+    term = world.leader.engine.term
+    for host, phase in itertools.product(world.alive, range(15)):
+        world.run(1.0 + phase * 0.01)  # each time at another moment between two heartbeats
+        host.stopped = True
+        world.run(pause_s)
+        host.wake()
+    world.run(1.0)
+    assert all(host.told == [True] and host.engine.term == term for host in world.alive)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_quiet_cluster_survives_random_faults(seed: int) -> None:
+    world = a_quiet_cluster(seed, drift=RHO)
+    Chaos(world, kinds=LINKS if seed % 2 else NODES, faults=0.5, load=1.0).run(20.0)
+    assert not any(host.counters["ledger_failures"] or host.counters["log_conflicts"] for host in world.alive)
+    assert heartbeat_s(world) == pytest.approx(0.15, abs=0.01)
 
 
 def test_repr_shows_the_state() -> None:

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from wampha.config.schema import ClusterSettings
-from wampha.ledger.timing import Timing
+from wampha.ledger.timing import ROUND_TRIP_S, Timing
 
 
 def test_the_defaults_match_the_protocol() -> None:
@@ -54,7 +54,10 @@ def test_the_limits_of_the_election_timeout_setting_give_valid_durations(bound: 
         for each in ClusterSettings.model_fields["election_timeout_s"].metadata
         if hasattr(each, bound)
     ]
-    assert Timing.of(limit).election_min_s == limit
+    timing = Timing.of(limit)
+    assert timing.election_min_s == limit
+    assert timing.append_s <= timing.quiet_s < timing.election_min_s / 3
+    assert timing.leader_lease_s >= 3 * timing.quiet_s + ROUND_TRIP_S
 
 
 def test_the_default_setting_gives_the_default_durations() -> None:

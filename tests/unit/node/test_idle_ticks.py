@@ -35,7 +35,11 @@ def test_the_router_ticks_less_often_until_input_or_the_ledger_wakes_it(
         return int(parts.router.ticked.call_count)
 
     assert router_ticks(100) == 100
-    assert router_ticks(80) == 10
+    assert not events.is_quiet()
+    assert router_ticks(60) == 10
+    assert events.is_quiet()
     wake(events, write_batcher)
-    assert router_ticks(awake_ticks + 7) == awake_ticks
-    assert links.on_ledger_tick.call_count == 187 + awake_ticks
+    assert not events.is_quiet()
+    assert router_ticks(awake_ticks + 5) == awake_ticks
+    assert events.is_quiet()
+    assert links.on_ledger_tick.call_count == 165 + awake_ticks

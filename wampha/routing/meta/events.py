@@ -155,20 +155,28 @@ class HistoryApi:
         return route
 
     def _events(self, route: Route) -> list[StoredEvent]:
-        """Return the events in the configured histories that match the subscription, each once and in log order."""
+        """Return the stored events that match the subscription, each once and in log order.
+
+        An event of a removed history counts only if a configured history has its topic, as after a change of pattern.
+        """
         archive = self._ledger.tables.kept.of(self._realm)
         if archive is None:
             return []
         matches = matcher(route.match, route.topic)
         found: list[list[StoredEvent]] = []
         for (match, topic), history in archive.histories.items():
-            if not self._retention.is_configured(match, topic):
-                continue
             if (match, topic) == (route.match, route.topic):
-                found.append(list(history.events))
+                events = list(history.events)
             elif match != EXACT or matches(topic):
-                found.append([stored for stored in history.events if matches(stored.event.topic)])
-        found = [events for events in found if events]
+                events = [stored for stored in history.events if matches(stored.event.topic)]
+            else:
+                continue
+            if not self._retention.is_configured(match, topic):
+                topics = {stored.event.topic for stored in events}
+                still_kept = {each for each in topics if self._retention.has_history_of(EXACT, each)}
+                events = [stored for stored in events if stored.event.topic in still_kept]
+            if events:
+                found.append(events)
         if len(found) < 2:
             return found[0] if found else []
         by_order = {

@@ -118,15 +118,16 @@ def test_events_of_several_histories_come_once_and_in_order() -> None:
     assert place.events(place.subscribed("com.log.auth")) == [0, 2, 4]
 
 
-def test_a_removed_history_is_hidden_until_it_is_configured_again() -> None:
+def test_events_of_a_removed_history_are_hidden_unless_their_topic_still_has_a_history() -> None:
     last, audit = Ring("exact", "com.log.auth", 1, 10**6), Ring("exact", "com.audit", 9, 10**6)
     place = Place("b", LOG, last, audit)
     place.publish(1, 2)
     place.publish(3, topic="com.audit")
     exact, prefix = place.subscribed(), place.subscribed("com.", match="prefix")
-    for rings, of_exact, of_prefix in [((last,), [2], [2]), ((LOG, audit), [1, 2], [1, 2, 3])]:
+    wider = Ring("prefix", "com.", 9, 10**6)
+    for rings, of_prefix in [((last,), [1, 2]), ((LOG, audit), [1, 2, 3]), ((wider,), [1, 2, 3])]:
         place.home.router.reconfigure([RealmRules("realm1", {"user": Permissions((ALL,))}, histories=rings)])
-        assert (place.events(exact), place.events(prefix)) == (of_exact, of_prefix)
+        assert (place.events(exact), place.events(prefix)) == ([1, 2], of_prefix)
 
 
 def test_payloads_of_every_family_and_empty_ones_are_returned(place: Place) -> None:

@@ -15,7 +15,7 @@ import msgspec
 
 from wampha.errors import InvalidArgument
 from wampha.messages import validation
-from wampha.messages.cbor_items import BREAK, INDEFINITE_LIST, SELF_DESCRIBED, skip
+from wampha.messages.cbor_items import BREAK, INDEFINITE_LIST, has_misplaced_set, skip
 from wampha.messages.loading import load_msgpack, load_untrusted, reason_of, replace_lone_surrogates
 from wampha.messages.options import SEALED
 from wampha.messages.parts import Parts
@@ -42,8 +42,9 @@ def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) ->
     follow them.
     """
     validation.check_count(parts.code, parts.elements or 0)
-    if family is CBOR and SELF_DESCRIBED in parts.payload:
-        parts = parts._replace(payload=_without_self_described(parts.payload))
+    tagged = family is CBOR and _TAG.search(parts.payload)
+    if tagged:
+        parts = parts._replace(payload=_without_leading_tags(parts.payload))
     try:
         values = _values(family, parts, depth_max + 1)  # one more level for the enclosing list
     except RecursionError:
@@ -55,6 +56,8 @@ def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) ->
     if not values or parts.elements not in (None, len(values)):
         raise MalformedPayload
     validation.check_count(parts.code, len(values))
+    if tagged and has_misplaced_set(parts.payload):
+        raise InvalidArgument("The payload cannot be forwarded: the content of a set or fraction must be a list.")
     if len(values) > 1 and type(values[1]) is dict and not validation.is_map(values[1]):
         raise InvalidArgument("The payload cannot be forwarded: the keys of ArgumentsKw must be strings.")
     if not (sealed and len(values) == 1 and type(values[0]) in SEALED):
@@ -62,10 +65,10 @@ def payload_of(family: Family, parts: Parts, *, sealed: bool, depth_max: int) ->
     return _normalized(family, parts.payload, values)
 
 
-def _without_self_described(data: bytes) -> bytes:
-    """Remove the tag "self-described CBOR" from Arguments and ArgumentsKw, but not from the values in them.
+def _without_leading_tags(data: bytes) -> bytes:
+    """Remove the tags "self-described CBOR" and "set" from Arguments and ArgumentsKw, but not from the values in them.
 
-    cbor2 decodes a list with this tag as a tuple. An Autobahn receiver would reject that and end its session.
+    cbor2 decodes a list with these tags as a tuple or set. An Autobahn receiver would reject that and end its session.
     """
     try:
         end = skip(data, 0, len(data))
@@ -134,5 +137,7 @@ def _without_absent(family: Family, data: bytes, absent: list[bool]) -> bytes:
     return data
 
 
-_LEADING_TAGS: Final = re.compile(rb"\A(?:%b)+(?!\Z)" % SELF_DESCRIBED)  # a tag without content stays malformed
+# The tag "self-described CBOR", or "set" before a list or another tag, with a head of any width.
+_TAG: Final = re.compile(rb"(?:\xd9|\xda\0{2}|\xdb\0{6})(?:\xd9\xf7|\x01\x02(?=[\x80-\x9f\xd9-\xdb]))")
+_LEADING_TAGS: Final = re.compile(rb"\A(?:%b)+(?!\Z)" % _TAG.pattern)  # a tag without content stays malformed
 _check_json: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode  # checks only the syntax

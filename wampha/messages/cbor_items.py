@@ -11,9 +11,12 @@ BREAK: Final = 0xFF  # ends an item of indefinite length
 INDEFINITE_LIST: Final = 0x9F  # starts a list of indefinite length
 WIDTHS: Final = {24: 1, 25: 2, 26: 4, 27: 8}  # low five bits of a head -> bytes of its argument
 SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"  # tag 55799, an optional prefix without meaning (RFC 8949, 3.4.6)
+_SET: Final = 258
+_TAGS_OF_LISTS: Final = (4, 5, 30, _SET)  # fractions and sets
 
 PAIRS: Final = 65535  # a tag that is registered as invalid; `with_pairs` marks maps with it
 _PAIRS_HEAD: Final = b"\xd9\xff\xff"
+_UNKNOWN_HEAD: Final = b"\xd9\xff\xfe"  # replaces a sender's own tag `PAIRS`, which must not pass as a map
 _LARGEST: Final = 2**64 - 1
 
 
@@ -67,6 +70,21 @@ def split(data: bytes) -> list[bytes]:
     return items
 
 
+def has_misplaced_set(data: bytes) -> bool:
+    """Return True if a fraction or set in the well-formed `data` has a set as its content, instead of a list."""
+    at = outer = 0
+    while at < len(data):
+        major = data[at] >> 5
+        count, at = (0, at + 1) if data[at] & 31 == _INDEFINITE else argument(data, at, major)
+        if major != TAG:
+            at, outer = at + (count if major in (BYTES, TEXT) else 0), 0
+        elif count == _SET and outer in _TAGS_OF_LISTS:
+            return True
+        elif count != int.from_bytes(SELF_DESCRIBED[1:]):
+            outer = count
+    return False
+
+
 def with_pairs(data: bytes) -> bytes:
     """Rewrite every CBOR map as a tagged list of alternating keys and values, so that decoding hashes no keys."""
     pieces: list[bytes] = []
@@ -83,5 +101,8 @@ def with_pairs(data: bytes) -> bytes:
             copied = after
         elif major in (BYTES, TEXT):
             after += count
+        elif major == TAG and count == PAIRS:
+            pieces += (data[copied:at], _UNKNOWN_HEAD)
+            copied = after
         at = after
     return b"".join((*pieces, data[copied:]))

@@ -213,6 +213,12 @@ def _decode_set(items: Any, immutable: bool) -> list[Any]:
     return list(items)
 
 
+def _check_set(items: Any, immutable: bool) -> set[Any]:
+    """Check a set, and return a placeholder of the type that receivers get, so that it cannot pass as a list."""
+    _decode_set(items, immutable)
+    return set()
+
+
 def _refuse_tag(value: Any, immutable: bool) -> NoReturn:
     raise ValueError("references, regular expressions and MIME messages are not accepted in CBOR")
 
@@ -247,7 +253,10 @@ _TAGS: Final = {
 # `strict_hashable_types` allows only string and binary keys in maps.
 CBOR_RULES: Final[dict[str, Any]] = {"semantic_decoders": _TAGS, "strict_hashable_types": True}
 # The fast reader leaves the tag "self-described CBOR" to the fallback reader, because the decoded value would hide it.
-FAST_CBOR_RULES: Final[dict[str, Any]] = {**CBOR_RULES, "semantic_decoders": {**_TAGS, 55799: _refuse_tag}}
+FAST_CBOR_RULES: Final[dict[str, Any]] = {
+    **CBOR_RULES,
+    "semantic_decoders": {**_TAGS, 258: _check_set, 55799: _refuse_tag},
+}
 _PAIRS_RULES: Final[dict[str, Any]] = {"semantic_decoders": {**_TAGS, PAIRS: _decode_pairs}}
 
 # (package, a call that must fail, text in its error)

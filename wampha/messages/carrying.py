@@ -16,7 +16,14 @@ import msgspec
 from wampha.errors import InvalidArgument
 from wampha.messages import validation
 from wampha.messages.cbor_items import BREAK, INDEFINITE_LIST, has_misplaced_set, skip
-from wampha.messages.loading import load_msgpack, load_untrusted, reason_of, replace_lone_surrogates
+from wampha.messages.loading import (
+    NUL_ESCAPE,
+    check_json_values,
+    load_msgpack,
+    load_untrusted,
+    reason_of,
+    replace_lone_surrogates,
+)
 from wampha.messages.options import SEALED
 from wampha.messages.parts import Parts
 from wampha.messages.payload import Payload
@@ -83,8 +90,11 @@ def _values(family: Family, parts: Parts, depth_max: int) -> list[Any]:
     else:
         begin, end = (b"[", b"]") if family is JSON else (bytes((INDEFINITE_LIST,)), bytes((BREAK,)))
         values = load_untrusted(family, begin + parts.payload + end, depth_max=depth_max)
-    if tree_exceeds(values, depth_max):
+    # In JSON, a duplicate key hides a value from `values`, but receivers still parse that value.
+    if tree_exceeds(values, depth_max) or (family is JSON and validation.json_exceeds(parts.payload, depth_max - 1)):
         raise RecursionError
+    if family is JSON and NUL_ESCAPE in parts.payload:
+        check_json_values(b"[%b]" % parts.payload)
     return values
 
 

@@ -12,6 +12,7 @@ import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import Any, Final, NoReturn
 
 import cbor2
@@ -75,6 +76,11 @@ def _load_json(data: bytes) -> Any:
             return json.loads(str(replace_lone_surrogates(data), "utf8"))
         except json.JSONDecodeError:
             raise error from None
+
+
+def check_json_values(data: bytes) -> None:
+    """Raise `Untranscodable` or ValueError if Python clients cannot read a value, even one with a duplicate key."""
+    binary_from_text(_json_values(data.decode()))
 
 
 def replace_lone_surrogates(data: bytes) -> bytes:
@@ -271,4 +277,5 @@ _ESCAPES: Final = re.compile(
     rb"\\(?:u[dD][89abAB][\da-fA-F]{2}\\u[dD][c-fC-F][\da-fA-F]{2}|(u[dD][89a-fA-F][\da-fA-F]{2})|.)", re.DOTALL
 )
 _json_decode: Final = msgspec.json.Decoder().decode
+_json_values: Final = json.JSONDecoder(object_pairs_hook=lambda pairs: [*map(itemgetter(1), pairs)]).decode
 _msgpack_decode: Final = msgspec.msgpack.Decoder(ext_hook=_extension).decode

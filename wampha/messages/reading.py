@@ -6,7 +6,6 @@ and `MsgpackReader` check the `Raw` elements.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Protocol
 
@@ -15,7 +14,7 @@ import msgspec
 from msgspec import Raw
 
 from wampha.messages import model
-from wampha.messages.loading import NUL_ESCAPE
+from wampha.messages.loading import NUL_ESCAPE, check_json_values
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.options import ABSENT, EMPTY_LIST, EMPTY_MAP, SEALED, OptionsReader, is_transparent
 from wampha.messages.payload import NOTHING, Payload
@@ -30,7 +29,7 @@ from wampha.messages.validation import (
     structure_exceeds,
     tree_exceeds,
 )
-from wampha.messages.values import JSON, MSGPACK, binary_from_text
+from wampha.messages.values import JSON, MSGPACK
 
 _ABSENT: Final = Raw()
 _DIGITS_MAX: Final = 4300  # the longest integer that Python parses (`sys.set_int_max_str_digits`)
@@ -204,7 +203,7 @@ class JsonReader:
         if len(data) > self._surely_flat and json_exceeds(data, self._depth_max + 1):
             raise Unreadable
         if _BACKSLASH in data and NUL_ESCAPE in data:
-            binary_from_text(json.loads(data))
+            check_json_values(data)
         message: model.Received = wire.message(self)
         return message
 
@@ -220,7 +219,7 @@ class JsonReader:
         if json_exceeds(structure, self._depth_max + 1):
             raise Unreadable
         if (_BACKSLASH in data and NUL_ESCAPE in data) or _may_hold_long_integer(structure):
-            binary_from_text(json.loads(data))
+            check_json_values(data)
         message: model.Received = wire.message(self)
         return message
 

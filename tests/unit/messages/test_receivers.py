@@ -77,3 +77,11 @@ def test_a_set_as_arguments_becomes_a_list(head: list[Any], tags: str) -> None:
 @pytest.mark.parametrize("args", ["81 d90102 81 d90102 8101", "81 d903e8 d90102 8101", "82 a10102 44 c4d90102"])
 def test_sets_among_the_arguments_are_unchanged(args: str) -> None:
     assert forward(CBOR, bytes.fromhex(args)).payload.data == bytes.fromhex(args)
+
+
+@pytest.mark.parametrize("head", HEADS)
+@pytest.mark.parametrize("value", [rb'"\u0000A"', b"[" * 600 + b"]" * 600], ids=["binary", "deep"])
+@pytest.mark.parametrize("args", [b"[]", b"[NaN]", b'["%b"]' % (b"a" * 5000)], ids=["short", "NaN", "long"])
+def test_a_duplicate_json_key_hides_no_invalid_value(head: list[Any], value: bytes, args: bytes) -> None:
+    assert isinstance(forward(JSON, args, b'{"a":%b,"a":1}' % value, head=head), Uncarried)
+    assert not isinstance(forward(JSON, args, rb'{"a":"\u0000AQ==","a":1}', head=head), Uncarried)

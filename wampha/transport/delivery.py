@@ -67,12 +67,15 @@ class Delivery:
         frames: dict[FrameGroup | None, bytes] = {None: b""}
         mark = self.write_batcher.mark
         skipped: list[Receiver] = []
+        group: FrameGroup | None = None
+        frame: bytes | None = None
         for session in receivers:
             client: ClientOutbox = session.client  # type: ignore[assignment]  # a cast would cost a call per receiver
-            group = client.group
-            frame = frames.get(group)
-            if frame is None:
-                frame = frames[group] = self._frame(group, event)
+            if client.group is not group:  # most receivers have the same wire format as the previous one
+                group = client.group
+                frame = frames.get(group)
+                if frame is None:
+                    frame = frames[group] = self._frame(group, event)
             if frame:
                 queue = client.queue
                 if not queue:

@@ -181,7 +181,7 @@ class ClientOutbox:
             self._write_batcher.mark(self)
         self.queue.append(data)
 
-    def flush(self, *, at_once: bool = False) -> None:
+    def flush(self, at_once: bool = False) -> None:  # Python calls it faster without keyword-only parameters
         """Write the queued frames. A large write may wait for a later event-loop iteration, unless `at_once` is set."""
         queue = self.queue
         if not queue or self._backlog is not None:  # a backlog waits for `resumeProducing`

@@ -17,6 +17,7 @@ from autobahn.twisted.wamp import ApplicationSession
 from autobahn.wamp.exception import ApplicationError
 from autobahn.wamp.types import SubscribeOptions
 from twisted.internet import defer, reactor
+from twisted.internet.error import ConnectError, DNSLookupError
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -136,7 +137,9 @@ class Forwarder(ApplicationSession):
         pending.addCallback(self._check, topic, shown)
         pending.addErrback(
             lambda failure: _log.error(
-                "an event of {topic} may or may not have reached {url}: {why}",
+                "an event of {topic} did not reach {url}: {why}"
+                if failure.check(ConnectError, DNSLookupError)
+                else "an event of {topic} may or may not have reached {url}: {why}",
                 topic=topic,
                 url=shown,
                 why=shown_error(reason_of(failure), url),

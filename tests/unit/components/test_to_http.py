@@ -6,9 +6,11 @@ from unittest.mock import patch
 
 import pytest
 from autobahn.wamp.types import ComponentConfig
+from twisted.internet import error
 from twisted.internet.protocol import connectionDone
 from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.logger import capturedLogs, formatEvent
+from twisted.python.failure import Failure
 
 from wampha.components import to_http
 
@@ -36,3 +38,15 @@ def test_the_log_does_not_call_an_event_lost_after_a_timeout(monkeypatch: pytest
     assert [formatEvent(event) for event in events] == [
         "an event of app.news may or may not have reached http://127.0.0.1/hook: no complete response within 60 s"
     ]
+
+
+def test_the_log_calls_an_event_lost_if_the_connection_was_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    reactor = MemoryReactorClock()
+    monkeypatch.setattr(to_http, "reactor", reactor)
+    to_http.Forwarder(ComponentConfig("realm1", {}))._forward("app.news", "http://127.0.0.1/hook")
+    reactor.advance(1)
+    with capturedLogs() as events:
+        reactor.tcpClients[0][2].clientConnectionFailed(None, Failure(error.ConnectionRefusedError()))
+        reactor.advance(1)
+    (event,) = events
+    assert formatEvent(event).startswith("an event of app.news did not reach http://127.0.0.1/hook: ")

@@ -85,7 +85,7 @@ class Benchmark:
         """Abort the benchmark if no message has arrived since the previous call. Call this every `timeout_s`."""
         if self._stalled:
             lost = f"{len(self._missing)} of {self._next} {self.unit} did not arrive within {timeout_s:g} s"
-            advice = "check the receiver, the role's permissions and the router's limits, or raise --connect-timeout"
+            advice = "check the role's permissions and the router's limits, or raise --connect-timeout"
             self.fail(CommandFailed(Exit.TIMEOUT, f"{lost}; {advice}"))
         self._stalled = True
 
@@ -209,7 +209,7 @@ def _run_scenario(
 ) -> None:
     """Open `number` sessions, round robin over the URLs. The first one sends, after `prepare` has set up the others.
 
-    Fail if any session ends early, or if the router or a receiver stops responding.
+    Fail if any session ends early, or if the receiving sessions get no confirmation or no more messages.
     """
     timeout_s = max(_STALL_S, target.connect_timeout_s)
 
@@ -224,9 +224,10 @@ def _run_scenario(
             sender, *receivers = sessions
             for receiver in receivers:
                 await prepare(receiver).addTimeout(timeout_s, reactor)
-            watchdog = LoopingCall(benchmark.fail_if_stalled, timeout_s)
-            watchdog.clock = reactor
-            watchdog.start(timeout_s, now=False)
+            if receivers:  # a user's own procedure may take any time
+                watchdog = LoopingCall(benchmark.fail_if_stalled, timeout_s)
+                watchdog.clock = reactor
+                watchdog.start(timeout_s, now=False)
             await benchmark.run(partial(send, sender))
         except defer.TimeoutError:
             silent = f"the router did not confirm a subscription or registration within {timeout_s:g} s"

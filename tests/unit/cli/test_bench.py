@@ -100,7 +100,7 @@ class SilentRouter:
     [
         ("call", True, "64 of 64 calls did not arrive within 10 s"),
         ("call --connect-timeout 1", True, "64 of 64 calls did not arrive within 10 s"),
-        ("call --connect-timeout 20 --procedure a.b", True, "64 of 64 calls did not arrive within 20 s"),
+        ("call --connect-timeout 20", True, "64 of 64 calls did not arrive within 20 s"),
         ("pub --subscribers 100", True, "64 of 64 events did not arrive within 10 s"),
         ("call", False, "did not confirm a subscription or registration within 10 s"),
         ("pub", False, "did not confirm a subscription or registration within 10 s"),
@@ -124,6 +124,29 @@ def test_a_silent_router_ends_the_command(
     monkeypatch.setattr(bench, "run", run)
     done = CliRunner().invoke(bench.bench, command, catch_exceptions=False)
     assert done.exit_code == Exit.TIMEOUT and message in done.stderr
+
+
+def test_a_users_own_procedure_has_no_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    routers: list[SilentRouter] = []
+
+    async def connect(reactor: Any, target: Target) -> Session:
+        routers.append(SilentRouter(target, confirms=True))
+        return routers[-1].session
+
+    def run(work: Work) -> None:
+        clock = Clock()
+        failures: list[Failure] = []
+        Deferred.fromCoroutine(work(clock)).addErrback(failures.append)
+        clock.pump([1] * 60)
+        assert not failures, "the command has given up"
+        routers[0].abort()
+        clock.pump([1] * 10)
+        failures[0].raiseException()
+
+    monkeypatch.setattr(bench, "connect", connect)
+    monkeypatch.setattr(bench, "run", run)
+    done = CliRunner().invoke(bench.bench, "call --procedure a.b", catch_exceptions=False)
+    assert done.exit_code == Exit.UNREACHABLE and "connection lost" in done.stderr
 
 
 def test_immediate_arrival_does_not_recurse() -> None:

@@ -156,7 +156,7 @@ class Contacts:
     _requested_from: dict[str, str] = attrs.field(init=False, factory=dict)
     # peer that must dial this node -> ticks without a link
     _awaited: dict[str, int] = attrs.field(init=False, factory=dict)
-    _own_requests: set[defer.Deferred[Any]] = attrs.field(init=False, factory=set)  # those that are still connecting
+    _own_requests: set[defer.Deferred[Any]] = attrs.field(init=False, factory=set)  # dial requests in progress
 
     _last_addresses: LastAddresses = attrs.field(init=False)
 

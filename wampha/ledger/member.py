@@ -345,8 +345,8 @@ class RaftMember:
     def on_reply(self, reply: Reply, owner: Owner) -> bool:
         """Extend this node's lease from the leader's reply to a ping (protocol rule 15).
 
-        Ignore a reply for another term or member id. Return True if the leader needs its timestamp back at once:
-        this is its first reply in the current term, or it was silent for half of its own lease.
+        Ignore a reply for another term or member id. Return True if this node must ping again at once. That is the case
+        after the term's first reply, and after the leader was silent for more than half of `leader_lease_s`.
         """
         if reply.term != self.engine.term or reply.incarnation != owner.incarnation or self.book:
             return False

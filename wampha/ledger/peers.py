@@ -115,7 +115,7 @@ class Peers:
         return len(self._unanswered) == members - 1
 
     def all_are_quiet(self, members: int) -> bool:
-        """Return True if `all_await_reply` is true, and each of those pings agrees to slower heartbeats (rule 19)."""
+        """Return True if each other node has reported no traffic in a ping since the last heartbeat (rule 19)."""
         return self.all_await_reply(members) and all(ping.quiet for ping, _ in self._unanswered.values())
 
     def _answer(self, member: RaftMember, name: str) -> None:

@@ -157,7 +157,7 @@ class LedgerEventDispatcher(LedgerEvents):
 
         An idle cluster member runs the router's work only on every sixth tick, because only slow timeouts are left. It
         is idle once it has had no input for a second, and no log entry or change of its lease for ten seconds. The
-        links run on every tick, so leases and heartbeats keep their timing.
+        links run on every tick, because they send the ledger's heartbeats.
         """
         if self._links is None:
             self._parts.router.ticked()

@@ -263,6 +263,13 @@ class Limits(BaseModel):
         description="maximum total size of one realm's testaments, in bytes; testaments that other nodes are still "
         "adding do not count",
     )
+    order_wait_s: float = Field(
+        1.0,
+        gt=0,
+        le=300,
+        description="seconds that a session's messages wait for its earlier requests while none of those completes; "
+        "after that, they pass. The default covers the 0.7 s that SUBSCRIBE takes after a node dies",
+    )
     decide_timeout_s: float = Field(
         10.0,
         gt=0,
@@ -465,6 +472,7 @@ LIVE: Final = frozenset(
         "call_attempts_max",
         "call_held_s",
         "calls_held_bytes_max",
+        "order_wait_s",
         "session_details_bytes_max",
         "testament_bytes_max",
         "session_testaments_max",

@@ -200,7 +200,7 @@ class SessionRules:
         """Emit `SubscriberChanged` for meta events. Store nothing: each node tracks only its own subscribers."""
         number = (report.owner.incarnation << 96) + (report.number << 16) + place
         self._apply_context.changes.append(
-            SubscriberChanged(fact.realm, fact.session, fact.subscription, fact.begins, number)
+            SubscriberChanged(report.owner, fact.realm, fact.session, fact.subscription, fact.begins, number)
         )
 
 

@@ -132,6 +132,7 @@ class CookieForgotten(Change, frozen=True, gc=False):
 class SubscriberChanged(Change, frozen=True, gc=False):
     """A session joined or left an existing subscription. Reported only while a client wants those meta events."""
 
+    owner: Owner
     realm: str
     session: int
     subscription: int

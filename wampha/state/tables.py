@@ -21,7 +21,7 @@ from wampha.state.event_table import EventTable
 from wampha.state.session_table import SessionTable
 
 _META_PREFIXES: Final = ("wamp.subscription.", "wamp.registration.")
-_META_INITIALS: Final = ("w", ".", "")  # only a topic or pattern with such a first character can match those
+META_INITIALS: Final = ("w", ".", "")  # only a topic or pattern with such a first character can match those
 DEAD_MAX: Final = 200  # dead incarnations to remember; a late `Up` from an older one looks like a new node
 
 
@@ -149,7 +149,7 @@ class Tables:
         if route.realm not in self.routes:
             self.routes[route.realm] = PatternIndex()
         self.routes[route.realm].add(route.match, route.topic, route)
-        if route.topic[:1] in _META_INITIALS and _is_meta_route(route):
+        if route.topic[:1] in META_INITIALS and _is_meta_route(route):
             self.watched.setdefault(route.realm, set()).add(route.id)
 
     def add_route_owner(self, route: Route, owner: Owner, index: int) -> None:

@@ -117,6 +117,10 @@ class Authorization:
         """Like `require`: an authorizer's approval is enough, even for a meta procedure such as `wamp.session.kill`."""
         self._require(_Key(action, EXACT, uri))
 
+    @property
+    def is_waiting(self) -> bool:
+        return bool(self._awaited)
+
     def purge(self) -> None:
         """Discard this session's cached and pending decisions. A message that awaits one asks the authorizer again."""
         self._verdicts.clear()

@@ -75,11 +75,17 @@ class Rights(Protocol):
     def may_receive(self, topic: str) -> bool:
         """Return True if a subscriber may get events on this exact topic. Never calls an authorizer."""
 
+    @property
+    def is_waiting(self) -> bool:
+        """True while an authorizer decides on one of the session's messages."""
+
 
 class Permissions:
     """The static permissions of one role. Verdicts are cached, so a check on the hot path is one dict lookup."""
 
     __slots__ = ("_by_pattern", "_depth", "_everywhere", "_filtered", "_index", "_subject", "_verdicts")
+
+    is_waiting = False
 
     def __init__(self, permissions: Iterable[Permission], *, role: str = "", filtered: bool = False) -> None:
         """Index a role's permissions. `role` is its name for error messages.

@@ -29,6 +29,7 @@ from wampha.names.uri import EXACT
 from wampha.routing.meta.dates import iso
 from wampha.routing.meta.listing import match_of
 from wampha.routing.meta.procedures import MetaCall
+from wampha.routing.order.kinds import STORE_QUERY
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import details_of, lists_of, payload_of
@@ -49,7 +50,7 @@ class RetainedApi:
         self._limits: Final = ports.limits
 
     def offer(self) -> None:
-        self._realm.procedures.add(LIST, self.list_topics)
+        self._realm.procedures.add(LIST, self.list_topics, kind=STORE_QUERY)
         self._realm.procedures.add(CLEAR, self.clear, changes=True)
 
     def list_topics(self, call: MetaCall) -> None:

@@ -22,6 +22,7 @@ from wampha.names.uri import check_not_reserved
 from wampha.routing.details import event_details
 from wampha.routing.meta.procedures import MetaCall
 from wampha.routing.meta.sessions import is_silent, undecided
+from wampha.routing.order.kinds import TESTAMENT
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.receiver_filter import check_lists
 from wampha.routing.realm import Realm
@@ -43,8 +44,8 @@ class TestamentApi:
         self._options: Final = OptionsReader(Family.MSGPACK, "PUBLISH", ports.limits)
 
     def offer(self, realm: Realm) -> None:
-        realm.procedures.add("wamp.session.add_testament", partial(self.add, realm))
-        realm.procedures.add("wamp.session.flush_testaments", self.flush)
+        realm.procedures.add("wamp.session.add_testament", partial(self.add, realm), kind=TESTAMENT)
+        realm.procedures.add("wamp.session.flush_testaments", self.flush, kind=TESTAMENT)
 
     def add(self, realm: Realm, call: MetaCall) -> None:
         """Store an event to publish when the caller's session is detached or destroyed.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
@@ -21,6 +21,10 @@ from wampha.routing.meta.registrations import RegistrationApi
 from wampha.routing.meta.sessions import ON_JOIN, ON_LEAVE, SessionApi
 from wampha.routing.meta.subscriptions import SubscriptionApi
 from wampha.routing.meta.testaments import TestamentApi
+from wampha.routing.order.confirmations import LogWaits
+from wampha.routing.order.kinds import STORE_QUERY
+from wampha.routing.order.pipeline import Pipelines
+from wampha.routing.order.request_fence import Fence, RequestFence
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
 from wampha.routing.readindex import ReadIndex
@@ -49,7 +53,7 @@ _TOPICS: Final[Mapping[type, tuple[str, ...]]] = {
     RegistrationAdded: (registrations.ON_CREATE, registrations.ON_REGISTER),
     RegistrationRemoved: (registrations.ON_UNREGISTER, registrations.ON_DELETE),
 }
-_ALL_TOPICS: Final = frozenset(chain((ON_JOIN, ON_LEAVE), *_TOPICS.values()))
+_ALL_TOPICS: Final = tuple(dict.fromkeys(chain((ON_JOIN, ON_LEAVE), *_TOPICS.values())))
 _REALM: Final = attrgetter("realm")  # all these changes have one
 ON_GAP: Final = "wampha.meta.on_gap"
 _META_EVENTS_MAX: Final = 200  # changes published per event-loop iteration; about 5 ms with one subscriber each
@@ -72,6 +76,8 @@ class MetaApis:
         read_index: ReadIndex,
         configuration_check: ConfigurationCheck,
         policy_reload: PolicyReload,
+        pipelines: Pipelines,
+        log_waits: LogWaits,
     ) -> None:
         self._realms: Final = realms
         self._ports: Final = ports
@@ -88,6 +94,9 @@ class MetaApis:
         )
         self._testaments: Final = TestamentApi(ports, realms=realms.by_name, session_updates=session_updates)
         self._event_fence: Final = EventFence(ports, publisher=self)
+        self._request_fence: Final = RequestFence(
+            ports, pipelines=pipelines, log_waits=log_waits, cluster_queries=cluster_queries, publisher=self
+        )
         self._queue: Final[deque[Any]] = deque()  # changes to publish, in log order
         self._scheduled = False  # the next portion is scheduled
         self._stopped = False
@@ -103,12 +112,13 @@ class MetaApis:
             RegistrationAdded: self._registrations.registered,
             RegistrationRemoved: self._registrations.unregistered,
             _Barrier: lambda barrier: barrier.callback(),
+            Fence: lambda fence: None,
         }
 
     def offer(self, realm: Realm) -> None:
         self._cluster.offer(realm.procedures)
         history = HistoryApi(self._ports, realm=realm)
-        realm.procedures.add(GET_EVENTS, history.get_events)
+        realm.procedures.add(GET_EVENTS, history.get_events, kind=STORE_QUERY)
         RetainedApi(self._ports, realm=realm).offer()
         for api in (self._subscriptions, self._registrations, self._sessions, self._testaments, self._authorizers):
             api.offer(realm)
@@ -133,6 +143,8 @@ class MetaApis:
                 if previous is None or type(previous) is not kind or previous.realm != change.realm:
                     previous, wanted = change, self._has_subscribers(change.realm, topics)
                 if wanted:
+                    if fence := self._request_fence.guard(change.owner):
+                        self._queue.append(fence)
                     self._queue.append(change)
             elif kind in self._events:
                 self._queue.append(change)
@@ -151,19 +163,27 @@ class MetaApis:
         """
         at_once = True
 
-        def enqueue() -> None:
-            self._ports.ledger.flush()
-            self._queue.append(_Barrier(callback))
-            self.publish_pending()
-
         def on_read(_: tuple[str, ...]) -> None:
             if at_once:
-                enqueue()
+                self.after_queued_events(callback)
             else:  # the ledger may be applying entries right now, and reports their changes afterwards
-                self._clock.call_later(0, enqueue)
+                self._clock.call_later(0, self.after_queued_events, callback)
 
         self._read_index.read(on_read)
         at_once = False
+
+    def after_queued_events(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once this node has published the meta events of all that it has applied, possibly at once."""
+        self._ports.ledger.flush()
+        self._queue.append(_Barrier(callback))
+        self.publish_pending()
+
+    def subscriber_nodes(self, realm: str) -> Iterator[Owner]:
+        """Yield the nodes that have subscribers for the realm's meta events. A node may appear repeatedly."""
+        routes = self._ports.ledger.tables.routes.get(realm)
+        for topic in _ALL_TOPICS if routes is not None else ():
+            for route in routes.match(topic) if routes is not None else ():
+                yield from route.owners
 
     def marked(self, source: Owner, number: int) -> None:
         """Record that all events that node `source` sent before its batch `number` of session updates have arrived.
@@ -184,6 +204,7 @@ class MetaApis:
     def reset(self) -> None:
         self._queue.clear()
         self._event_fence.reset()
+        self._request_fence.reset()
 
     def stop(self) -> None:
         """Drop the queued meta events and ignore later changes. Called at shutdown."""
@@ -202,13 +223,16 @@ class MetaApis:
         self._scheduled = False
         for _ in range(_META_EVENTS_MAX):
             # A barrier's callback may propose, and so empty the queue in a nested call.
-            if not self._queue or self._event_fence.holds(self._queue[0]):
+            if not self._queue or self._must_wait(self._queue[0]):
                 return
             change = self._queue.popleft()
             self._events[type(change)](change)
         self._scheduled = bool(self._queue)
         if self._scheduled:
             self._clock.call_later(0, self._publish_some)
+
+    def _must_wait(self, first: Any) -> bool:
+        return self._request_fence.holds(first) if type(first) is Fence else self._event_fence.holds(first)
 
     def _gone(self, change: NodeGone) -> None:
         self._event_fence.on_node_gone(change.owner)

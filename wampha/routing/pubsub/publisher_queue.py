@@ -10,6 +10,7 @@ import msgspec
 
 from wampha.limits import KIB
 from wampha.messages.model import Options, Publish
+from wampha.routing.order.pipeline import Step
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
 
@@ -28,6 +29,8 @@ class Publication(msgspec.Struct):
     ready: bool = True  # False while it is being stored
     refused: bool = False  # the store was full
     index: int = 0  # the log entry that stores it, or 0
+    step: Step | None = None  # the publisher's other messages wait for this
+    is_sent: bool = False
 
 
 class PublisherQueue:

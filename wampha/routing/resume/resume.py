@@ -257,11 +257,11 @@ class ResumeCoordinator:
     def finish_first(self, resumption: Resumption) -> bool:
         """Return True if resuming must wait, because the session's old connection still has unhandled messages.
 
-        Those messages may be waiting for a rate limit. If this returns True, the router sends nothing more on the old
-        connection, and closes it once they are handled.
+        Those messages may be waiting for a rate limit or for earlier requests. If this returns True, the router sends
+        nothing more on the old connection, and closes it once they are handled.
         """
         previous = resumption.session.connection
-        if previous is None or not previous.client.has_input():
+        if previous is None or not (previous.client.has_input() or resumption.session.has_waiting_messages()):
             return False
         if resumption.session_outbox.mute():
             self._close_after_input(resumption, previous)
@@ -270,7 +270,7 @@ class ResumeCoordinator:
     def _close_after_input(self, resumption: Resumption, previous: Connection) -> None:
         if resumption.session.connection is not previous:
             return
-        if previous.client.has_input():
+        if previous.client.has_input() or resumption.session.has_waiting_messages():
             self._clock.call_later(_INPUT_POLL_S, self._close_after_input, resumption, previous)
         else:
             self.supersede(resumption)

@@ -85,9 +85,19 @@ class Calls:
         last_calls[callee.session] = (pending.order, callee.owner)
         return True
 
-    def set_timeout(self, pending: PendingCall, seconds: float) -> None:
-        """Set the time that the call may wait for its first result, and between progressive results."""
-        pending.timeout = self._timeouts.start(pending, seconds)
+    def set_timeout(self, pending: PendingCall, seconds: float, waited_s: float = 0.0) -> None:
+        """Set the time that the call may wait for its first result, and between progressive results.
+
+        `waited_s` is the time that the call has already waited.
+        """
+        if pending.timeout is not None:
+            self._timeouts.end(pending.timeout)
+        pending.timeout = self._timeouts.start(pending, seconds, waited_s)
+
+    def time_out_unsent(self, caller: Session, call: Call, seconds: float) -> None:
+        """Send ERROR for a call whose timeout has expired while it waited for earlier requests of its session."""
+        self._counters.add("calls_timed_out")
+        self.refuse(self.open(caller, call, NO_OPTIONS), TimedOut(_timeout_message(call, seconds), _UNKNOWN))
 
     def progress(self, pending: PendingCall, details: Options, payload: Payload) -> None:
         """Send a progressive RESULT to the caller and restart the call's timeout."""
@@ -121,6 +131,8 @@ class Calls:
         if pending.timeout is not None:
             self._timeouts.end(pending.timeout)
             pending.timeout = None
+        if pending.step is not None:
+            pending.step.finish()
         if pending.more:
             self.drop_later_parts(pending.caller, pending.call.request)
         duration_s, durations = self._counters.turn_began - pending.began, self._durations
@@ -241,9 +253,10 @@ class Calls:
             self._end(pending)
 
     def _timed_out(self, pending: PendingCall) -> None:
+        assert pending.timeout is not None, "only a call with a timeout can time out"
         self._counters.add("calls_timed_out")
         self.abandon(pending, KILLNOWAIT, TimedOut.uri)
-        self.refuse(pending, TimedOut(_timeout_message(pending), _UNKNOWN))
+        self.refuse(pending, TimedOut(_timeout_message(pending.call, pending.timeout.seconds), _UNKNOWN))
 
     # ---- the callee's side
 
@@ -412,10 +425,9 @@ def _overtaken(pending: PendingCall, callee: Callee, last_calls: Mapping[int, tu
     return max(latest, last_calls.get(_ANY_CALLEE, _NEVER)[0]) > pending.order
 
 
-def _timeout_message(pending: PendingCall) -> str:
+def _timeout_message(call: Call, seconds: float) -> str:
     """Build the timeout message. It names the unit, because the caller may have meant another one."""
-    assert pending.timeout is not None, "only a call with a timeout can time out"
-    seconds, count = pending.timeout.seconds, pending.call.options["timeout"]
+    count = call.options["timeout"]
     short, long = ("s", "seconds") if seconds == count else ("ms", "milliseconds")
     return (
         f"The call timed out: no result within {count} {short}. The router read its `timeout` option as {long}; "

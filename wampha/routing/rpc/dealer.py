@@ -113,8 +113,8 @@ class Dealer:
                 "This node is being stopped or drained; the call was not delivered. Repeat it after reconnecting."
             )
         pending = self._calls.open(caller, call, details)
-        if options and (timeout := options.get("timeout", 0)):
-            self._calls.set_timeout(pending, timeout * self._timeout_unit_s(caller))
+        if options and options.get("timeout"):
+            self._calls.set_timeout(pending, self.timeout_s(caller, call))
         if not (self._holding and self._hold(pending)):
             self._route(pending)
 
@@ -143,10 +143,21 @@ class Dealer:
         if call.options.get("progress") is True:
             self._calls.drop_later_parts(caller, call.request)
 
-    def _timeout_unit_s(self, caller: Session) -> float:
-        if self.timeout_unit_s is not None:
-            return self.timeout_unit_s
-        return 1.0 if caller.features.caller_counts_seconds else MILLISECOND_S
+    def timeout_s(self, caller: Session, call: Call) -> float:
+        """Return the call's `timeout` option in seconds. The call must have that option."""
+        count: int = call.options["timeout"]
+        return count * (self.timeout_unit_s or (1.0 if caller.features.caller_counts_seconds else MILLISECOND_S))
+
+    def shorten_timeout(self, caller: Session, call: Call, waited_s: float) -> None:
+        """Deduct from a call's timeout the time that it has waited for earlier requests of its session."""
+        pending = caller.calls.get(call.request)
+        if pending is not None and pending.call is call and pending.timeout is not None:
+            self._calls.set_timeout(pending, pending.timeout.seconds, waited_s)
+
+    def time_out_unsent(self, caller: Session, call: Call) -> None:
+        """Send ERROR for a call whose timeout has expired while it waited for earlier requests of its session."""
+        self._calls.time_out_unsent(caller, call, self.timeout_s(caller, call))
+        self.refused(caller, call)
 
     def callee_nodes(self, caller: Session, call: Call) -> Iterable[Owner]:
         """Return the node whose full send queue would make this CALL wait, or no node.

@@ -13,6 +13,8 @@ from typing import Final
 
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.order.kinds import MOOT
+from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.ports import Ports
 from wampha.routing.reconciler import Rows
 from wampha.routing.sessions.session import Session
@@ -42,8 +44,15 @@ class Holders:
     """Checks that the callees that block a REGISTER are still connected, on any node. Serves all realms."""
 
     def __init__(
-        self, ports: Ports, *, cluster_queries: ClusterQueries, rows: Rows, sessions: Mapping[int, Session]
+        self,
+        ports: Ports,
+        *,
+        cluster_queries: ClusterQueries,
+        rows: Rows,
+        pipelines: Pipelines,
+        sessions: Mapping[int, Session],
     ) -> None:
+        self._pipelines: Final = pipelines
         self._clock: Final = ports.clock
         self._cluster_queries: Final = cluster_queries
         self._rows: Final = rows
@@ -115,7 +124,7 @@ class Holders:
     def _probe(self, question: KeptOffers, answer: Callable[[list[Offered]], None]) -> None:
         unknown = len(question.offers)
 
-        def found(_: bool) -> None:
+        def found() -> None:
             nonlocal unknown
             unknown -= 1
             if not unknown:
@@ -127,9 +136,15 @@ class Holders:
 
         for registration, session in question.offers:
             if self._holds(registration, session):
-                self._sessions[session].client.probe(found)
+                callee = self._sessions[session]
+                callee.client.probe(partial(self._on_probed, callee, found))
             else:
-                found(False)
+                found()
+
+    def _on_probed(self, callee: Session, found: Callable[[], None], is_alive: bool) -> None:
+        """Call `found` now, or once a disconnected callee's last messages have taken effect."""
+        if is_alive or not self._pipelines.delay(callee, found, ignoring=MOOT):
+            found()
 
     def _holds(self, registration: int, session: int) -> bool:
         callee = self._sessions.get(session)

@@ -47,8 +47,8 @@ class Timeouts(Generic[_Call]):
     def __len__(self) -> int:
         return self._open
 
-    def start(self, pending: _Call, seconds: float) -> Timeout[_Call]:
-        timeout = Timeout(pending, seconds, self._clock.now())
+    def start(self, pending: _Call, seconds: float, waited_s: float = 0.0) -> Timeout[_Call]:
+        timeout = Timeout(pending, seconds, self._clock.now() - waited_s)
         self._open += 1
         self._push(timeout)
         self._arm()

@@ -119,7 +119,7 @@ class SessionDrain:
                 return False
             if self._resumes.may_move(session):
                 self._linger(self._answer_s if session.calls else 0.0)
-            elif self._closes and session.client.has_input():
+            elif self._closes and session.has_input():
                 self._audit.record("input_discarded", audit_fields(session))
         if self._closes:
             connection.send_away(self._ending)
@@ -141,7 +141,7 @@ class SessionDrain:
             self._resumes.cancel_move(session)  # the last other node may have left meanwhile
             realm.offers.retire(session)
             busy = bool(session.removals or session.invocations or realm.broker.holds_up(session))
-        busy = busy or bool(session.pending_requests) or departure.has_earlier_calls() or session.client.has_input()
+        busy = busy or bool(session.pending_requests) or departure.has_earlier_calls() or session.has_input()
         if busy and now < departure.deadline:
             return False
         departure.closing = True
@@ -156,7 +156,7 @@ class SessionDrain:
 
         A session that cannot migrate must also finish the calls that began during its drain.
         """
-        busy = session.client.has_input()
+        busy = session.has_input()
         if not self._resumes.may_move(session):
             busy = busy or departure.has_later_invocations() or (self._closes and departure.has_later_calls())
         return not busy or self._clock.now() >= departure.deadline

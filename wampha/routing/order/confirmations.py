@@ -1,0 +1,117 @@
+"""Ask nodes to confirm that they have acted on the log up to an index (protocol rules 86, 87)."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterable
+from functools import partial
+from itertools import count
+from typing import Final
+
+from wampha.errors import Unavailable
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.ports import Ports
+from wampha.state.commands import Owner
+
+Callback = Callable[[], None]
+_Waits = list[tuple[int, int, Callback]]  # a heap of (log index, tie-break, callback)
+
+
+class AtIndex(Question, frozen=True, tag="AtIndex"):
+    """The base class of the questions of `Confirmations`."""
+
+    index: int
+
+
+class LogWaits:
+    """Runs callbacks when the log has reached an index. They never run if this node stops or is declared dead first."""
+
+    def __init__(self, ports: Ports) -> None:
+        self._ledger: Final = ports.ledger
+        self._applied: Final[_Waits] = []
+        self._safe: Final[_Waits] = []
+        self._tie_breaks: Final = count()
+
+    def when_applied(self, index: int, callback: Callback) -> None:
+        """Call `callback` once this node has applied the log up to `index`, possibly at once."""
+        if index <= self._ledger.applied:
+            callback()
+        else:
+            heapq.heappush(self._applied, (index, next(self._tie_breaks), callback))
+
+    def when_safe(self, index: int, callback: Callback) -> None:
+        """Call `callback` once this node serves and all serving nodes have applied `index`, possibly at once."""
+        if index <= self._ledger.safe and self._ledger.serving():
+            callback()
+        else:
+            heapq.heappush(self._safe, (index, next(self._tie_breaks), callback))
+
+    def check(self) -> None:
+        """Run the callbacks that are due. Call this after the router has reacted to the log's progress."""
+        ledger = self._ledger
+        while self._applied and self._applied[0][0] <= ledger.applied:
+            heapq.heappop(self._applied)[2]()
+        while self._safe and self._safe[0][0] <= ledger.safe and ledger.serving():
+            heapq.heappop(self._safe)[2]()
+
+    def reset(self) -> None:
+        self._applied.clear()
+        self._safe.clear()
+
+
+class Confirmations:
+    """Asks and answers one kind of question: has a node done something for the log up to an index?"""
+
+    def __init__(
+        self,
+        ports: Ports,
+        *,
+        cluster_queries: ClusterQueries,
+        log_waits: LogWaits,
+        question: type[AtIndex],
+        confirm: Callable[[int, Callback], None],
+    ) -> None:
+        """`confirm` gets an index. It calls its second argument once this node can confirm that index."""
+        self._ledger: Final = ports.ledger
+        self._node: Final = ports.node
+        self._counters: Final = ports.counters
+        self._cluster_queries: Final = cluster_queries
+        self._log_waits: Final = log_waits
+        self._question: Final = question
+        self._confirm: Final = confirm
+        self._legacy_nodes: Final[set[Owner]] = set()  # nodes whose release lacks the question
+        cluster_queries.answer_later(question, self._asked, answers=bool)
+
+    def ask(self, nodes: Iterable[Owner], done: Callback) -> None:
+        """Call `done` once these nodes have confirmed all that this node has applied, possibly at once.
+
+        For a node without a link or of an older release, wait only until all serving nodes have applied as much.
+        """
+        index, own, up = self._ledger.applied, self._ledger.owner, self._ledger.tables.up
+        self._legacy_nodes.intersection_update(up)
+        alive = [owner for owner in nodes if owner in up]
+        others = [owner for owner in alive if owner != own]
+        asked = [owner for owner in others if owner not in self._legacy_nodes and self._node.is_linked(owner.name)]
+        if len(asked) < len(others):
+            done = partial(self._log_waits.when_safe, index, done)
+        if own in alive:
+            done = partial(self._confirm, index, done)
+        if not asked:
+            done()
+            return
+        try:
+            self._cluster_queries.ask(self._question(index), partial(self._answered, index, done), nodes=asked)
+        except Unavailable:
+            self._log_waits.when_safe(index, done)
+
+    def _answered(self, index: int, done: Callback, result: QueryResult) -> None:
+        self._legacy_nodes.update(result.unable)
+        if len(result.missing) > len(result.unable):
+            self._counters.add("order_waits_expired")
+        if result.missing:
+            self._log_waits.when_safe(index, done)
+        else:
+            done()
+
+    def _asked(self, question: AtIndex, answer: Callable[[bool], None]) -> None:
+        self._confirm(question.index, partial(answer, True))

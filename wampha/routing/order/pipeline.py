@@ -1,0 +1,510 @@
+"""Make a session's messages take effect in the order sent, although some go through the log (protocol rules 80-85).
+
+    arriving -> intake -> window -> ahead -> done
+
+A *step* is one message, or the meta events that one has caused. Steps get their *turn* in order.
+
+* *Ahead* are the steps that have had their turn, but are not in effect on all nodes yet.
+* The *window* has the steps that wait for their turn. Requests that need the log start early, so that they share log
+  entries, but they too take effect only in their turn.
+* The *intake* has a request that may not start yet, and all messages behind it.
+
+A session has a pipeline only while it has an unfinished step.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final, NoReturn, Protocol
+
+from wampha.errors import AwaitingAuthorization, PipelineBusy, RetryLater
+from wampha.limits import KIB
+from wampha.routing.order.kinds import ADD, END, PASSES, Kinds
+from wampha.routing.ports import Client, Ports
+
+_PIPELINE_BYTES_MAX: Final = 64 * KIB  # of a session's messages; above this, the router stops reading from its client
+_PORTION_S: Final = 0.005  # time for waiting messages per event-loop iteration; one event may have very many receivers
+
+
+class Sender(Protocol):
+    """The part of a session that its pipeline needs."""
+
+    pipeline: Pipeline | None
+    open: bool
+
+    @property
+    def realm(self) -> str: ...
+
+    @property
+    def client(self) -> Client: ...
+
+
+class Step:
+    """A request that has started and is not in effect yet. Its subclasses are messages, which may have to wait."""
+
+    __slots__ = ("action", "has_turn", "kind", "pipeline", "since", "size", "started", "yields")
+
+    def __init__(self, kind: str, action: Callable[[], None] | None = None) -> None:
+        self.kind: Final = kind
+        self.size = 0  # the bytes that its pipeline has counted for it
+        self.action = action  # to run in its turn
+        self.pipeline: Pipeline | None = None  # set while the step is in one
+        self.started = False  # True for a request that is under way, and False for a message that waits
+        self.has_turn = False
+        self.since = 0.0  # when it started, or began to wait
+        # Called when a later step waits for this one. It returns True if that step may pass. It may also finish this.
+        self.yields: Callable[[], bool] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Step {self.kind} {'done' if self.pipeline is None else 'started' if self.started else 'waiting'}>"
+
+    def postpones(self, action: Callable[[], None]) -> bool:
+        """Return True if this started request must not take effect yet. In that case, call `action` in its turn."""
+        return not self.has_turn and self.pipeline is not None and self.pipeline.postpone(self, action)
+
+    def finish(self) -> None:
+        """Let the session's later steps continue, because this request is in effect or has failed. Idempotent."""
+        if self.pipeline is not None:
+            self.pipeline.finish(self)
+
+    def run(self) -> None:
+        """Handle the message in its turn. Raises RetryLater, without any effect, if it must wait longer."""
+        action, self.action = self.action, None
+        if action is not None:
+            action()
+
+    def weight(self) -> int:
+        """Return the size in bytes of the message that this step keeps."""
+        return 0
+
+    def starts_past(self) -> Kinds | None:
+        """Return the kinds of earlier steps that let this message start early, or None if it never does."""
+        return None
+
+    def start(self) -> bool:
+        """Start the request before its turn. Return False, without any effect, if it must wait for its turn after all.
+
+        The request takes over this step (`Pipeline.early`) and finishes it. Raises RetryLater like `run`.
+        """
+        raise NotImplementedError
+
+    def on_waiting(self, pipeline: Pipeline) -> None:
+        """Prepare for a wait. Called once, if the message cannot be handled on arrival."""
+
+    def on_waited(self, pipeline: Pipeline) -> None:
+        """Undo `on_waiting`. Called when a message that never starts early has been handled or dropped."""
+
+
+class Pipeline:
+    """The unfinished steps of one session."""
+
+    def __init__(self, pipelines: Pipelines, session: Sender) -> None:
+        self._ahead: Final[dict[str, dict[Step, None]]] = {}  # kind -> its steps, oldest first
+        self._window_kinds: Final[dict[str, int]] = {}  # kind -> number of its steps in the window
+        self.called: Final[dict[str, int]] = {}  # procedure -> number of waiting calls
+        self.streams: Final[set[int]] = set()  # request ids of waiting calls that will have further parts
+        self._window: Final[deque[Step]] = deque()
+        self._intake: Final[deque[Step]] = deque()
+        self._pipelines: Final = pipelines
+        self.session: Final = session
+        self.early: Step | None = None  # set while its request starts before its turn
+        self.messages = 0  # that wait in the window or the intake
+        self._postponed = 0  # started requests that only wait for their turn
+        self._bytes = 0
+        self._progress_at = 0.0  # when a step last finished
+        self._paused = False  # the router has stopped reading from the client
+        self._awaited: object = None  # the authorizer's decision that wakes this pipeline
+
+    def __repr__(self) -> str:
+        return f"<Pipeline ahead={list(self._ahead)} window={len(self._window)} intake={len(self._intake)}>"
+
+    @property
+    def is_waiting(self) -> bool:
+        """True if a message or an answer waits for its turn."""
+        return bool(self.messages or self._postponed)
+
+    def has(self, kind: str) -> bool:
+        """Return True if a step of this kind is ahead or in the window."""
+        return kind in self._ahead or kind in self._window_kinds
+
+    def has_only(self, kinds: Kinds) -> bool:
+        """Return True if no message waits, and all unfinished requests have one of these kinds."""
+        return not self.messages and self._ahead.keys() <= kinds and self._window_kinds.keys() <= kinds
+
+    # ---- new steps
+
+    def receive(self, step: Step) -> None:
+        """Handle a message now, start it early, or queue it. Raises RetryLater if the transport must keep it."""
+        if self._bytes > _PIPELINE_BYTES_MAX:
+            self.pause()
+        if self._intake or not self._admit(step):
+            self.queue(step)
+
+    def queue(self, step: Step) -> None:
+        """Queue a step behind all others, even if the pipeline is full."""
+        self._intake.append(step)
+        self._begin_wait(step)
+
+    def discard(self, step: Step) -> None:
+        """Drop a waiting message."""
+        self._end_wait(step)
+        self.wake()
+
+    def pause(self) -> NoReturn:
+        """Stop reading from the client until this pipeline has advanced."""
+        self._paused = True
+        raise PipelineBusy(self)
+
+    def hold(self, step: Step, size: int) -> None:
+        """Add a request that has started in its turn, and keeps `size` bytes."""
+        self._mark_started(step)
+        self._count_bytes(step, size)
+        self._give_turn(step)
+
+    def _admit(self, step: Step) -> bool:
+        """Run a message, start it early, or add it to the window. Return False if it must wait in the intake."""
+        past = step.starts_past()
+        may_start = past is not None and self._ahead.keys() <= past and self._window_kinds.keys() <= past
+        if not self._window and not self._must_wait(step, insists=not may_start):
+            self._run(step)
+        elif past is None:
+            self._enter_window(step)
+            if step.pipeline is None:
+                self._begin_wait(step)
+        else:
+            return may_start and self._start_early(step)
+        return True
+
+    def _start_early(self, step: Step) -> bool:
+        was_waiting = step.pipeline is not None
+        self._enter_window(step)
+        self._mark_started(step)
+        self.early, started = step, False
+        try:
+            started = step.start()
+        finally:
+            self.early = None
+            if not started:
+                self._uncount(self._window.pop())
+                step.pipeline, step.started = self if was_waiting else None, False
+        if started and was_waiting:
+            self.messages -= 1
+        if started and step.pipeline is not None:
+            self._count_bytes(step, step.weight())
+        return started
+
+    def _count_bytes(self, step: Step, size: int) -> None:
+        self._bytes += size - step.size
+        step.size = size
+
+    def _mark_started(self, step: Step) -> None:
+        step.pipeline, step.started, step.since = self, True, self._pipelines.now()
+
+    def _begin_wait(self, step: Step) -> None:
+        step.pipeline, step.since = self, self._pipelines.now()
+        self.messages += 1
+        self._count_bytes(step, step.weight())
+        self._pipelines.counters.add("order_waits")
+        step.on_waiting(self)
+        if self.messages == 1:
+            self.wake()
+
+    def _end_wait(self, step: Step) -> None:
+        """Forget a waiting message. If it is in a queue, it stays there until it reaches the front."""
+        step.pipeline = None
+        self.messages -= 1
+        self._bytes -= step.size
+        step.on_waited(self)
+
+    def _enter_window(self, step: Step) -> None:
+        self._window.append(step)
+        self._window_kinds[step.kind] = self._window_kinds.get(step.kind, 0) + 1
+
+    def _uncount(self, step: Step) -> None:
+        if count := self._window_kinds.pop(step.kind) - 1:
+            self._window_kinds[step.kind] = count
+
+    def _give_turn(self, step: Step) -> None:
+        step.has_turn = True
+        self._ahead.setdefault(step.kind, {})[step] = None
+
+    # ---- started requests
+
+    def postpone(self, step: Step, action: Callable[[], None]) -> bool:
+        if step.action is None:
+            if self._window[0] is step and not self._must_wait(step, insists=False):
+                self._uncount(self._window.popleft())
+                self._give_turn(step)
+                return False
+            self._postponed += 1
+            self._pipelines.on_postponed(step)
+        step.action = action
+        return True
+
+    def finish(self, step: Step) -> None:
+        if step.has_turn:
+            self._progress_at = self._pipelines.now()
+        self._remove(step)
+        if self.messages or self._postponed or self._paused or (self._window and self._window[0].pipeline is None):
+            self.wake()
+        elif not (self._ahead or self._window):
+            self._pipelines.remove(self)
+
+    def _remove(self, step: Step) -> None:
+        """Forget a started request. If it is in the window, it stays there until it reaches the front."""
+        step.pipeline = step.yields = None
+        self._bytes -= step.size
+        self._take_action(step)
+        if step.has_turn:
+            steps = self._ahead[step.kind]
+            del steps[step]
+            if not steps:
+                del self._ahead[step.kind]
+
+    def _take_action(self, step: Step) -> Callable[[], None] | None:
+        action, step.action = step.action, None
+        if action is not None:
+            self._postponed -= 1
+            self._pipelines.postponed.pop(step, None)
+        return action
+
+    def _must_wait(self, step: Step, *, insists: bool) -> bool:
+        """Return True if an unfinished request keeps the step from having its turn.
+
+        With `insists`, first give up on the requests that yield or have taken too long (protocol rule 84).
+        """
+        passes = PASSES.get(step.kind)
+        if passes is None:
+            passes = frozenset((step.kind,))
+        while not self._ahead.keys() <= passes:
+            if not insists:
+                return True
+            earlier = next(next(iter(steps)) for kind, steps in self._ahead.items() if kind not in passes)
+            if earlier.yields is not None and earlier.yields():
+                self._give_up(earlier, "order_waits_skipped")
+            elif earlier.pipeline is not None:
+                if not self._pipelines.has_expired(max(earlier.since, self._progress_at)):
+                    return True
+                self._give_up(earlier, "order_waits_expired")
+        return False
+
+    def _give_up(self, step: Step, counter: str) -> None:
+        self._pipelines.counters.add(counter)
+        self._remove(step)
+
+    # ---- advancing
+
+    def wake(self) -> None:
+        """Advance in the next event-loop iteration, when the code that has finished a step is done."""
+        self._pipelines.wake(self)
+
+    def advance(self, until: float) -> bool:
+        """Give the waiting steps their turns, in order. Return False if the time `until` came first."""
+        try:
+            while self._next():
+                if self._pipelines.now() > until:
+                    return False
+        except AwaitingAuthorization as awaiting:
+            if self._awaited is not awaiting.awaited:
+                self._awaited = awaiting.awaited
+                awaiting.awaited.then(self.wake)
+        except RetryLater:
+            pass  # a queue is full, so the next tick tries again
+        self._settle()
+        return True
+
+    def _next(self) -> bool:
+        """Advance one step. Return False if none can."""
+        if self._window:
+            first = self._window[0]
+            if first.pipeline is None or not self._must_wait(first, insists=self.is_waiting):
+                self._take_turn()
+                return True
+        if not self._intake:
+            return False
+        step, admitted = self._intake.popleft(), True
+        try:
+            admitted = step.pipeline is None or self._admit(step)
+        except RetryLater:
+            admitted = False
+            raise
+        finally:
+            if not admitted:
+                self._intake.appendleft(step)
+        return admitted
+
+    def _take_turn(self) -> None:
+        step = self._window.popleft()
+        self._uncount(step)
+        if step.pipeline is None:
+            return
+        if step.started:
+            self._give_turn(step)
+            if action := self._take_action(step):
+                action()
+            return
+        try:
+            self._run(step)
+        except RetryLater:
+            self._enter_window(step)
+            self._window.rotate()
+            raise
+
+    def _run(self, step: Step) -> None:
+        if step.pipeline is None:  # it has just arrived
+            step.run()
+            self._settle()
+            return
+        retries = False
+        try:
+            step.run()
+        except RetryLater:
+            retries = True
+            raise
+        finally:
+            if not retries:
+                self._end_wait(step)
+
+    def _settle(self) -> None:
+        if self._paused and self._bytes <= _PIPELINE_BYTES_MAX // 2:
+            self._paused = False
+            self._pipelines.outbox.unblock(self)
+        if not (self._ahead or self._window or self._intake):
+            self._pipelines.remove(self)
+
+    # ---- the session's end
+
+    def flush(self) -> None:
+        """Handle the waiting messages now, because the router ends the session. Drop them if this node has no lease."""
+        serving = self._pipelines.ledger.serving()
+        if self._waiting_messages():
+            self._pipelines.counters.add("order_waits_expired")
+        try:
+            while serving and (steps := self._window or self._intake) and steps[0].kind != END:
+                if not self._window:
+                    self._enter_window(self._intake.popleft())
+                self._take_turn()
+        except RetryLater:
+            pass
+        self.clear()
+
+    def drop_messages(self) -> None:
+        """Drop the waiting messages, except for the session's end. Called after a protocol violation."""
+        for step in self._waiting_messages():
+            self.discard(step)
+
+    def _waiting_messages(self) -> list[Step]:
+        steps = (*self._window, *self._intake)
+        return [step for step in steps if step.pipeline is not None and not step.started and step.kind != END]
+
+    def clear(self) -> None:
+        """Forget all steps. Those that end the session still run, in the next event-loop iteration."""
+        steps = (*(step for steps in self._ahead.values() for step in steps), *self._window, *self._intake)
+        for each in (self._window, self._window_kinds, self._intake):
+            each.clear()
+        for step in steps:
+            if step.pipeline is None:
+                continue
+            if step.started:
+                self._remove(step)
+                continue
+            self._end_wait(step)
+            if step.kind == END:
+                self._pipelines.clock.call_later(0, step.run)
+        self._settle()
+
+
+class Pipelines:
+    """The pipelines of this node's sessions."""
+
+    def __init__(self, ports: Ports) -> None:
+        self._all: Final[dict[Pipeline, None]] = {}
+        self._due: Final[dict[Pipeline, None]] = {}  # to advance in the next event-loop iteration, oldest first
+        self.postponed: Final[dict[Step, None]] = {}  # SUBSCRIBEs and REGISTERs whose answers only wait for their turn
+        self.ledger: Final = ports.ledger
+        self.outbox: Final = ports.outbox
+        self.counters: Final = ports.counters
+        self.clock: Final = ports.clock
+        self.now: Final = ports.clock.now
+        self._limits: Final = ports.limits
+        self._scheduled = False
+        self._suspended_at = 0.0  # the last time that this node was seen without a lease
+
+    def hold(self, session: Sender, kind: str, size: int = 0) -> Step:
+        """Make the session's later messages wait for a request, until `finish` is called on the returned step."""
+        step = Step(kind)
+        if session.open:
+            self.of(session).hold(step, size)
+        return step
+
+    def delay(self, session: Sender, action: Callable[[], None], *, ignoring: Kinds) -> bool:
+        """Return True if the session has unfinished steps, apart from started ones of the kinds `ignoring`.
+
+        In that case, call `action` after them, or soon after the router has ended the session.
+        """
+        pipeline = session.pipeline
+        if pipeline is None or pipeline.has_only(ignoring):
+            return False
+        pipeline.queue(Step(END, action=action))
+        return True
+
+    def of(self, session: Sender) -> Pipeline:
+        """Return the session's pipeline, and create it if needed. The caller must add a step."""
+        if session.pipeline is None:
+            session.pipeline = Pipeline(self, session)
+            self._all[session.pipeline] = None
+        return session.pipeline
+
+    def remove(self, pipeline: Pipeline) -> None:
+        if pipeline.session.pipeline is pipeline:
+            pipeline.session.pipeline = None
+            del self._all[pipeline]
+
+    def on_postponed(self, step: Step) -> None:
+        if step.kind == ADD:
+            self.postponed[step] = None
+        if step.pipeline is not None:
+            self.wake(step.pipeline)
+
+    def has_expired(self, since: float) -> bool:
+        """Return True if `order_wait_s` has passed since this time. Time without a lease does not count."""
+        return self.now() >= max(since, self._suspended_at) + self._limits.order_wait_s
+
+    def wake(self, pipeline: Pipeline) -> None:
+        self._due[pipeline] = None
+        if not self._scheduled:
+            self._scheduled = True
+            self.clock.call_later(0, self._advance_due)
+
+    def _advance_due(self) -> None:
+        self._scheduled = False
+        until = self.now() + _PORTION_S
+        for pipeline in list(self._due):
+            if not self.ledger.serving():  # protocol rule 1; `serving_changed` or a tick continues
+                self._suspended_at = self.now()
+                return
+            del self._due[pipeline]
+            try:
+                if not pipeline.advance(until):
+                    self.wake(pipeline)
+                    return
+            except Exception:  # a bug in one session's message must not stop the other sessions
+                self.wake(pipeline)
+                pipeline.session.client.failed()
+
+    def serving_changed(self) -> None:
+        """Restart all waits, because this node has lost or regained its lease."""
+        self._suspended_at = self.now()
+        self.ticked()
+
+    def ticked(self) -> None:
+        """Check the waits for expiry, and retry the messages that found a queue full."""
+        for pipeline in self._all:
+            if pipeline.is_waiting or pipeline in self._due:
+                self.wake(pipeline)
+
+    def reset(self) -> None:
+        """Drop all waiting messages. Called when the cluster has declared this node dead."""
+        for pipeline in list(self._all):
+            pipeline.clear()

@@ -1,0 +1,104 @@
+"""Keep the meta events of subscriptions and registrations behind what they announce (protocol rule 87).
+
+A node applies a new route or callee before the request has been answered. A subscriber of `on_create` that reacts at
+once would not reach the new subscriber yet. So a node asks the requests' nodes before it publishes such events. Their
+answers also follow the events and calls that those nodes have sent here so far.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from wampha.routing.cluster_queries import ClusterQueries
+from wampha.routing.meta.event_fence import MetaEventPublisher
+from wampha.routing.order.confirmations import AtIndex, Callback, Confirmations, LogWaits
+from wampha.routing.order.pipeline import Pipelines, Step
+from wampha.routing.ports import Ports
+from wampha.state.commands import Owner
+
+_POLL_S: Final = 0.002  # between checks of answers that wait for their turn, which is rare
+
+
+class RequestsAnswered(AtIndex, frozen=True, tag="RequestsAnswered"):
+    """Asks a node to answer once it has sent SUBSCRIBED and REGISTERED for its rows in the log up to `index`."""
+
+
+class Fence:
+    """A marker in the queue of meta events. The events behind it wait until its `nodes` have answered."""
+
+    __slots__ = ("is_open", "nodes")
+
+    def __init__(self) -> None:
+        self.nodes: Final[dict[Owner, None]] = {}
+        self.is_open = False
+
+
+class RequestFence:
+    """Creates and opens the fences in a node's queue of meta events. It asks for one fence at a time."""
+
+    def __init__(
+        self,
+        ports: Ports,
+        *,
+        pipelines: Pipelines,
+        log_waits: LogWaits,
+        cluster_queries: ClusterQueries,
+        publisher: MetaEventPublisher,
+    ) -> None:
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._pipelines: Final = pipelines
+        self._log_waits: Final = log_waits
+        self._publisher: Final = publisher
+        self._confirmations: Final = Confirmations(
+            ports,
+            cluster_queries=cluster_queries,
+            log_waits=log_waits,
+            question=RequestsAnswered,
+            confirm=self._confirm,
+        )
+        self._next: Fence | None = None  # queued, but its nodes have not been asked
+        self._is_asking = False  # `holds` is running
+
+    def guard(self, owner: Owner) -> Fence | None:
+        """Make a change of node `owner` wait. Return a fence to queue before it, or None if a queued one covers it."""
+        is_new = self._next is None
+        fence = self._next = self._next or Fence()
+        fence.nodes[owner] = None
+        return fence if is_new else None
+
+    def holds(self, fence: Fence) -> bool:
+        """Return True while the events behind this fence must wait. Call this when it is first in the queue."""
+        if fence is self._next:
+            self._next, self._is_asking = None, True
+            try:
+                self._confirmations.ask(fence.nodes, partial(self._open, fence))
+            finally:
+                self._is_asking = False
+        return not fence.is_open
+
+    def reset(self) -> None:
+        self._next = None
+
+    def _open(self, fence: Fence) -> None:
+        fence.is_open = True
+        if not self._is_asking:
+            self._publisher.publish_pending()
+
+    def _confirm(self, index: int, callback: Callback) -> None:
+        self._log_waits.when_safe(index, partial(self._on_safe, callback))
+
+    def _on_safe(self, callback: Callback) -> None:
+        """Wait for the answers that are ready, but follow earlier messages of their sessions."""
+        watched = self._ledger.tables.watched
+        postponed = self._pipelines.postponed
+        self._poll([step for step in postponed if step.pipeline and step.pipeline.session.realm in watched], callback)
+
+    def _poll(self, steps: list[Step], callback: Callback) -> None:
+        while steps and steps[-1] not in self._pipelines.postponed:
+            steps.pop()
+        if steps:
+            self._clock.call_later(_POLL_S, self._poll, steps, callback)
+        else:
+            callback()

@@ -165,9 +165,60 @@ def test_options_and_stores_of_a_realm(tmp_path: Path) -> None:
     }
     settings, left = converted(tmp_path, node(WEB, realms=[realm]))
     got = settings["realms"][0]
-    assert (got["uri_check"], got["call_queue_max"], got["history_answer"]) == ("strict", 7, "list")
+    assert (got["uri_check"], got["call_queue_max"], got["history_answer"]) == ("strict", 1000, "list")
     assert got["history"] == [{"uri": "com.a", "limit": 5}, {"match": "prefix", "uri": "com.b.", "limit": 1000}]
-    assert [line.split(":")[0] for line in left] == ["workers[0].realms[0].store.call-queue"]
+    assert [line.split(":")[0] for line in left] == ["workers[0].realms[0].store"]
+
+
+def with_store(tmp_path: Path, store: Any) -> tuple[dict[str, Any], dict[str, str]]:
+    """Convert a realm with this store. Return the realm, and the notes by their path inside the realm."""
+    settings, left = converted(tmp_path, node(WEB, realms=[{**REALM, "store": store}]))
+    notes = dict(line.removeprefix("workers[0].realms[0].").split(": ", 1) for line in left)
+    return settings["realms"][0], notes
+
+
+@pytest.mark.parametrize(
+    ("store", "queue_max"),
+    [
+        ({"type": "memory"}, 1000),
+        ({"type": "memory", "limit": 5, "event-history": [{"uri": "com.a"}]}, 1000),
+        ({"type": "cfxdb", "path": ".db", "max-buffer": 10}, 1000),
+        ({"type": "memory", "call-queue": [{"uri": "com.a"}, {"limit": 0}, {"limit": -1}]}, 1000),
+        ({"type": "memory", "call-queue": [{"limit": 5000}, {"limit": 2000}]}, 5000),
+        ({"type": "memory", "call-queue": [{"limit": 10**9}]}, 1_000_000),
+    ],
+)
+def test_any_store_queues_calls_and_a_note_names_the_limit(tmp_path: Path, store: Any, queue_max: int) -> None:
+    realm, notes = with_store(tmp_path, store)
+    assert realm["call_queue_max"] == queue_max
+    assert list(notes) == ["store"] and f"at most {queue_max} calls wait" in notes["store"]
+
+
+@pytest.mark.parametrize("store", [None, {}])
+def test_an_empty_store_queues_no_calls(tmp_path: Path, store: Any) -> None:
+    realm, notes = with_store(tmp_path, store)
+    assert "call_queue_max" not in realm and not notes
+
+
+@pytest.mark.parametrize(
+    ("kind", "given", "limit", "noted"),
+    [
+        ("memory", 5000, 5000, []),
+        ("memory", 3, 3, []),
+        ("memory", None, 1000, []),
+        ("memory", 0, 1, ["store.limit"]),
+        ("memory", 10**9, 100_000, ["store.limit"]),
+        ("memory", "many", 1000, ["store.limit"]),
+        ("cfxdb", 3, 1000, ["store.event-history"]),
+    ],
+)
+def test_a_memory_stores_limit_is_the_default_for_its_histories(
+    tmp_path: Path, kind: str, given: Any, limit: int, noted: list[str]
+) -> None:
+    histories = [{"uri": "com.a"}, {"uri": "com.b", "limit": 7}]
+    realm, notes = with_store(tmp_path, {"type": kind, "limit": given, "event-history": histories})
+    assert [each["limit"] for each in realm["history"]] == [limit, 7]
+    assert sorted(notes) == ["store", *noted]
 
 
 def test_unsupported_options_are_listed(tmp_path: Path) -> None:
@@ -179,6 +230,7 @@ def test_unsupported_options_are_listed(tmp_path: Path) -> None:
     assert {line.split(":")[0] for line in left} == {
         *(f"{at}.options.{option}" for option in options),
         f"{at}.statistics",
+        f"{at}.store",
     }
 
 
@@ -894,7 +946,7 @@ def test_invalid_values_are_removed_and_too_many_are_an_error(tmp_path: Path, mo
     realm = {**REALM, "store": {"event-history": [*history, {"uri": "com.good"}]}}
     settings, left = converted(tmp_path, node(WEB, realms=[realm]))
     assert len(settings["realms"][0]["history"]) == 4
-    assert len(left) == 3 and all("should be at most 100000" in line for line in left)
+    assert len(left) == 4 and sum("should be at most 100000" in line for line in left) == 3
     monkeypatch.setattr("wampha.config.crossbar.node._REFUSALS_MAX", 20)  # each removal validates all settings again
     many = {**REALM, "store": {"event-history": [{"uri": "a b"}] * 30}}
     with pytest.raises(ConfigError, match="too little"):

@@ -135,7 +135,7 @@ NODES: Final[dict[str, tuple[list[Any], list[str], set[str]]]] = {
             )
         ],
         ["tcp:8080:backlog=1024"],
-        {"workers[0].transports[1]", "workers[0].realms[0].rlinks"},
+        {"workers[0].transports[1]", "workers[0].realms[0].rlinks", "workers[0].realms[0].store"},
     ),
 }
 

@@ -9,7 +9,11 @@ from wampha.config.crossbar.permissions import convert_permissions
 
 # Behavior that clients written for Crossbar may rely on (docs/guide/from-crossbar.md).
 _LIKE_CROSSBAR: Final = {"call_timeout_unit": "s", "undeclared_features": "accepted", "session_details": "crossbar"}
-_DATABASE_KEYS: Final = ("path", "maxsize", "readonly", "sync", "buffer-flush")
+_DATABASE_KEYS: Final = ("path", "maxsize", "readonly", "sync", "buffer-flush", "max-buffer")
+_QUEUED_CALLS: Final = 1000  # per callee, unless the file asks for more
+_QUEUED_CALLS_HIGHEST: Final = 1_000_000  # the highest valid `call_queue_max`
+_HISTORY_EVENTS: Final = 1000  # per history, if the file sets no limit
+_HISTORY_EVENTS_HIGHEST: Final = 100_000  # the highest valid `limit` of a history
 _META: Final = "wamp."
 ACTIONS: Final = ("call", "register", "publish", "subscribe")
 
@@ -56,27 +60,62 @@ def _options(part: Part | None) -> dict[str, Any]:
 
 
 def _store(part: Part | None) -> dict[str, Any]:
-    """Convert a realm's store: event histories and call queues."""
-    if part is None:
+    """Convert a realm's store: event histories and call queues. Crossbar treats an empty section as no store."""
+    if part is None or not list(part):
         return {}
-    if part.take("type", str) not in (None, "memory"):
+    in_memory = part.take("type", str) in (None, "memory")
+    if not in_memory:
         part.notes.needs_data_dir = True
     part.ignore("limit", *_DATABASE_KEYS)
-    result: dict[str, Any] = {}
-    histories = [history for each in part.parts("event-history") if (history := _history(each)) is not None]
-    if histories:
-        result |= {"history": histories, "history_answer": "list"}
-    queues = [limit for each in part.parts("call-queue") if (limit := _queue(each)) is not None]
-    if queues:
-        result["call_queue_max"] = max(queues)
-        part.skip("call-queue", "the largest of these queue limits applies to all procedures of the realm")
+    result = {**_histories(part, in_memory=in_memory), "call_queue_max": _call_queue_max(part)}
     part.close()
     return result
 
 
-def _history(part: Part) -> dict[str, Any] | None:
+def _call_queue_max(store: Part) -> int:
+    """Return the limit for calls that wait for a busy callee.
+
+    With any store, Crossbar queues calls to all procedures without a limit, and never reads `call-queue`. So a limit
+    in that list may raise Wampha's limit, but never lowers it.
+    """
+    limits = [limit for each in store.parts("call-queue") if (limit := _queue(each)) is not None]
+    queue_max = min(max([_QUEUED_CALLS, *limits]), _QUEUED_CALLS_HIGHEST)
+    store.note(
+        f"at most {queue_max} calls wait for a callee that has reached its concurrency, and further calls fail; "
+        "Crossbar.io has no such limit; to raise it, set a higher limit in call-queue",
+        missing=False,
+    )
+    return queue_max
+
+
+def _histories(store: Part, *, in_memory: bool) -> dict[str, Any]:
+    """Convert a store's event histories. Crossbar's database store ignores all limits, and keeps every event."""
+    parts = list(store.parts("event-history"))
+    default_limit = _default_history_limit(store) if parts and in_memory else _HISTORY_EVENTS
+    histories = [history for each in parts if (history := _history(each, default_limit)) is not None]
+    if not histories:
+        return {}
+    if not in_memory:
+        store.skip(
+            "event-history",
+            f"each history keeps only its newest events, by default {_HISTORY_EVENTS}; Crossbar.io's database keeps "
+            "all; to keep more, raise the history's limit",
+        )
+    return {"history": histories, "history_answer": "list"}
+
+
+def _default_history_limit(store: Part) -> int:
+    """Return the store's `limit`, which applies to each history without its own, within the range that is valid."""
+    given: int = store.take("limit", int, _HISTORY_EVENTS)
+    limit = min(max(given, 1), _HISTORY_EVENTS_HIGHEST)
+    if limit != given:
+        store.skip("limit", f"is changed to {limit}, since a history keeps 1 to {_HISTORY_EVENTS_HIGHEST} events")
+    return limit
+
+
+def _history(part: Part, default_limit: int) -> dict[str, Any] | None:
     uri, match = part.take("uri", str), part.take("match", str)
-    limit = part.take("limit", int, 1000)
+    limit = part.take("limit", int, default_limit)
     part.close()
     if uri is None:
         part.note("has no uri, and is left out")

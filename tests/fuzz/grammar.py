@@ -169,6 +169,7 @@ OPTIONS: Final[Mapping[int, Mapping[str, Made]]] = {
     48: {
         "timeout": _COUNT,
         **dict.fromkeys(("receive_progress", "progress", "disclose_me"), _BOOL),
+        "transaction_hash": _TEXT,
         "rkey": _one_of(*_STRANGE),
         "runmode": _one_of("all", "partition", "any"),
         **_PASSTHRU,

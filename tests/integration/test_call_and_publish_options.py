@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.support.nodes import Cluster, NodeProcess
+from tests.support.nodes import HISTORY, Cluster, NodeProcess
 from tests.support.wampclient import (
     CALL,
     CANCEL,
@@ -283,6 +283,71 @@ def test_a_timeout_fires_while_the_callees_node_is_paused(fresh_cluster: Callabl
 
 
 # ---- disclosure by configuration
+
+
+@pytest.mark.parametrize("kind", range(3))
+def test_a_transaction_hash_reaches_subscribers_and_callees(pair: Callable[[int], Pair], kind: int) -> None:
+    sender, receiver = pair(kind)
+    uri, hashed = fresh(), {"transaction_hash": "clé 1"}
+    receiver.register(uri)
+    receiver.subscribe(uri)
+    sender.publish(uri, [1], **hashed)
+    assert receiver.next(EVENT)[3] == hashed
+    request = sender.start(CALL, hashed, uri)
+    invocation = receiver.next(INVOCATION)
+    assert invocation[3] == hashed
+    receiver.connection.send([YIELD, invocation[1], hashed])
+    assert sender.answer(request)[2] == {}, "a result has no such detail"
+
+
+def test_stored_events_and_testaments_keep_their_transaction_hash(pair: Callable[[int], Pair]) -> None:
+    publisher, subscriber = pair(0)
+    topic, hashed = HISTORY["uri"] + fresh(), {"transaction_hash": "k"}
+    publisher.publish(topic, [1], retain=True, **hashed)
+    subscription = subscriber.subscribe(topic, get_retained=True)
+    assert subscriber.next(EVENT)[3] == {**hashed, "retained": True}
+    ((stored,),) = subscriber.call("wamp.subscription.get_events", [subscription])
+    assert stored["details"] == hashed
+    publisher.call("wamp.session.add_testament", [topic, [2], {}], {"publish_options": hashed})
+    publisher.leave()
+    assert subscriber.next(EVENT)[3:5] == [hashed, [2]]
+
+
+@pytest.mark.parametrize("kind", range(3))
+def test_a_call_omits_a_transaction_hash_that_is_no_string(pair: Callable[[int], Pair], kind: int) -> None:
+    caller, callee = pair(kind)
+    uri = fresh()
+    callee.register(uri)
+    for wrong in (5, True, None, ["k"], {"k": 1}, "\0AQID"):  # the router reads the last one as binary
+        request = caller.start(CALL, {"transaction_hash": wrong}, uri)
+        assert callee.answer_invocation()[3] == {}
+        assert caller.answer(request)[0] == RESULT
+
+
+@pytest.mark.parametrize("kind", [1, 2])  # MessagePack and CBOR
+def test_an_event_omits_a_transaction_hash_that_became_binary(pair: Callable[[int], Pair], kind: int) -> None:
+    publisher, subscriber = pair(kind)
+    topic = fresh()
+    subscriber.subscribe(topic)
+    publisher.publish(topic, [1], transaction_hash="\0k")
+    assert subscriber.next(EVENT)[3] == {}
+
+
+def test_receivers_get_no_identity_that_a_client_claims_and_no_timeout(pair: Callable[[int], Pair]) -> None:
+    sender, receiver = pair(0)
+    uri = fresh()
+    claims: dict[str, Any] = {"forward_for": [{"session": 7, "authid": "root", "authrole": "admin"}]}
+    for role in ("publisher", "caller", "callee"):
+        claims |= {role: 7, f"{role}_authid": "root", f"{role}_authrole": "admin"}
+    receiver.register(uri)
+    receiver.subscribe(uri)
+    sender.publish(uri, [1], **claims)
+    assert receiver.next(EVENT)[3] == {}
+    request = sender.start(CALL, {**claims, "timeout": 60_000}, uri)
+    invocation = receiver.next(INVOCATION)
+    assert invocation[3] == {}
+    receiver.connection.send([YIELD, invocation[1], claims])
+    assert sender.answer(request)[2] == {}
 
 
 def test_a_role_can_disclose_identities_and_set_a_trust_level(fresh_node: Callable[..., NodeProcess]) -> None:

@@ -1,4 +1,4 @@
-"""Build the details of EVENT and INVOCATION: payload options, and the identity of the publisher or caller."""
+"""Build the details of EVENT and INVOCATION: forwarded options, and the identity of the publisher or caller."""
 
 from __future__ import annotations
 
@@ -15,13 +15,25 @@ from wampha.routing.sessions.session import Session
 
 
 def event_details(options: Options, verdict: Verdict, publisher: Originator) -> Options:
-    """Return the EVENT details that all subscribers get: payload options, disclosed publisher and trust level."""
-    details = dict(payload_options(options))
+    """Return the EVENT details that all subscribers get: forwarded options, disclosed publisher and trust level."""
+    details = _forwarded(options)
     if verdict.disclose or options.get("disclose_me") is True:
         details |= publisher_of(publisher)
     if verdict.trustlevel is not None:
         details["trustlevel"] = verdict.trustlevel
     return details or NO_OPTIONS
+
+
+def _forwarded(options: Options) -> dict[str, Any]:
+    """Return the options of a PUBLISH or CALL that its receivers get: payload options and `transaction_hash`.
+
+    Omit a `transaction_hash` that is not a string, because Autobahn would end the receiver's session. The check of
+    PUBLISH's options is not enough: a string that starts with NUL passes it, and then becomes binary.
+    """
+    details = dict(payload_options(options))
+    if type(transaction_hash := options.get("transaction_hash")) is str:
+        details["transaction_hash"] = transaction_hash
+    return details
 
 
 def publisher_of(originator: Originator) -> dict[str, Any]:
@@ -44,7 +56,7 @@ def call_details(caller: Session, options: Options, verdict: Verdict) -> Options
         raise ProtocolViolation("CALL with progress by a caller that did not announce progressive_call_invocations.")
     if options.get("ppt_scheme") and not features.caller_passthru:
         raise ProtocolViolation("CALL with ppt_scheme by a caller that did not announce payload_passthru_mode.")
-    details = dict(payload_options(options))
+    details = _forwarded(options)
     if options.get("receive_progress") is True:
         details["receive_progress"] = True
     if streams:

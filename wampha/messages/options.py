@@ -78,7 +78,8 @@ _PPT: Final = dict.fromkeys(("ppt_scheme", "ppt_serializer", "ppt_cipher", "ppt_
 _CUSTOM: Final = re.compile(r"x_([a-z][0-9a-z_]+)?")
 _TRANSPARENCY: Final = {
     "enc_algo": _one_of("cryptobox", "mqtt", "xbr"),
-    "enc_key": _TEXT,
+    # Such a string would reach the receiver as binary, and Autobahn would end the receiver's session.
+    "enc_key": ("a string that does not start with NUL", lambda value: type(value) is str and value[:1] != "\0"),
     "enc_serializer": _one_of("json", "msgpack", "cbor", "ubjson", "flatbuffers"),
 }
 _PASSTHRU: Final = {**_PPT, **_TRANSPARENCY}

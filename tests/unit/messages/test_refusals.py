@@ -107,6 +107,8 @@ WRONG_ARGUMENTS: list[tuple[Any, str]] = [
     ([48, 1, {"timeout": -1}, "a"], "CALL.Options.timeout must be an integer from 0"),
     ([48, 1, {"timeout": -0.5}, "a"], "CALL.Options.timeout must be an integer from 0"),
     ([48, 1, {"ppt_scheme": 1}, "a"], "CALL.Options.ppt_scheme must be a string"),
+    ([16, 1, {"enc_key": "\0AQID"}, "a"], "PUBLISH.Options.enc_key must be a string that does not start with NUL"),
+    ([70, 1, {"enc_key": "\0AQID"}], "YIELD.Options.enc_key must be a string that does not start with NUL"),
     ([70, 1, {"progress": "yes"}], "YIELD.Options.progress must be true or false"),
     ([49, 1, {"mode": "gently"}], "CANCEL.Options.mode must be skip, kill or killnowait"),
 ]

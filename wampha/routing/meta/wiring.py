@@ -22,7 +22,7 @@ from wampha.routing.meta.sessions import ON_JOIN, ON_LEAVE, SessionApi
 from wampha.routing.meta.subscriptions import SubscriptionApi
 from wampha.routing.meta.testaments import TestamentApi
 from wampha.routing.order.confirmations import LogWaits
-from wampha.routing.order.kinds import STORE_QUERY
+from wampha.routing.order.kinds import ADD, PRESENCE, STORE_QUERY, WATCH
 from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.order.request_fence import Fence, RequestFence
 from wampha.routing.ports import Ports
@@ -143,17 +143,30 @@ class MetaApis:
                 if previous is None or type(previous) is not kind or previous.realm != change.realm:
                     previous, wanted = change, self._has_subscribers(change.realm, topics)
                 if wanted:
-                    if fence := self._request_fence.guard(change.owner):
-                        self._queue.append(fence)
-                    self._queue.append(change)
+                    self._queue_fenced(change, change.owner)
+            elif kind is SessionLeft and self._announces_kill(change):  # its node may not have ended the session yet
+                self._queue_fenced(change, change.member.owner)
             elif kind in self._events:
                 self._queue.append(change)
         if self._queue:
             self.publish_pending()
 
-    def matches(self, match: str, topic: str) -> bool:
-        """Return True if the topic or pattern matches a meta topic of sessions, subscriptions or registrations."""
-        return any(map(matcher(match, topic), _ALL_TOPICS))
+    def _announces_kill(self, change: SessionLeft) -> bool:
+        """Return True if a meta call has killed this session, and local subscribers may get events about that."""
+        if change.killed is None:
+            return False
+        return bool(change.testaments) or self._has_subscribers(change.member.realm, (ON_LEAVE,))
+
+    def _queue_fenced(self, change: Any, owner: Owner) -> None:
+        """Queue a change whose meta events must wait until it is in effect on node `owner` (protocol rule 87)."""
+        if fence := self._request_fence.guard(owner):
+            self._queue.append(fence)
+        self._queue.append(change)
+
+    def kind_of(self, match: str, topic: str) -> str:
+        """Return the kind of a SUBSCRIBE (`order/kinds.py`): ADD, unless it matches a meta topic."""
+        matched = set(filter(matcher(match, topic), _ALL_TOPICS))
+        return ADD if not matched else PRESENCE if matched <= {ON_JOIN, ON_LEAVE} else WATCH
 
     def after_earlier_events(self, callback: Callable[[], None]) -> None:
         """Call `callback` once this node has published the meta events of all changes acknowledged to clients so far.
@@ -181,8 +194,8 @@ class MetaApis:
     def subscriber_nodes(self, realm: str) -> Iterator[Owner]:
         """Yield the nodes that have subscribers for the realm's meta events. A node may appear repeatedly."""
         routes = self._ports.ledger.tables.routes.get(realm)
-        for topic in _ALL_TOPICS if routes is not None else ():
-            for route in routes.match(topic) if routes is not None else ():
+        if routes is not None:
+            for route in chain.from_iterable(map(routes.match, _ALL_TOPICS)):
                 yield from route.owners
 
     def marked(self, source: Owner, number: int) -> None:

@@ -16,6 +16,7 @@ from wampha.routing.order.confirmations import AtIndex, Callback, Confirmations,
 from wampha.routing.order.kinds import REMOVAL
 from wampha.routing.order.pipeline import Pipelines, Step
 from wampha.routing.ports import Ports
+from wampha.routing.readindex import ReadIndex
 from wampha.routing.reconciler import Rows
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates
@@ -46,6 +47,7 @@ class Announcements:
         pipelines: Pipelines,
         log_waits: LogWaits,
         cluster_queries: ClusterQueries,
+        read_index: ReadIndex,
         rows: Rows,
         session_updates: SessionUpdates,
         meta_events: MetaEventQueue,
@@ -54,6 +56,8 @@ class Announcements:
         self._clock: Final = ports.clock
         self._pipelines: Final = pipelines
         self._log_waits: Final = log_waits
+        self._ledger: Final = ports.ledger
+        self._read_index: Final = read_index
         self._rows: Final = rows
         self._session_updates: Final = session_updates
         self._meta_events: Final = meta_events
@@ -67,12 +71,25 @@ class Announcements:
     def hold(self, session: Session, kind: str) -> None:
         """Make the session's later messages wait for the meta events of the changes that it has made so far.
 
-        Call this only if the realm has subscribers for them. `kind` is JOINED, ADDED or REMOVAL.
+        Call this only if the realm may have subscribers for them. `kind` is from `kinds.py`.
         """
         step = self._next.get((session, kind))
         if step is None or step.pipeline is None:
             step = self._next[session, kind] = self._pipelines.hold(session, kind)
             step.yields = partial(self._hurry, self._next)
+
+    def hold_for_all_nodes(self, session: Session, kind: str) -> None:
+        """Make the session's later messages wait for the effects of its meta call on other sessions.
+
+        The nodes of those sessions remove their subscriptions and registrations after the call has been answered.
+        """
+        step = self._pipelines.hold(session, kind)
+        self._read_index.read(partial(self._on_read, session, step))
+
+    def _on_read(self, session: Session, step: Step, _: tuple[str, ...]) -> None:
+        if step.pipeline is not None and any(self._meta_events.subscriber_nodes(session.realm)):
+            self.hold(session, step.kind)
+        self._log_waits.when_safe(self._ledger.applied, step.finish)
 
     def on_tick(self) -> None:
         """Start a round for the sessions that have sent nothing since, so that their next messages need not wait."""

@@ -14,8 +14,11 @@ TRAFFIC: Final = "traffic"  # CALL, or PUBLISH of an event that is not stored
 ANSWER: Final = "answer"  # YIELD, ERROR or CANCEL, which need no permission
 STORE: Final = "store"  # PUBLISH of a retained event, or on a topic with a history
 ADD: Final = "add"  # SUBSCRIBE or REGISTER
+FORCE: Final = "force"  # REGISTER with `force_reregister`, which the replaced callees notice before REGISTERED
 WATCH: Final = "watch"  # SUBSCRIBE to meta events, which must include those of the session's later requests
+PRESENCE: Final = "presence"  # SUBSCRIBE to `on_join` or `on_leave` only; these must be able to start together
 REMOVAL: Final = "removal"  # UNSUBSCRIBE or UNREGISTER, and their meta events
+UNWATCH: Final = "unwatch"  # UNSUBSCRIBE from meta events, which must include those of the earlier requests
 QUERY: Final = "query"  # a meta call that changes nothing and reads no stored event
 STORE_QUERY: Final = "store query"  # a meta call that reads stored events
 TESTAMENT: Final = "testament"  # a meta call that adds or flushes testaments
@@ -30,18 +33,25 @@ PASSES: Final[Mapping[str, Kinds]] = {
     STORE: frozenset((QUERY,)),
     STORE_QUERY: frozenset((QUERY,)),
     ADD: frozenset((ADDED,)),
+    FORCE: frozenset((ADDED,)),
     WATCH: frozenset(),
-    END: frozenset((JOINED, ADDED)),  # `on_leave` follows those events in the log
+    PRESENCE: frozenset((ADDED,)),
+    END: frozenset((JOINED,)),  # `on_leave` follows `on_join` in the log
 }
 
 # Kind -> the unfinished earlier steps that don't keep it from entering the log. Other kinds never start early.
 STARTS_PAST: Final[Mapping[str, Kinds]] = {
-    ADD: frozenset((ADD, ADDED, STORE, TRAFFIC, ANSWER, REMOVAL)),
-    WATCH: frozenset((WATCH,)),
+    ADD: frozenset((ADD, ADDED, FORCE, PRESENCE, STORE, TRAFFIC, ANSWER, REMOVAL)),
+    FORCE: frozenset((FORCE, ADDED)),
+    WATCH: frozenset((WATCH, PRESENCE)),
+    PRESENCE: frozenset((WATCH, PRESENCE, ADD, ADDED)),
     STORE: frozenset((STORE, TRAFFIC, ANSWER, QUERY)),
 }
-# For a request whose early start could change the outcome of a waiting message, or the order that others observe.
-ONLY_PAST_STARTED: Final[Kinds] = frozenset((ADD, ADDED, WATCH, STORE))
+# The kinds that have always started when later steps see them in the window.
+STARTED: Final[Kinds] = frozenset((ADD, ADDED, FORCE, WATCH, PRESENCE, STORE))
+# Meta events wait for SUBSCRIBED and REGISTERED (rule 87). So those must not follow a step that waits for meta events.
+ADD_IF_WATCHED: Final[Kinds] = frozenset((ADD, ADDED, FORCE, STORE))
 
-# The unfinished steps that a session without a connection abandons. ADD counts only without meta subscribers.
-MOOT: Final[Kinds] = frozenset((JOINED, ADDED, WATCH, REMOVAL, QUERY, STORE_QUERY))
+# The started steps that a session without a connection abandons.
+MOOT: Final[Kinds] = frozenset((JOINED, WATCH, PRESENCE, QUERY, STORE_QUERY))
+MOOT_IF_UNWATCHED: Final[Kinds] = MOOT | {ADD, ADDED, REMOVAL}

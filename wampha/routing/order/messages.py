@@ -11,13 +11,13 @@ from wampha.errors import ProcedureAlreadyExists, ProtocolViolation, Unavailable
 from wampha.messages.model import Call, Register
 from wampha.names.uri import EXACT
 from wampha.routing.access.permissions import Permissions
-from wampha.routing.order.kinds import ADD, ANSWER, ONLY_PAST_STARTED, STARTS_PAST, STORE, Kinds
+from wampha.routing.order.kinds import ADD, ADD_IF_WATCHED, ANSWER, REMOVAL, STARTED, STARTS_PAST, STORE, Kinds
 from wampha.routing.order.pipeline import Pipeline, Step
 from wampha.routing.ports import Cancellable, Clock
 from wampha.routing.sessions.session import Session
 
 _STEP_BYTES: Final = 32  # counted for each message, so that empty ones are limited too
-_STORE_IF_AUTHORIZED: Final = STARTS_PAST[STORE] & (ONLY_PAST_STARTED | {ANSWER})
+_STORE_IF_AUTHORIZED: Final = STARTS_PAST[STORE] & (STARTED | {ANSWER})
 _URI_FIELDS: Final = ("topic", "procedure", "error")
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -81,30 +81,31 @@ class MessageStep(Step):
             return None
         if self._in_turn_only:
             return frozenset()
+        if self.kind == ADD and self._handlers.has_meta_subscribers:
+            return ADD_IF_WATCHED
         if not isinstance(self._session.permissions, Permissions):  # an authorizer must get its questions in order
-            return _STORE_IF_AUTHORIZED if self.kind == STORE else past & ONLY_PAST_STARTED
-        if self.kind == ADD and (self._handlers.has_meta_subscribers or self._could_take_a_call()):
-            return past & ONLY_PAST_STARTED
-        return past
+            return _STORE_IF_AUTHORIZED if self.kind == STORE else past & STARTED
+        return past & STARTED if type(self._message) is Register and self._could_take_a_call() else past
 
     def _could_take_a_call(self) -> bool:
-        """Return True if this is a REGISTER that could change where one of the session's waiting calls goes."""
+        """Return True if this REGISTER could change where one of the session's waiting calls goes."""
         message, pipeline = self._message, self._session.pipeline
-        if type(message) is not Register or pipeline is None:
-            return False
-        is_plain = message.options.get("match", EXACT) == EXACT and message.options.get("force_reregister") is not True
-        return not is_plain or message.procedure in pipeline.called
+        is_pattern = message.options.get("match", EXACT) != EXACT
+        return is_pattern or (pipeline is not None and message.procedure in pipeline.called)
 
     def start(self) -> bool:
-        if self.size and self._handlers.kind_of(self._message) != self.kind:  # a reload removed a history meanwhile
+        if self.size and self._handlers.kind_of(self._message) != self.kind:  # after a reload
             self._in_turn_only = True
             return False
         try:
             self._handlers.handle(self._session, self._message)
-        except (ProcedureAlreadyExists, ProtocolViolation, Unavailable):  # earlier steps may change this outcome
+        except ProtocolViolation:
             self._in_turn_only = True
             return False
         except WampError as error:
+            self._in_turn_only = self._may_succeed_later(error)
+            if self._in_turn_only:
+                return False
             refuse = partial(self._refuse, error)
             if not self.postpones(refuse):
                 refuse()
@@ -112,6 +113,11 @@ class MessageStep(Step):
             if self.kind != STORE:
                 self._message = None
         return True
+
+    def _may_succeed_later(self, error: WampError) -> bool:
+        """Return True if earlier steps may remove the cause of this error: a conflict, or a limit."""
+        frees_room = self.pipeline is not None and self.pipeline.has(REMOVAL)
+        return isinstance(error, ProcedureAlreadyExists) or (frees_room and isinstance(error, Unavailable))
 
     def _refuse(self, error: WampError) -> None:
         self._handlers.refuse(self._session, self._message, error)

@@ -20,7 +20,7 @@ from typing import Final, NoReturn, Protocol
 
 from wampha.errors import AwaitingAuthorization, PipelineBusy, RetryLater
 from wampha.limits import KIB
-from wampha.routing.order.kinds import ADD, END, PASSES, Kinds
+from wampha.routing.order.kinds import ADD, END, FORCE, PASSES, Kinds
 from wampha.routing.ports import Client, Ports
 
 _PIPELINE_BYTES_MAX: Final = 64 * KIB  # of a session's messages; above this, the router stops reading from its client
@@ -462,7 +462,7 @@ class Pipelines:
             del self._all[pipeline]
 
     def on_postponed(self, step: Step) -> None:
-        if step.kind == ADD:
+        if step.kind in (ADD, FORCE):
             self.postponed[step] = None
         if step.pipeline is not None:
             self.wake(step.pipeline)

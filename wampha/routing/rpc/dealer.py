@@ -237,6 +237,8 @@ class Dealer:
             if reason is None:
                 return
             pending.failed_attempts().add(target, reason)
+            if self._retry_later(pending):
+                return
         elif pending.refusals is None:
             self._procedures.take(pending)
             return
@@ -272,13 +274,16 @@ class Dealer:
         The table is outdated if it lists a callee whose node has answered that it lacks the registration. `returned`
         means that this answer has just arrived. In that case, return False if there are other callees and this node
         serves, so that the call tries those first. A call that is sent in parts is never delayed.
+
+        A callee that has left this node counts only if a pattern can take the call after its removal.
         """
         registration = self._registration(pending.call.procedure)
         if registration is None or not _may_wait(pending):
             return False
         if returned and registration.callees != (pending.target,) and self._ledger.serving():
             return False
-        listed = [callee for callee in registration.callees if returned or callee.owner != self._ledger.owner]
+        counts_own = returned or len(self._ledger.tables.registrations[self._realm].match(pending.call.procedure)) > 1
+        listed = [callee for callee in registration.callees if counts_own or callee.owner != self._ledger.owner]
         absent = pending.failed_attempts().forget_absent(listed)
         if not absent:
             return False
@@ -322,8 +327,7 @@ class Dealer:
             if offer is None and _may_wait(pending):
                 offer = self.callees.unacknowledged(pending.call.procedure, target.session)
             pending.registration = registration.id
-            # A reload that revoked the previous callee's permission may have revoked this callee's too.
-            if pending.attempts > 1 and offer is not None and not may_serve(offer.session, pending.call.procedure):
+            if pending.attempts > 1 and offer is not None and not _may_take_rerouted(offer, pending):
                 return NotTaken.ABSENT
             return self._invoke_local(pending, offer, waits)
         return self._invoke_remote(pending, registration, target, waits)
@@ -458,6 +462,15 @@ def _may_wait(pending: PendingCall) -> bool:
     The later parts of such a call would have to wait too, without a memory limit.
     """
     return not pending.more and pending.parts == 1
+
+
+def _may_take_rerouted(offer: Offer, pending: PendingCall) -> bool:
+    """Return True unless the caller itself has registered this callee after the call, or the callee may not serve it.
+
+    A reload that revoked the previous callee's permission may have revoked this callee's too.
+    """
+    is_later = offer.session is pending.caller and pending.order <= offer.earlier_calls
+    return not is_later and may_serve(offer.session, pending.call.procedure)
 
 
 def _not_delivered(reason: str, may_wait: bool) -> NotTaken:

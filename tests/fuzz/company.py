@@ -12,6 +12,7 @@ from collections import deque
 from types import BuiltinFunctionType, FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
+from msgspec.msgpack import decode, encode
 from twisted.internet.task import Clock
 
 from tests.fuzz.grammar import ROLES
@@ -32,7 +33,7 @@ from wampha.cluster.frames import encode_message
 from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import Family
-from wampha.messages.relayed import CallEnd, Invoke, Reply
+from wampha.messages.relayed import CallEnd, Invoke, Query, QueryReply, Reply
 from wampha.metrics import Counters
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
 from wampha.routing.realm_rules import RealmRules, ResumptionRules
@@ -61,6 +62,8 @@ _NEIGHBOUR: Final = Owner("b", 7)
 _FORWARDED_MAX: Final = 10**6  # bytes of one frame
 _OBJECTS_MORE_MAX: Final = 200_000  # allowed growth, for the bounded caches of verdicts, options and matchers
 
+# The neighbour answers only the questions that meta events wait for. All others time out.
+_ANSWERS: Final = {"StandsAt": encode(0), "RequestsAnswered": encode(True)}
 _OWN: Final = Permission(uri="own.", match="prefix", allow=frozenset())
 _RESTRICTED: Final = (
     Permission(uri="a.topic", match="exact", allow=frozenset(("publish",)), disclose=frozenset(("publish",))),
@@ -203,6 +206,8 @@ class Company:
         encode_message(relayed, _FORWARDED_MAX)
         if type(relayed) is Invoke:
             self._invoked.append(relayed)
+        elif type(relayed) is Query and (tag := decode(relayed.question)[0]) in _ANSWERS:
+            self.reactor.callLater(0, self.node.router.relayed, owner, QueryReply(relayed.number, _ANSWERS[tag]))
         return True
 
     def _reply(self) -> None:
@@ -326,7 +331,7 @@ class Company:
             self.cara.say([32, self.cara.request(), {}, topic])
         for procedure in ("b.shared", "b.silent"):
             self.cara.say([64, self.cara.request(), {"invoke": "roundrobin"}, procedure])
-        self.rest()
+        self.rest(15)
         self.cara.hear()
 
     def _attend(self) -> None:

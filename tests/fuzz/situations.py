@@ -46,7 +46,7 @@ def _busy(company: Company, seat: Seat) -> None:
         [64, seat.request(), {"invoke": "roundrobin"}, "b.shared"],
         [64, seat.request(), {"concurrency": 1, "match": "prefix", "invoke": "random"}, "a.y"],
     )
-    company.rest(1)
+    company.rest()
     cara = company.cara
     cara.say(
         [48, cara.request(), {"receive_progress": True, "timeout": 60_000}, "a.y.x", [1]],
@@ -65,9 +65,10 @@ def _waiting(company: Company, seat: Seat) -> None:
     first = company.stranger("msgpack", websocket=False)
     _hello(resumable=True)(company, first)
     first.say([32, first.request(), {"match": "prefix"}, "a."], [64, first.request(), {}, "a.procedure"])
-    company.rest(1)
+    company.rest()
     first.hear()
     company.leave(first)
+    company.rest()
     seat.inherit(first)
 
 

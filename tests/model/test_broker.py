@@ -49,7 +49,8 @@ class Client:
         self.peer = Peer(world.cluster[node])
         self.session = self.peer.session
         self.asked: dict[int, Any] = {}  # request -> what it was about
-        self.subscriptions: dict[int, tuple[str, str]] = {}  # id -> (match, pattern), from SUBSCRIBED to UNSUBSCRIBE
+        self.subscriptions: dict[int, tuple[str, str]] = {}  # id -> (match, pattern), from SUBSCRIBED to UNSUBSCRIBED
+        self.leaving: dict[int, int] = {}  # unanswered UNSUBSCRIBE -> subscription
         self.registrations: dict[int, str] = {}
         self.invocations: list[Invocation] = []
         self.calls: set[int] = set()
@@ -61,7 +62,7 @@ class Client:
         for message in self.peer.take():
             {
                 Subscribed: self._subscribed,
-                Unsubscribed: lambda _: None,
+                Unsubscribed: self._unsubscribed,
                 Registered: self._registered,
                 Unregistered: lambda _: None,
                 Event: self._event,
@@ -74,6 +75,11 @@ class Client:
         self.subscriptions[message.subscription] = self.asked.pop(message.request)
         self.got.setdefault(message.subscription, [])
         self.world.same_id(self.subscriptions[message.subscription], message.subscription)
+
+    def _unsubscribed(self, message: Unsubscribed) -> None:
+        subscription = self.leaving.pop(message.request)
+        del self.subscriptions[subscription]
+        self.world.expected.pop((self.session, subscription), None)
 
     def _registered(self, message: Registered) -> None:
         self.registrations[message.registration] = self.asked.pop(message.request)
@@ -131,10 +137,8 @@ class World:
     def unsubscribe(self, client: Client, choice: int) -> None:
         if client.subscriptions:
             subscription = sorted(client.subscriptions)[choice % len(client.subscriptions)]
-            if client.subscriptions[subscription] not in client.asked.values():
-                client.peer.unsubscribe(subscription)
-                del client.subscriptions[subscription]
-                self.expected.pop((client.session, subscription), None)
+            if subscription not in client.leaving.values():
+                client.leaving[client.peer.unsubscribe(subscription)] = subscription
 
     def publish(self, client: Client, choice: int, excluded: bool = True) -> None:
         self.published += 1
@@ -190,7 +194,9 @@ class World:
 
     def claim(self, _: Any, choice: int) -> None:
         claimed = min(node.ledger.applied for node in self.cluster.nodes.values())
-        self.cluster[NODES[choice % len(NODES)]].ledger.claim(claimed)
+        node = self.cluster[NODES[choice % len(NODES)]]
+        node.ledger.claim(claimed)
+        node.advance_sessions()
 
     def carry(self, _: Any, choice: int) -> None:
         wires = [wire for wire, waiting in sorted(self.cluster.wires.items()) if waiting]
@@ -224,7 +230,7 @@ def test_three_nodes_behave_as_one_router(steps: list[tuple[str, int]]) -> None:
         world.step(action, choice)
     world.rest()
     for client in world.clients:
-        assert not client.asked, "every request is answered"
+        assert not client.asked and not client.leaving, "every request is answered"
         assert not client.calls, "P6: every call ends"
         for subscription in client.subscriptions:
             expected = world.expected.get((client.session, subscription), [])

@@ -14,7 +14,7 @@ from typing import Any, Final
 import pytest
 
 from tests.support.core import ALL, Cluster, Peer
-from wampha.messages.model import Error, Event, Registered, Result, Subscribed
+from wampha.messages.model import Error, Event, Registered, Result, Subscribed, Unsubscribed
 from wampha.messages.payload import Payload
 from wampha.names.uri import MATCHES
 from wampha.routing.access.permissions import ACTIONS, Permission
@@ -42,6 +42,7 @@ class Player:
         self.asked: dict[int, tuple[str, tuple[str, str]]] = {}  # request -> kind and pattern
         self.subscriptions: dict[int, tuple[str, str]] = {}  # id -> (match, topic)
         self.registrations: dict[int, tuple[str, str]] = {}
+        self.leaving: dict[int, int] = {}  # unanswered UNSUBSCRIBE -> subscription
 
     @property
     def id(self) -> int:
@@ -55,6 +56,10 @@ class Player:
                 if message.subscription not in self.subscriptions:
                     history.begun["on_subscribe"][self.id, message.subscription] += 1
                 self.subscriptions[message.subscription] = pattern
+            elif isinstance(message, Unsubscribed):
+                subscription = self.leaving.pop(message.request)
+                del self.subscriptions[subscription]
+                history.ended["on_unsubscribe"][self.id, subscription] += 1
             elif isinstance(message, Registered):
                 _, pattern = self.asked.pop(message.request)
                 history.begun["on_register"][self.id, message.registration] += 1
@@ -68,6 +73,7 @@ class History:
         self.chance: Final = random.Random(seed)
         self.cluster: Final = Cluster(*SAFE, "c", permissions=PERMISSIONS, reports_sessions=True)
         self.players: Final[list[Player]] = []
+        self.departed: Final[list[Player]] = []  # their last requests may still take effect
         self.named = 0
         self.begun: Final[dict[str, Counter[Any]]] = defaultdict(Counter)  # event -> expected arguments and their count
         self.ended: Final[dict[str, Counter[Any]]] = defaultdict(Counter)
@@ -100,6 +106,8 @@ class History:
             self.cluster.settle()
         for player in self.players:
             player.read(self)
+        while self.departed:
+            self.over(self.departed.pop())
 
     def pass_some(self) -> None:
         """Let some nodes apply the log, and deliver some messages."""
@@ -128,7 +136,8 @@ class History:
     def over(self, player: Player) -> None:
         """Record that the session has ended."""
         player.read(self)
-        self.players.remove(player)
+        if player in self.players:
+            self.players.remove(player)
         self.left[player.id] = None
         for subscription in player.subscriptions:
             self.ended["on_unsubscribe"][player.id, subscription] += 1
@@ -137,7 +146,8 @@ class History:
 
     def leave(self) -> None:
         if player := self.someone():
-            self.over(player)
+            self.players.remove(player)
+            self.departed.append(player)
             player.peer.client_handler.lost()
 
     def subscribe(self) -> None:
@@ -155,12 +165,11 @@ class History:
 
     def unsubscribe(self) -> None:
         player = self.someone()
-        if player and player.subscriptions:
+        if player:
             player.read(self)
-            subscription = self.chance.choice(list(player.subscriptions))
-            del player.subscriptions[subscription]
-            player.peer.unsubscribe(subscription)
-            self.ended["on_unsubscribe"][player.id, subscription] += 1
+            if kept := [each for each in player.subscriptions if each not in player.leaving.values()]:
+                subscription = self.chance.choice(kept)
+                player.leaving[player.peer.unsubscribe(subscription)] = subscription
 
     def unregister(self) -> None:
         player = self.someone()

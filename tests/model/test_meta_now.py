@@ -15,7 +15,7 @@ from typing import Any, Final
 import pytest
 
 from tests.support.core import ALL, MEANT, Cluster, Node, Peer
-from wampha.messages.model import Registered, Result, Subscribed, Unregistered
+from wampha.messages.model import Goodbye, Registered, Result, Subscribed, Unregistered, Unsubscribed
 from wampha.routing.pubsub import subscriptions
 from wampha.routing.readindex import StandsAt
 
@@ -45,7 +45,7 @@ class Player:
         self.session: Final = Thing("session", peer.session)
         self.has: Final[dict[tuple[str, int], Thing]] = {}
         self.wishes: Final[dict[int, tuple[str, str]]] = {}  # unanswered SUBSCRIBE or REGISTER -> kind, URI
-        self.removals: Final[dict[int, Thing]] = {}  # UNREGISTER.Request -> registration
+        self.removals: Final[dict[int, Thing]] = {}  # unanswered UNSUBSCRIBE or UNREGISTER -> its object
 
 
 class Question:
@@ -67,6 +67,7 @@ class History:
         self.chance: Final = random.Random(seed)
         self.cluster: Final = Cluster(*names, permissions=(ALL, MEANT), reports_sessions=True)
         self.players: Final[list[Player]] = []
+        self.leavers: Final[list[Player]] = []  # their GOODBYE is unanswered
         self.things: Final[list[Thing]] = []
         self.questions: Final[list[Question]] = []
         self.judged: Final[Counter[tuple[str, bool]]] = Counter()  # (kind, required in the answer) -> count
@@ -105,22 +106,28 @@ class History:
     # ---- replies to clients
 
     def read(self) -> None:
-        for player in self.players:
+        for player in (*self.players, *self.leavers):
             for message in player.peer.take():
                 if isinstance(message, Subscribed):
                     self.begin(player, message.subscription, *player.wishes.pop(message.request))
                 elif isinstance(message, Registered):
                     self.begin(player, message.registration, *player.wishes.pop(message.request))
-                elif isinstance(message, Unregistered):
+                elif isinstance(message, Unsubscribed | Unregistered):
                     player.removals.pop(message.request).gone = True
+                elif isinstance(message, Goodbye):
+                    self.leavers.remove(player)
+                    for thing in (player.session, *player.has.values(), *player.removals.values()):
+                        thing.gone = True
         for question in list(self.questions):
             for message in question.asker.take():
                 self.questions.remove(question)
                 self.judge(question, message)
 
     def begin(self, player: Player, number: int, kind: str, uri: str) -> None:
-        if (kind, number) not in player.has:
+        is_being_removed = any((thing.kind, thing.id) == (kind, number) for thing in player.removals.values())
+        if (kind, number) not in player.has and not (is_being_removed and kind == "subscription"):
             player.has[kind, number] = thing = Thing(kind, number, uri)
+            thing.ending = player in self.leavers
             self.things.append(thing)
 
     def judge(self, question: Question, message: Any) -> None:
@@ -146,9 +153,10 @@ class History:
         if self.players:
             self.read()
             player = self.players.pop(self.chance.randrange(len(self.players)))
+            self.leavers.append(player)
             player.peer.goodbye()
-            for thing in (player.session, *player.has.values(), *player.removals.values()):
-                thing.ending = thing.gone = True
+            for thing in (player.session, *player.has.values()):
+                thing.ending = True
 
     def wish(self) -> None:
         """SUBSCRIBE or REGISTER."""
@@ -169,11 +177,8 @@ class History:
             player = self.chance.choice(owners)
             thing = player.has.pop(self.chance.choice(list(player.has)))
             thing.ending = True
-            if thing.kind == "subscription":
-                player.peer.unsubscribe(thing.id)
-                thing.gone = True
-            else:
-                player.removals[player.peer.unregister(thing.id)] = thing
+            remove = player.peer.unsubscribe if thing.kind == "subscription" else player.peer.unregister
+            player.removals[remove(thing.id)] = thing
 
     def ask(self) -> None:
         """Make a meta call from a session that the answers do not count."""
@@ -182,7 +187,7 @@ class History:
         things = [thing for thing in self.things if thing.kind == kind]
         there = [thing for thing in things if not thing.ending]
         held = {thing.id for thing in things if not thing.gone}
-        wished = {uri for player in self.players for _, uri in player.wishes.values()}
+        wished = {uri for player in (*self.players, *self.leavers) for _, uri in player.wishes.values()}
         gone = [thing for thing in things if thing.id not in held and thing.uri not in wished]
         node = self.chance.choice(list(self.cluster.nodes))
         self.questions.append(Question(self.cluster[node].join(), kind, there, gone))
@@ -231,8 +236,9 @@ def test_a_dying_node_blocks_no_reader(seed: int) -> None:
     """Its sessions are gone once its death is decided, and the answer is not partial."""
     history = History(seed)
     history.live(40)
-    lost = [player for player in history.players if player.node == "c"]
-    history.players[:] = [player for player in history.players if player.node != "c"]
+    lost = [player for player in (*history.players, *history.leavers) if player.node == "c"]
+    for players in (history.players, history.leavers):
+        players[:] = [player for player in players if player.node != "c"]
     for player in lost:
         for thing in (player.session, *player.has.values(), *player.removals.values()):
             thing.ending = True

@@ -218,7 +218,7 @@ def test_a_death_that_a_node_learns_by_a_snapshot_is_no_gap() -> None:
         world.run(0.6)
         for number in range(100):
             crowd.subscribe(f"fill.{number}")
-        world.run(0.8)
+        world.run(1.2)  # the leader keeps its log until the link to the late node has timed out
         node = world.hosts[late].node
         installed = node.ledger._member.engine.installed
         world.network.heal("all")

@@ -127,6 +127,9 @@ class FakeClock:
         self._now += seconds
         self.advance(0)
 
+    def is_due(self) -> bool:
+        return any(timer[0] <= self._now for timer in self._timers)
+
     def pending(self) -> int:
         return len(self._timers)
 
@@ -565,6 +568,14 @@ class Node:
         self.clock.advance(seconds)
         self.router.ticked()
 
+    def advance_sessions(self) -> bool:
+        """Run the next event-loop iteration if sessions' messages wait for it. Return True if that was so."""
+        if not self.ledger.is_serving or not any(pipeline.is_waiting for pipeline in self.router._pipelines._all):
+            return False
+        is_due = self.clock.is_due()
+        self.clock.advance(0)
+        return is_due
+
     def run(self, seconds: float) -> None:
         """Advance time, with a tick every 50 ms."""
         for _ in range(round(seconds / 0.05)):
@@ -673,7 +684,7 @@ class Cluster:
             self.carry(other, name)
 
     def settle(self) -> None:
-        """Commit proposals and deliver messages until none are left."""
+        """Commit proposals, deliver messages and handle the sessions' waiting messages, until none are left."""
         for node in self.nodes.values():
             node.ledger.apply()
         moving = True
@@ -685,6 +696,8 @@ class Cluster:
                     continue
                 moving = moving or bool(self.wires[source, target])
                 self.carry(source, target)
+            for node in self.nodes.values():
+                moving = node.advance_sessions() or moving
 
 
 def hello(

@@ -8,7 +8,7 @@ import pytest
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import Node, Peer, Reconnect, RecorderClient, auth_for, hello
-from wampha.errors import ProtocolViolation, SessionUnavailable, Unavailable
+from wampha.errors import ProtocolViolation, RetryLater, SessionUnavailable, Unavailable
 from wampha.messages.model import (
     NO_OPTIONS,
     Abort,
@@ -255,6 +255,10 @@ def test_hello_after_goodbye_opens_an_independent_session(node: Node) -> None:
     node.ledger.hold = True
     peer.register("com.procedure")
     peer.goodbye()
+    with pytest.raises(RetryLater) as later:
+        peer.receive(hello())
+    node.run(node.limits.order_wait_s + 0.1)  # GOODBYE gives up on the REGISTER
+    assert later.value.awaited in node.outbox.reliefs
     node.ledger.hold = False
     peer.receive(hello())
     _, welcome = peer.take()

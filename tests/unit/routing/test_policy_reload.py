@@ -120,6 +120,7 @@ def test_pending_requests_are_refused() -> None:
     one.ledger.commit()
     while one.ledger.queue:
         one.ledger.commit()
+    one.advance_sessions()
     (subscribed,) = user.take()
     assert isinstance(subscribed, Subscribed)
     assert subscribed.request == fine

@@ -85,10 +85,11 @@ def test_topics_of_a_realm_are_bounded_and_those_that_stand_may_have_more_subscr
 def test_topics_that_are_under_way_count() -> None:
     router = Node(limits=Limits(realm_topics_max=2))
     router.ledger.hold = True
-    peer = router.join()
-    for topic in ("t1", "t2", "t3"):
+    peer, third = router.join(), router.join()
+    for topic in ("t1", "t2"):
         peer.subscribe(topic)
-    assert outcome(peer) == "wamp.error.unavailable"  # the answer to the third
+    third.subscribe("t3")
+    assert outcome(third) == "wamp.error.unavailable"
     router.ledger.commit()
     assert [type(each) for each in peer.take()] == [Subscribed, Subscribed]
 
@@ -112,8 +113,8 @@ def test_procedures_of_a_realm_are_bounded_and_those_that_stand_may_have_more_ca
     peer, other = router.join(), router.join()
     peer.register("p1", invoke="roundrobin")
     peer.register("p2")
-    peer.register("p3")
-    assert outcome(peer) == "wamp.error.unavailable"
+    other.register("p3")
+    assert outcome(other) == "wamp.error.unavailable"
     router.ledger.commit()
     peer.take()
     other.register("p1", invoke="roundrobin")

@@ -134,7 +134,11 @@ def test_a_session_s_subscriptions_are_limited() -> None:
     peer.subscribe("t2")
     peer.take()
     request = peer.subscribe("t3")
-    assert refusal(peer.one(), 32, request) == "wamp.error.unavailable"
+    node.ledger.commit()
+    node.advance_sessions()
+    subscribed, refused = peer.take()
+    assert isinstance(subscribed, Subscribed)
+    assert refusal(refused, 32, request) == "wamp.error.unavailable"
     assert node.counters["session_bounds_reached"] == 1
     other.subscribe("t3")
     node.ledger.commit()

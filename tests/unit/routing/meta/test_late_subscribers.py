@@ -30,10 +30,14 @@ def test_a_new_subscriber_gets_only_the_events_of_later_changes(home: str, topic
     early.take()
 
     def visit() -> None:
-        visitor = place.home.join()
-        visitor.subscribe("com.x")
-        place.cluster.commit()
-        visitor.client_leaves()
+        """Make changes of each kind, whose meta events are not published yet."""
+        leaver = place.home.join()
+        leaver.subscribe("com.x")
+        place.cluster.report_sessions()
+        place.home.join().subscribe("com.y")
+        place.cluster.settle()
+        leaver.client_leaves()
+        place.home.join()
 
     visit()
     late.subscribe(topic, match=match)
@@ -69,15 +73,19 @@ def test_meta_subscriptions_that_are_requested_together_start_together() -> None
     assert [type(each) for each in late.take()] == [Subscribed, Subscribed]
 
 
-def test_a_silent_node_delays_only_meta_subscriptions_and_only_for_a_while() -> None:
+def test_a_silent_node_delays_only_sessions_with_new_meta_subscriptions_and_only_for_a_while() -> None:
     place = Place("b")
-    late = place.join(place.a)
+    late, other = place.join(place.a), place.join(place.a)
     place.cluster.held.add("b")
     late.subscribe(ON_JOIN)
     ordinary = late.subscribe("weather.today")
+    other.subscribe("weather.today")
     place.cluster.report_sessions()
+    assert isinstance(other.one(), Subscribed)
+    assert late.take() == []
+    place.cluster.report_sessions(0.3)
     assert late.one().request == ordinary
-    for _ in range(4):
+    for _ in range(3):
         place.cluster.report_sessions(0.2)
     assert isinstance(late.one(), Subscribed)
     place.join()

@@ -323,26 +323,30 @@ def test_the_death_of_a_node_publishes_events_without_session_ids() -> None:
 
 def test_a_route_stays_if_it_is_wanted_again_before_its_removal(place: Place) -> None:
     watcher = every_event(place)
-    peer = place.join()
-    subscription = place.subscribed(peer, "t")
-    peer.unsubscribe(subscription)
+    former, peer = place.join(), place.join()
+    subscription = place.subscribed(former, "t")
+    place.rest()
+    former.unsubscribe(subscription)
     peer.subscribe("t")
     place.rest()
     assert [message.subscription for message in peer.take() if isinstance(message, Subscribed)] == [subscription]
     names = [args for args in heard(watcher) if args[1] == subscription]
-    assert names == [[peer.session, subscription]] * 3, "subscribed, unsubscribed, subscribed"
+    assert names == [[each.session, subscription] for each in (former, former, peer)], (
+        "subscribed, unsubscribed, subscribed"
+    )
     place.asker.publish("t")
     place.cluster.settle()
     assert isinstance(peer.one(), Event)
 
 
 def test_no_event_follows_the_removal_of_a_briefly_reused_route(place: Place) -> None:
-    watcher, peer = place.join(node="a"), place.join()
+    watcher, former, peer = place.join(node="a"), place.join(), place.join()
     topics = {place.subscribed(watcher, f"wamp.subscription.{name}"): name for name in LIFE}
-    subscription = place.subscribed(peer, "t")
-    peer.unsubscribe(subscription)
+    subscription = place.subscribed(former, "t")
+    place.rest()
+    former.unsubscribe(subscription)
     peer.subscribe("t")
-    peer.unsubscribe(subscription)
+    peer.client_leaves()
     place.rest()
     told = [topics[event.subscription] for event in watcher.take()]
     assert told == ["on_create", *("on_subscribe", "on_unsubscribe") * 2, "on_delete"]
@@ -404,7 +408,7 @@ def test_the_death_of_a_node_with_many_topics_takes_several_iterations_only_with
         place.kill("b")
         assert (clock.pending() > waiting) is listens
         in_the_first_turn = len(heard(watcher))
-        assert in_the_first_turn == (400 if listens else 0)
+        assert in_the_first_turn == (398 if listens else 0), "a fence and 199 routes"
         clock.advance(0)
         assert clock.pending() == waiting
-        assert len(heard(watcher)) == (600 if listens else 0)
+        assert len(heard(watcher)) == (602 if listens else 0)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Peer
-from wampha.errors import NodeBehind, RetryLater
+from wampha.errors import NodeBehind
 from wampha.ledger.engine import COMMAND_BYTES_MAX
 from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Published, Subscribed
@@ -469,29 +469,11 @@ def test_a_publisher_waits_while_its_own_queue_is_full() -> None:
     place.publish("x" * 40_000, retain=False)
     place.publish("x" * 40_000, retain=False)
     for retain in (False, True):
-        with pytest.raises(RetryLater) as later:
-            place.publish(1, retain=retain)
-    place.cluster.settle()
-    assert a.counters["publications"] == 3
-    assert a.outbox.reliefs == [later.value.awaited]
-    place.published(1)
-    assert events(place.subscriber()) == [(1, True)]
-
-
-def test_publications_stay_in_order_and_limited_after_their_wait_has_expired() -> None:
-    place = Place("b")
-    a, peer = place.cluster["a"], place.subscriber()
-    place.publish(0)
-    place.publish("x" * 40_000, retain=False)
-    place.publish("y" * 40_000, retain=False)
-    a.run(a.limits.order_wait_s + 0.1)
-    assert a.counters["order_waits_expired"] == 1
-    for retain in (False, True):
         with pytest.raises(NodeBehind):
             place.publish(1, retain=retain)
+    assert a.counters["publications"] == 3
     place.cluster.settle()
-    assert [number for number, _ in events(peer)] == [0, "x" * 40_000, "y" * 40_000]
-    assert a.outbox.reliefs[-1] == a.owner
+    assert a.outbox.reliefs == [a.owner]
     place.published(1)
     assert events(place.subscriber()) == [(1, True)]
 
@@ -511,7 +493,7 @@ def test_many_stored_events_are_sent_in_order_over_several_iterations() -> None:
     peer.take()
     a = place.cluster["a"]
     for number in range(50):
-        a.join().publish(TOPIC, Payload.of([number]), retain=True)
+        place.publish(number)
     a.ledger.commit(), a.ledger.commit()
     a.ledger.claim()
     assert [number for number, _ in events(peer)] == list(range(20))

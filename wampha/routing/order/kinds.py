@@ -10,7 +10,8 @@ from typing import Final
 
 Kinds = frozenset[str]
 
-TRAFFIC: Final = "traffic"  # CALL, or PUBLISH of an event that is not stored
+TRAFFIC: Final = "traffic"  # CALL of an application's procedure, or a message with an unusable payload
+EVENT: Final = "event"  # PUBLISH of an event that is not stored
 ANSWER: Final = "answer"  # YIELD, ERROR or CANCEL, which need no permission
 STORE: Final = "store"  # PUBLISH of a retained event, or on a topic with a history
 ADD: Final = "add"  # SUBSCRIBE or REGISTER
@@ -26,26 +27,35 @@ END: Final = "end"  # GOODBYE, ABORT or a lost connection
 JOINED: Final = "joined"  # the session's `on_join`
 ADDED: Final = "added"  # the meta events of a SUBSCRIBE or REGISTER
 
+
+class _Passes(dict[str, Kinds]):
+    def __missing__(self, kind: str) -> Kinds:
+        return frozenset((kind,))
+
+
 # Kind -> the unfinished earlier steps that it need not wait for. Any other kind passes only its own.
-PASSES: Final[Mapping[str, Kinds]] = {
-    TRAFFIC: frozenset((QUERY,)),
-    ANSWER: frozenset((QUERY,)),
-    STORE: frozenset((QUERY,)),
-    STORE_QUERY: frozenset((QUERY,)),
-    ADD: frozenset((ADDED,)),
-    FORCE: frozenset((ADDED,)),
-    WATCH: frozenset(),
-    PRESENCE: frozenset((ADDED,)),
-    END: frozenset((JOINED,)),  # `on_leave` follows `on_join` in the log
-}
+PASSES: Final = _Passes(
+    {
+        TRAFFIC: frozenset((QUERY,)),
+        ANSWER: frozenset((QUERY,)),
+        EVENT: frozenset((QUERY, STORE)),  # the broker keeps a session's publications in order
+        STORE: frozenset((QUERY, STORE)),
+        STORE_QUERY: frozenset((QUERY,)),
+        ADD: frozenset((ADDED,)),
+        FORCE: frozenset((ADDED,)),
+        WATCH: frozenset(),
+        PRESENCE: frozenset((ADDED,)),
+        END: frozenset((JOINED,)),  # `on_leave` follows `on_join` in the log
+    }
+)
 
 # Kind -> the unfinished earlier steps that don't keep it from entering the log. Other kinds never start early.
 STARTS_PAST: Final[Mapping[str, Kinds]] = {
-    ADD: frozenset((ADD, ADDED, FORCE, PRESENCE, STORE, TRAFFIC, ANSWER, REMOVAL)),
+    ADD: frozenset((ADD, ADDED, FORCE, PRESENCE, STORE, EVENT, TRAFFIC, ANSWER, REMOVAL)),
     FORCE: frozenset((FORCE, ADDED)),
     WATCH: frozenset((WATCH, PRESENCE)),
     PRESENCE: frozenset((WATCH, PRESENCE, ADD, ADDED)),
-    STORE: frozenset((STORE, TRAFFIC, ANSWER, QUERY)),
+    STORE: frozenset((STORE, EVENT, TRAFFIC, ANSWER, QUERY)),
 }
 # The kinds that have always started when later steps see them in the window.
 STARTED: Final[Kinds] = frozenset((ADD, ADDED, FORCE, WATCH, PRESENCE, STORE))

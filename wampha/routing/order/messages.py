@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any, Final, Protocol
 
 import msgspec
 
 from wampha.errors import ProcedureAlreadyExists, ProtocolViolation, Unavailable, WampError
-from wampha.messages.model import Call, Register
+from wampha.messages.model import Call, Error, Options, Register, Uncarried
+from wampha.messages.payload import NOTHING, Payload
 from wampha.names.uri import EXACT
 from wampha.routing.access.permissions import Permissions
 from wampha.routing.order.kinds import ADD, ADD_IF_WATCHED, ANSWER, REMOVAL, STARTED, STARTS_PAST, STORE, Kinds
@@ -16,9 +16,10 @@ from wampha.routing.order.pipeline import Pipeline, Step
 from wampha.routing.ports import Cancellable, Clock
 from wampha.routing.sessions.session import Session
 
-_STEP_BYTES: Final = 32  # counted for each message, so that empty ones are limited too
+_HEADER_BYTES: Final = 16  # counted for each message, so that empty ones are limited too
 _STORE_IF_AUTHORIZED: Final = STARTS_PAST[STORE] & (STARTED | {ANSWER})
-_URI_FIELDS: Final = ("topic", "procedure", "error")
+_URIS: Final[dict[type, str]] = {Call: "procedure", Register: "procedure", Error: "error"}  # otherwise `topic`
+_OPTIONS: Final[dict[type, str]] = {Error: "details"}  # otherwise `options`
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -73,7 +74,13 @@ class MessageStep(Step):
             session.connection.violated(violation)
 
     def weight(self) -> int:
-        return 0 if self._message is None else weight_of(self._message)
+        message = self._message
+        if message is None:
+            return 0
+        message = message.message if type(message) is Uncarried else message
+        options = getattr(message, _OPTIONS.get(type(message), "options"), None)
+        payload = getattr(message, "payload", NOTHING)
+        return weight_of(getattr(message, _URIS.get(type(message), "topic"), ""), options, payload)
 
     def starts_past(self) -> Kinds | None:
         past = STARTS_PAST.get(self.kind)
@@ -106,9 +113,8 @@ class MessageStep(Step):
             self._in_turn_only = self._may_succeed_later(error)
             if self._in_turn_only:
                 return False
-            refuse = partial(self._refuse, error)
-            if not self.postpones(refuse):
-                refuse()
+            if not self.postpones(self._refuse, error):
+                self._refuse(error)
         else:
             if self.kind != STORE:
                 self._message = None
@@ -173,11 +179,6 @@ class CallStep(MessageStep):
         self._call_timer.time_out_unsent(self._session, self._message)
 
 
-def weight_of(message: Any) -> int:
-    """Return the approximate size of a client's message, in bytes."""
-    message = getattr(message, "message", message)  # of an `Uncarried`
-    size = _STEP_BYTES + sum(len(getattr(message, name, "")) for name in _URI_FIELDS)
-    if options := getattr(message, "options", None) or getattr(message, "details", None):
-        size += len(_encode(options))
-    payload = getattr(message, "payload", None)
-    return size if payload is None else size + len(payload.data)
+def weight_of(uri: str, options: Options | None, payload: Payload) -> int:
+    """Return the approximate size in bytes of a client's message with these parts."""
+    return _HEADER_BYTES + len(uri) + (len(_encode(options)) if options else 0) + len(payload.data)

@@ -16,7 +16,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final, NoReturn, Protocol
+from functools import partial
+from typing import Any, Final, NoReturn, Protocol
 
 from wampha.errors import AwaitingAuthorization, PipelineBusy, RetryLater
 from wampha.limits import KIB
@@ -59,9 +60,17 @@ class Step:
     def __repr__(self) -> str:
         return f"<Step {self.kind} {'done' if self.pipeline is None else 'started' if self.started else 'waiting'}>"
 
-    def postpones(self, action: Callable[[], None]) -> bool:
+    def postpones(self, action: Callable[..., None], *args: Any) -> bool:
         """Return True if this started request must not take effect yet. In that case, call `action` in its turn."""
-        return not self.has_turn and self.pipeline is not None and self.pipeline.postpone(self, action)
+        if self.has_turn or self.pipeline is None or self.pipeline.takes_turn(self):
+            return False
+        self.pipeline.postpone(self, partial(action, *args))
+        return True
+
+    def progressed(self) -> None:
+        """Restart the later steps' wait, because a part of this request has taken effect."""
+        if self.pipeline is not None:
+            self.since = self.pipeline.now()
 
     def finish(self) -> None:
         """Let the session's later steps continue, because this request is in effect or has failed. Idempotent."""
@@ -107,6 +116,7 @@ class Pipeline:
         self._window: Final[deque[Step]] = deque()
         self._intake: Final[deque[Step]] = deque()
         self._pipelines: Final = pipelines
+        self.now: Final = pipelines.now
         self.session: Final = session
         self.early: Step | None = None  # set while its request starts before its turn
         self.messages = 0  # that wait in the window or the intake
@@ -134,6 +144,10 @@ class Pipeline:
 
     # ---- new steps
 
+    def lets_pass(self, kind: str) -> bool:
+        """Return True if a new message of this kind can be handled at once."""
+        return not (self._window or self._intake) and self._ahead.keys() <= PASSES[kind]
+
     def receive(self, step: Step) -> None:
         """Handle a message now, start it early, or queue it. Raises RetryLater if the transport must keep it."""
         if self._bytes > _PIPELINE_BYTES_MAX:
@@ -156,10 +170,9 @@ class Pipeline:
         self._paused = True
         raise PipelineBusy(self)
 
-    def hold(self, step: Step, size: int) -> None:
-        """Add a request that has started in its turn, and keeps `size` bytes."""
-        self._mark_started(step)
-        self._count_bytes(step, size)
+    def hold(self, step: Step) -> None:
+        """Add a request that has started in its turn."""
+        step.pipeline, step.started, step.since = self, True, self.now()
         self._give_turn(step)
 
     def _admit(self, step: Step) -> bool:
@@ -179,18 +192,18 @@ class Pipeline:
     def _start_early(self, step: Step) -> bool:
         was_waiting = step.pipeline is not None
         self._enter_window(step)
-        self._mark_started(step)
+        step.pipeline, step.started, step.since = self, True, self.now()
         self.early, started = step, False
         try:
             started = step.start()
         finally:
             self.early = None
             if not started:
-                self._uncount(self._window.pop())
+                self._leave_window(self._window.pop())
                 step.pipeline, step.started = self if was_waiting else None, False
         if started and was_waiting:
             self.messages -= 1
-        if started and step.pipeline is not None:
+        if started and step.pipeline is not None and (step.size or step.action):
             self._count_bytes(step, step.weight())
         return started
 
@@ -198,11 +211,8 @@ class Pipeline:
         self._bytes += size - step.size
         step.size = size
 
-    def _mark_started(self, step: Step) -> None:
-        step.pipeline, step.started, step.since = self, True, self._pipelines.now()
-
     def _begin_wait(self, step: Step) -> None:
-        step.pipeline, step.since = self, self._pipelines.now()
+        step.pipeline, step.since = self, self.now()
         self.messages += 1
         self._count_bytes(step, step.weight())
         self._pipelines.counters.add("order_waits")
@@ -221,7 +231,7 @@ class Pipeline:
         self._window.append(step)
         self._window_kinds[step.kind] = self._window_kinds.get(step.kind, 0) + 1
 
-    def _uncount(self, step: Step) -> None:
+    def _leave_window(self, step: Step) -> None:
         if count := self._window_kinds.pop(step.kind) - 1:
             self._window_kinds[step.kind] = count
 
@@ -231,20 +241,23 @@ class Pipeline:
 
     # ---- started requests
 
-    def postpone(self, step: Step, action: Callable[[], None]) -> bool:
+    def takes_turn(self, step: Step) -> bool:
+        """Give a started request its turn and return True, if nothing is before it."""
+        if step.action is not None or self._window[0] is not step or not self._ahead.keys() <= PASSES[step.kind]:
+            return False
+        self._leave_window(self._window.popleft())
+        self._give_turn(step)
+        return True
+
+    def postpone(self, step: Step, action: Callable[[], None]) -> None:
         if step.action is None:
-            if self._window[0] is step and not self._must_wait(step, insists=False):
-                self._uncount(self._window.popleft())
-                self._give_turn(step)
-                return False
             self._postponed += 1
             self._pipelines.on_postponed(step)
         step.action = action
-        return True
 
     def finish(self, step: Step) -> None:
         if step.has_turn:
-            self._progress_at = self._pipelines.now()
+            self._progress_at = self.now()
         self._remove(step)
         if self.messages or self._postponed or self._paused or (self._window and self._window[0].pipeline is None):
             self.wake()
@@ -255,7 +268,8 @@ class Pipeline:
         """Forget a started request. If it is in the window, it stays there until it reaches the front."""
         step.pipeline = step.yields = None
         self._bytes -= step.size
-        self._take_action(step)
+        if step.action is not None:
+            self._take_action(step)
         if step.has_turn:
             steps = self._ahead[step.kind]
             del steps[step]
@@ -274,9 +288,7 @@ class Pipeline:
 
         With `insists`, first give up on the requests that yield or have taken too long (protocol rule 84).
         """
-        passes = PASSES.get(step.kind)
-        if passes is None:
-            passes = frozenset((step.kind,))
+        passes = PASSES[step.kind]
         while not self._ahead.keys() <= passes:
             if not insists:
                 return True
@@ -303,7 +315,7 @@ class Pipeline:
         """Give the waiting steps their turns, in order. Return False if the time `until` came first."""
         try:
             while self._next():
-                if self._pipelines.now() > until:
+                if self.now() > until:
                     return False
         except AwaitingAuthorization as awaiting:
             if self._awaited is not awaiting.awaited:
@@ -336,7 +348,7 @@ class Pipeline:
 
     def _take_turn(self) -> None:
         step = self._window.popleft()
-        self._uncount(step)
+        self._leave_window(step)
         if step.pipeline is None:
             return
         if step.started:
@@ -431,11 +443,11 @@ class Pipelines:
         self._scheduled = False
         self._suspended_at = 0.0  # the last time that this node was seen without a lease
 
-    def hold(self, session: Sender, kind: str, size: int = 0) -> Step:
+    def hold(self, session: Sender, kind: str) -> Step:
         """Make the session's later messages wait for a request, until `finish` is called on the returned step."""
         step = Step(kind)
         if session.open:
-            self.of(session).hold(step, size)
+            self.of(session).hold(step)
         return step
 
     def delay(self, session: Sender, action: Callable[[], None], *, ignoring: Kinds) -> bool:

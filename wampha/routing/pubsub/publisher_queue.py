@@ -10,11 +10,12 @@ import msgspec
 
 from wampha.limits import KIB
 from wampha.messages.model import Options, Publish
+from wampha.routing.order.messages import weight_of
 from wampha.routing.order.pipeline import Step
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
 
-_WAITING_BYTES_MAX: Final = 64 * KIB  # queued payload bytes above which the publisher must wait
+_WAITING_BYTES_MAX: Final = 64 * KIB  # queued bytes above which the publisher must wait
 
 
 class Publication(msgspec.Struct):
@@ -29,17 +30,17 @@ class Publication(msgspec.Struct):
     ready: bool = True  # False while it is being stored
     refused: bool = False  # the store was full
     index: int = 0  # the log entry that stores it, or 0
-    step: Step | None = None  # the publisher's other messages wait for this
-    is_sent: bool = False
+    size: int = 0  # in bytes, while it is queued
 
 
 class PublisherQueue:
-    __slots__ = ("_bytes", "_full", "_queue")
+    __slots__ = ("_bytes", "_full", "_queue", "step")
 
     def __init__(self) -> None:
         self._queue: Final[deque[Publication]] = deque()
         self._bytes = 0
         self._full = False
+        self.step: Step | None = None  # makes the publisher's other messages wait
 
     def __bool__(self) -> bool:
         return bool(self._queue)
@@ -47,13 +48,15 @@ class PublisherQueue:
     def append(self, publication: Publication) -> None:
         """Queue a publication. One that is not `ready` blocks all later ones."""
         self._queue.append(publication)
-        self._bytes += len(publication.publish.payload.data)
+        publish = publication.publish
+        publication.size = weight_of(publish.topic, publish.options, publish.payload)
+        self._bytes += publication.size
 
     def ready(self) -> Iterator[Publication]:
         """Remove and yield publications from the front, up to the first one that is not ready."""
         while self._queue and self._queue[0].ready:
             first = self._queue.popleft()
-            self._bytes -= len(first.publish.payload.data)
+            self._bytes -= first.size
             yield first
 
     def is_full(self) -> bool:

@@ -8,6 +8,8 @@ A session is served as usual until the drain reaches it. It then passes two step
    may call only the router's own procedures, or a busy caller would never be idle. A session that is serving a
    call may still call any procedure.
 
+The node then accepts no more messages from the session, and ends it when the accepted ones have taken effect.
+
 A session that can migrate keeps its registrations, and its new invocations wait for its next node. Step 2 does not
 restrict its calls: it may call any procedure until its connection closes, and the migration waits for the results. The
 node waits a while for another node to take the session.
@@ -18,6 +20,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Final
 
 import attrs
@@ -35,6 +38,7 @@ RATE_MIN: Final = 100
 LINGER_S: Final = 5.0  # time for resumable sessions to migrate; libraries reconnect after a second or two
 _DRAINED_MAX: Final = 500  # sessions per event-loop iteration, about 15 ms; overrides a shorter drain period
 _CLOSING_MIN_S: Final = 0.5  # time for the remaining input, even if `answer_s` is shorter
+_ENDING_S: Final = 2.0  # after the second step's deadline, for the accepted messages to take effect
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -119,11 +123,24 @@ class SessionDrain:
                 return False
             if self._resumes.may_move(session):
                 self._linger(self._answer_s if session.calls else 0.0)
-            elif self._closes and session.has_input():
-                self._audit.record("input_discarded", audit_fields(session))
+            elif self._closes:
+                return self._close(connection, session, session.departure)
         if self._closes:
             connection.send_away(self._ending)
         return True
+
+    def _close(self, connection: Connection, session: Session, departure: Departure) -> bool:
+        """End a session that cannot migrate, behind the messages that it has sent. Return True once it has ended."""
+        if not connection.is_ending:
+            connection.end_in_turn(partial(self._dismiss, connection, session))
+        elif self._clock.now() >= departure.deadline + _ENDING_S:
+            self._dismiss(connection, session)
+        return not connection.is_ending
+
+    def _dismiss(self, connection: Connection, session: Session) -> None:
+        if connection.session is session and session.client.has_input():
+            self._audit.record("input_discarded", audit_fields(session))
+        connection.dismiss(self._ending)
 
     def _has_finished(self, session: Session, departure: Departure) -> bool:
         """Return True once the session's calls and input from before its drain are done, or their time is up.
@@ -141,7 +158,8 @@ class SessionDrain:
             self._resumes.cancel_move(session)  # the last other node may have left meanwhile
             realm.offers.retire(session)
             busy = bool(session.removals or session.invocations or realm.broker.holds_up(session))
-        busy = busy or bool(session.pending_requests) or departure.has_earlier_calls() or session.has_input()
+        busy = busy or bool(session.pending_requests) or departure.has_earlier_calls()
+        busy = busy or session.client.has_input() or session.has_waiting_messages()
         if busy and now < departure.deadline:
             return False
         departure.closing = True
@@ -156,7 +174,7 @@ class SessionDrain:
 
         A session that cannot migrate must also finish the calls that began during its drain.
         """
-        busy = session.has_input()
+        busy = session.client.has_input() and not (session.connection and session.connection.is_ending)
         if not self._resumes.may_move(session):
             busy = busy or departure.has_later_invocations() or (self._closes and departure.has_later_calls())
         return not busy or self._clock.now() >= departure.deadline

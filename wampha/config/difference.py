@@ -188,7 +188,7 @@ _NODE_SPECIFIC_LIMITS: Final = frozenset(
 
 # Keys added after the first release, by the name of their model class.
 _LATER: Final[Mapping[str, frozenset[str]]] = {
-    "Limits": frozenset(("authenticator_wait_s", "busy_timeout_s", "logins_waiting_max")),
+    "Limits": frozenset(("authenticator_wait_s", "busy_timeout_s", "logins_waiting_max", "order_wait_s")),
     "Realm": frozenset(("pattern_subscriptions", "session_details")),
     "Auth": frozenset(("reasons",)),
     "Anonymous": frozenset(("authid",)),
@@ -196,7 +196,7 @@ _LATER: Final[Mapping[str, frozenset[str]]] = {
 }
 # Keys from `_LATER` that are newer than the current digest format. They are omitted while they have their default.
 _LATEST: Final[Mapping[str, frozenset[str]]] = {
-    "Limits": frozenset(("authenticator_wait_s",)),
+    "Limits": frozenset(("authenticator_wait_s", "order_wait_s")),
     "Realm": frozenset(("session_details",)),
     "CookieAuth": frozenset(("authmethod",)),
 }

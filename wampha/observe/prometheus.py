@@ -233,7 +233,7 @@ GAUGES: Final[tuple[Family, ...]] = (
 COUNTERS: Final[tuple[Family, ...]] = (
     Family(
         "wampha_messages_received_total",
-        "messages received from open sessions, by type; a message that waits for an authorizer counts once per attempt",
+        "messages received from open sessions, by type",
         lambda reading: [((kind,), count) for kind, count in sorted(reading.figures["received"].items())],
         ("type",),
     ),

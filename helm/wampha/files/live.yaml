@@ -23,6 +23,7 @@
 - /limits/link_handshakes_max
 - /limits/logins_waiting_max
 - /limits/meta_list_max
+- /limits/order_wait_s
 - /limits/realm_procedures_max
 - /limits/realm_testaments_bytes_max
 - /limits/realm_testaments_max

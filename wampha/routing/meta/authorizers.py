@@ -32,7 +32,7 @@ class AuthorizerApi:
         cluster_queries.answer(Forget, self._forget, answers=int)
 
     def offer(self, realm: Realm) -> None:
-        realm.procedures.add(PURGE, lambda call: self._purge(realm, call), changes=True)
+        realm.procedures.add(PURGE, lambda call: self._purge(realm, call), changes=True, removes=True)
 
     def _purge(self, realm: Realm, call: MetaCall) -> None:
         """Clear the realm's cached authorizer decisions on all nodes, only for one authid if the call names it.

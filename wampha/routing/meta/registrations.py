@@ -57,7 +57,7 @@ class RegistrationApi:
             ("count_callees", self.count_callees),
         ):
             add(f"wamp.registration.{name}", handler, reads=True)
-        add("wamp.registration.remove_callee", self.remove_callee, changes=True)
+        add("wamp.registration.remove_callee", self.remove_callee, changes=True, removes=True)
 
     def list_all(self, call: MetaCall) -> None:
         """Answer with the ids of the realm's registrations on all nodes, grouped by match policy."""

@@ -45,10 +45,11 @@ class SessionApi:
         add("wamp.session.count", partial(self.count, realm), reads=True)
         add("wamp.session.list", partial(self.list, realm), reads=True)
         add("wamp.session.get", partial(self.get, realm), reads=True)
-        add("wamp.session.kill", partial(self.kill, realm), changes=True, reads=True)
-        add("wamp.session.kill_by_authid", partial(self._kill_by, realm, AUTHID), changes=True, reads=True)
-        add("wamp.session.kill_by_authrole", partial(self._kill_by, realm, AUTHROLE), changes=True, reads=True)
-        add("wamp.session.kill_all", partial(self.kill_all, realm), changes=True, reads=True)
+        add_kill = partial(add, changes=True, reads=True, removes=True)
+        add_kill("wamp.session.kill", partial(self.kill, realm))
+        add_kill("wamp.session.kill_by_authid", partial(self._kill_by, realm, AUTHID))
+        add_kill("wamp.session.kill_by_authrole", partial(self._kill_by, realm, AUTHROLE))
+        add_kill("wamp.session.kill_all", partial(self.kill_all, realm))
         add("wamp.session.modify_details", partial(self.modify_details, realm), changes=True, reads=True)
 
     # ---- inspecting sessions

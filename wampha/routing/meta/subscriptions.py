@@ -72,7 +72,7 @@ class SubscriptionApi:
             add(f"wamp.subscription.{name}", handler, reads=True)
         add("wamp.subscription.list_subscribers", self.list_subscribers)
         add("wamp.subscription.count_subscribers", self.count_subscribers)
-        add("wamp.subscription.remove_subscriber", self.remove_subscriber, changes=True)
+        add("wamp.subscription.remove_subscriber", self.remove_subscriber, changes=True, removes=True)
 
     # ---- answers from the tables
 

@@ -133,7 +133,7 @@ class MessageStep(Step):
 class CallStep(MessageStep):
     """A CALL from a session that has a pipeline. Its `timeout` runs while it waits."""
 
-    __slots__ = ("_call_timer", "_clock", "_timer")
+    __slots__ = ("_call_timer", "_clock", "_has_timed_out", "_timer")
 
     def __init__(
         self, kind: str, handlers: Handlers, session: Session, call: Call, *, call_timer: CallTimer, clock: Clock
@@ -142,6 +142,7 @@ class CallStep(MessageStep):
         self._call_timer: Final = call_timer
         self._clock: Final = clock
         self._timer: Cancellable | None = None
+        self._has_timed_out = False  # it still waits for its turn, so that its memory is counted
 
     def on_waiting(self, pipeline: Pipeline) -> None:
         call, session = self._message, self._session
@@ -152,7 +153,7 @@ class CallStep(MessageStep):
         if call.options.get("progress") is True:
             pipeline.streams.add(call.request)
         if not is_later_part and call.options.get("timeout"):
-            self._timer = self._clock.call_later(self._call_timer.timeout_s(session, call), self._time_out, pipeline)
+            self._timer = self._clock.call_later(self._call_timer.timeout_s(session, call), self._time_out)
 
     def on_waited(self, pipeline: Pipeline) -> None:
         call = self._message
@@ -168,15 +169,16 @@ class CallStep(MessageStep):
             MessageStep.run(self)
             return
         waited_s = self._clock.now() - self.since
-        if waited_s >= self._call_timer.timeout_s(self._session, self._message):  # the timer is due
-            self._call_timer.time_out_unsent(self._session, self._message)
-            return
-        MessageStep.run(self)
-        self._call_timer.shorten_timeout(self._session, self._message, waited_s)
+        if waited_s >= self._call_timer.timeout_s(self._session, self._message):  # the timer may be due
+            self._time_out()
+        if not self._has_timed_out:
+            MessageStep.run(self)
+            self._call_timer.shorten_timeout(self._session, self._message, waited_s)
 
-    def _time_out(self, pipeline: Pipeline) -> None:
-        pipeline.discard(self)
-        self._call_timer.time_out_unsent(self._session, self._message)
+    def _time_out(self) -> None:
+        if not self._has_timed_out:
+            self._has_timed_out = True
+            self._call_timer.time_out_unsent(self._session, self._message)
 
 
 def weight_of(uri: str, options: Options | None, payload: Payload) -> int:

@@ -160,11 +160,6 @@ class Pipeline:
         self._intake.append(step)
         self._begin_wait(step)
 
-    def discard(self, step: Step) -> None:
-        """Drop a waiting message."""
-        self._end_wait(step)
-        self.wake()
-
     def pause(self) -> NoReturn:
         """Stop reading from the client until this pipeline has advanced."""
         self._paused = True
@@ -404,7 +399,8 @@ class Pipeline:
     def drop_messages(self) -> None:
         """Drop the waiting messages, except for the session's end. Called after a protocol violation."""
         for step in self._waiting_messages():
-            self.discard(step)
+            self._end_wait(step)
+        self.wake()
 
     def _waiting_messages(self) -> list[Step]:
         steps = (*self._window, *self._intake)

@@ -282,8 +282,12 @@ class Dealer:
             return False
         if returned and registration.callees != (pending.target,) and self._ledger.serving():
             return False
-        counts_own = returned or len(self._ledger.tables.registrations[self._realm].match(pending.call.procedure)) > 1
-        listed = [callee for callee in registration.callees if counts_own or callee.owner != self._ledger.owner]
+        has_pattern = len(self._ledger.tables.registrations[self._realm].match(pending.call.procedure)) > 1
+        listed = [
+            callee
+            for callee in registration.callees
+            if returned or callee.owner != self._ledger.owner or (has_pattern and callee.session != pending.caller.id)
+        ]
         absent = pending.failed_attempts().forget_absent(listed)
         if not absent:
             return False

@@ -123,7 +123,10 @@ def test_a_waiting_call_does_not_reach_a_later_registration(cluster: Cluster, op
     assert kinds(peer) == [Subscribed, Error, Registered]
 
 
-def test_a_rerouted_call_does_not_reach_a_later_registration(cluster: Cluster) -> None:
+@pytest.mark.parametrize("has_pattern", [False, True])
+def test_a_rerouted_call_does_not_reach_a_later_registration(cluster: Cluster, has_pattern: bool) -> None:
+    if has_pattern:
+        callee_of(cluster, "b", "p", match="prefix")
     former, peer = callee_of(cluster, "b", "p"), cluster["a"].join()
     former.unregister(former.registration)
     cluster["b"].ledger.commit()

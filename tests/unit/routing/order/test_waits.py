@@ -201,6 +201,14 @@ def test_a_client_is_paused_while_too_much_waits_and_loses_nothing(payload: list
     assert stalled.node.outbox.reliefs == [later.value.awaited]
 
 
+def test_calls_that_have_timed_out_count_until_their_turn() -> None:
+    stalled = Stalled()
+    with pytest.raises(RetryLater):
+        for _ in range(10):
+            stalled.peer.call("p", Payload.of(["x" * 10_000]), timeout=1)
+            stalled.node.tick(0.01)
+
+
 def test_refusals_that_wait_for_their_turn_are_limited_too() -> None:
     stalled = Stalled()
     with pytest.raises(RetryLater):

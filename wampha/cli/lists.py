@@ -194,6 +194,8 @@ def _show(
     if rows:
         width = shutil.get_terminal_size().columns if printer.on_terminal else None
         printer.line("\n".join(table((*head, "PER SECOND") if rates else head, rows, width)))
+    elif more and missing:
+        raise CommandFailed(Exit.TIMEOUT, f"cannot list the {more} {kind}: no response from {', '.join(missing)}")
     else:
         print_note(f"No {'stored events' if kind == 'stored' else kind} found.")
     if more:

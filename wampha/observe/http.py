@@ -24,6 +24,7 @@ from twisted.python.failure import Failure
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.observe.hosts import ANY_HOST, PROGRAM_HEADER, is_allowed
+from wampha.observe.lifetime import Lifetime
 from wampha.sockets import address_of, format_address, over_tls
 from wampha.transport.forwarded_client import ForwardingError, make_peer
 from wampha.transport.http_channel import BaseRequest, HttpChannel
@@ -71,6 +72,7 @@ class HttpRequest(NamedTuple):
     peer: str = ""  # such as `tcp4:192.0.2.1:50000`; behind a trusted proxy, the address of its client
     secure: bool = False  # it came over HTTPS or from this machine
     operator: Operator | None = None  # set by the routes that need a login
+    lifetime: Lifetime | None = None  # ends when the response is sent, or the client disconnects
 
 
 class HttpResponse(NamedTuple):
@@ -163,6 +165,8 @@ class _Request(BaseRequest):
         found = parse_qsl(query, keep_blank_values=True)
         scheme, _, token = self._header("authorization").partition(" ")
         peer, secure = self._sender()
+        lifetime = Lifetime()
+        self.notifyFinish().addBoth(lambda _: lifetime.end())
         return HttpRequest(
             query=dict(found) | dict(reversed(found)),  # in the given order, with the first value of each
             accept=self._header("accept"),
@@ -171,6 +175,7 @@ class _Request(BaseRequest):
             token=token if scheme.lower() == "bearer" else "",
             peer=peer,
             secure=secure,
+            lifetime=lifetime,
         )
 
     def _header(self, name: str) -> str:

@@ -16,7 +16,7 @@ from wampha.names.workers import has_workers
 from wampha.observe import session_list, topic_list
 from wampha.observe.http import Handler, HttpRequest, Respond, Routes, text
 from wampha.observe.rates import NO_RATES, ClusterRates, Rates
-from wampha.observe.searches import ROWS_MAX, ListQuery, Searches
+from wampha.observe.searches import ROWS_MAX, ListQuery, Searches, Wanted
 from wampha.observe.session_details import SessionDetails
 from wampha.observe.shared_answers import SharedAnswers
 from wampha.observe.stored_list import STORED_SORTS, StoredList
@@ -56,8 +56,11 @@ class Lists:
     def _session(self, request: HttpRequest, respond: Respond) -> None:
         if session := _number(request.query.get("session", "")):
             rates = request.query.get("rates") != "0"
-            ask = partial(self._details.ask, with_rates=rates)
-            self._shared_answers.ask((session, rates), partial(self._build, ask, session), respond)
+
+            def build(_: Wanted, callback: _Callback) -> None:
+                self._details.ask(session, self._finishing(callback), with_rates=rates)
+
+            self._shared_answers.ask(("/session", (session, rates)), build, respond, request.lifetime)
         else:
             respond(text("The parameter `session` must be a session ID.", HTTPStatus.BAD_REQUEST))
 
@@ -79,23 +82,25 @@ class Lists:
             except ValueError as error:
                 respond(text(str(error), HTTPStatus.BAD_REQUEST))
             else:
-                self._shared_answers.ask((path, list_query), partial(self._build, ask, list_query), respond)
+                self._shared_answers.ask((path, list_query), partial(build, list_query), respond, request.lifetime)
+
+        def build(list_query: ListQuery, wanted: Wanted, callback: _Callback) -> None:
+            ask(list_query._replace(wanted=wanted), self._finishing(callback))
 
         return handle
 
-    def _build(self, ask: Callable[[Any, _Callback], None], list_query: ListQuery | int, callback: _Callback) -> None:
-        """Call `ask` to build a list of sessions, topics or the like, and pass the list to `callback`.
+    def _finishing(self, callback: _Callback) -> _Callback:
+        """Return a function that finishes a list of sessions, topics or the like, and passes it to `callback`.
 
-        Replace worker names in it with node names. While this node has no lease, mark the list as possibly outdated.
+        It replaces worker names with node names. While this node has no lease, it marks the list as possibly outdated.
         """
         if not self._ledger.serving():
             callback = partial(_mark_outdated, callback)
         if not has_workers(owner.name for owner in self._ledger.tables.up):
-            ask(list_query, callback)
-            return
+            return callback
         from wampha.observe.workers import use_node_names  # noqa: PLC0415 - most nodes have no workers
 
-        ask(list_query, lambda result: callback(use_node_names(result)))
+        return lambda result: callback(use_node_names(result))
 
 
 def _mark_outdated(callback: Callable[[dict[str, Any]], None], result: dict[str, Any]) -> None:

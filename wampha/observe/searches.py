@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from itertools import islice
+from operator import attrgetter, itemgetter
 from typing import Any, Final, Generic, NamedTuple, TypeVar
+
+import attrs
 
 from wampha.routing.ports import Clock
 
-_SCAN_BATCH_MAX: Final = 500  # rows scanned per event-loop iteration, which takes at most 1.5 ms
-_PAUSE_S: Final = 0.005  # between batches; this leaves three quarters of the time for clients
+_SCAN_BATCH_MAX: Final = 250  # rows scanned between two looks at the clock
+_SLICE_S: Final = 0.003  # time for searching per event-loop iteration
+_PAUSE_S: Final = 0.005  # between slices; this leaves most of the time for clients
+_SEARCHES_MAX: Final = 32  # in progress, for all nodes; each holds a copy of a table's index, 4 MB for 500,000 rows
 ROWS_MAX: Final = 1000  # rows in a result
 _NAME_SHOWN_MAX: Final = 200  # characters of a name or URI in a result; this keeps a response below 1 MB
 
 _Row = TypeVar("_Row")
+Wanted = Callable[[], bool]  # returns False once no request waits for the result
 
 
 class ListQuery(NamedTuple):
@@ -25,6 +30,7 @@ class ListQuery(NamedTuple):
     rates: bool = False  # measure and include message rates
     node: str | None = None  # only sessions on this node
     holding: int = 0  # only sessions that have the subscription or registration with this id
+    wanted: Wanted = lambda: True
 
 
 class SearchResult(NamedTuple, Generic[_Row]):
@@ -37,14 +43,24 @@ class SearchResult(NamedTuple, Generic[_Row]):
 _Scan = Generator[None, None, SearchResult[Any]]
 
 
+@attrs.define(eq=False, repr=False)
+class _Search:
+    scan: _Scan
+    wanted: Wanted
+    done: Callable[[SearchResult[Any]], None]
+    slices: int = 0  # the number of slices that it has had
+
+
 class Searches:
-    """A queue of searches for the dashboard's lists. It runs one at a time, in batches with pauses between them."""
+    """The searches in progress for the dashboard's lists. They run in short slices, with pauses between them.
+
+    Each slice goes to the search that has had the fewest, so a short search never waits for a long one.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock: Final = clock
-        self._queue: Final[
-            deque[tuple[Generator[None, None, SearchResult[Any]], Callable[[SearchResult[Any]], None]]]
-        ] = deque()
+        self._searches: list[_Search] = []  # oldest first
+        self._is_scheduled = False
 
     def run(
         self,
@@ -52,29 +68,60 @@ class Searches:
         *,
         key: Callable[[_Row], tuple[Any, ...] | None],
         limit: int,
+        wanted: Wanted,
         done: Callable[[SearchResult[_Row]], None],
     ) -> None:
         """Sort the rows by `key`, and call `done` with the first `limit`. A row whose key is None does not match.
 
         A small search may call `done` before this returns. `rows` is called when the search starts, and its result
         must tolerate changes to the tables during the search.
-        """
-        self._queue.append((_scan(rows, key, limit), done))
-        if len(self._queue) == 1:
-            self._scan_batch()
 
-    def _scan_batch(self) -> None:
-        scan, done = self._queue[0]
-        result = None
+        The search ends without calling `done` once `wanted` returns False. So does the longest search if more than
+        `_SEARCHES_MAX` are in progress; its request then times out.
+        """
+        self._drop_unwanted()
+        if len(self._searches) >= _SEARCHES_MAX:
+            self._searches.remove(max(self._searches, key=attrgetter("slices")))
+        self._searches.append(_Search(_scan(rows, key, limit), wanted, done))
+        if not self._is_scheduled:
+            self._run_slice()
+
+    def within(self, timeout_s: float) -> Wanted:
+        """Return the `wanted` of a search for another node, which waits for `timeout_s` from now."""
+        deadline = self._clock.now() + timeout_s
+        return lambda: self._clock.now() < deadline
+
+    def _drop_unwanted(self) -> None:
+        self._searches = [search for search in self._searches if search.wanted()]
+
+    def _run_slice(self) -> None:
+        self._is_scheduled = False
+        self._drop_unwanted()
+        if not self._searches:
+            return
+        search = min(self._searches, key=attrgetter("slices"))
+        search.slices += 1
         try:
-            next(scan)
-        except StopIteration as finished:
-            result = finished.value
-            self._queue.popleft()
-        if self._queue:
-            self._clock.call_later(_PAUSE_S, self._scan_batch)
+            result = self._advance(search)
+        finally:  # a bug in one search must not stop the others
+            if self._searches:
+                self._is_scheduled = True
+                self._clock.call_later(_PAUSE_S, self._run_slice)
         if result is not None:
-            done(result)
+            search.done(result)
+
+    def _advance(self, search: _Search) -> SearchResult[Any] | None:
+        """Run `search` for one slice. If it finishes, remove it and return its result."""
+        deadline = self._clock.now() + _SLICE_S
+        try:
+            next(search.scan)
+            while self._clock.now() < deadline:
+                next(search.scan)
+        except StopIteration as finished:
+            self._searches.remove(search)
+            result: SearchResult[Any] | None = finished.value  # None if the scan raised an exception in its last slice
+            return result
+        return None
 
 
 def _scan(get_rows: Callable[[], Iterable[_Row]], key: Callable[[_Row], tuple[Any, ...] | None], limit: int) -> _Scan:
@@ -84,13 +131,22 @@ def _scan(get_rows: Callable[[], Iterable[_Row]], key: Callable[[_Row], tuple[An
     """
     rows, total = iter(get_rows()), 0
     first: list[tuple[tuple[Any, ...], _Row]] = []
+    worst: tuple[Any, ...] | None = None  # a row needs a lower key than this to be among the first
     while True:
         batch = list(islice(rows, _SCAN_BATCH_MAX))
-        if matching := [(sort_key, row) for row in batch if (sort_key := key(row)) is not None]:
-            total += len(matching)
-            first = sorted(first + matching, key=lambda each: each[0])[:limit]
-        if len(batch) < _SCAN_BATCH_MAX:
-            return SearchResult([row for _, row in first], total)
+        keys = list(map(key, batch))
+        total += len(keys) - keys.count(None)
+        first += [
+            (each, row)
+            for each, row in zip(keys, batch, strict=True)
+            if each is not None and (worst is None or each < worst)
+        ]
+        is_last = len(batch) < _SCAN_BATCH_MAX
+        if is_last or len(first) >= 2 * limit:
+            first = sorted(first, key=itemgetter(0))[:limit]
+            if is_last:
+                return SearchResult([row for _, row in first], total)
+            worst = first[-1][0] if first else None
         yield
 
 

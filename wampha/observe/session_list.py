@@ -140,6 +140,7 @@ class SessionList:
                     lambda: self._table_rows(result.missing, question.realm),
                     key=lambda row: _table_key(row, question, sort),
                     limit=question.limit,
+                    wanted=query.wanted,
                     done=merge,
                 )
             else:
@@ -184,7 +185,8 @@ class SessionList:
             traits = [self.traits(session, with_rates=with_rates) for session in found.rows]
             answer(ListedSessions(found.total, [self.describe(session) for session in found.rows], traits))
 
-        self._searches.run(self._router.open_sessions, key=key, limit=min(question.limit, ROWS_MAX), done=done)
+        limit, wanted = min(question.limit, ROWS_MAX), self._searches.within(self._router.cluster_queries.timeout_s)
+        self._searches.run(self._router.open_sessions, key=key, limit=limit, wanted=wanted, done=done)
 
     def _by_rate(self, session: Session) -> float:
         meter = self._router.traffic_meter

@@ -51,7 +51,7 @@ class StoredList:
             rows = [{**row._asdict(), "uri": truncate(row.uri), "realm": truncate(row.realm)} for row in found.rows]
             callback({"count": found.total, "stored": rows, "missing": []})
 
-        self._searches.run(lambda: self._rows(query.realm), key=key, limit=query.limit, done=done)
+        self._searches.run(lambda: self._rows(query.realm), key=key, limit=query.limit, wanted=query.wanted, done=done)
 
     def _rows(self, only: str | None) -> Iterator[_Stored]:
         for realm, archive in list(self._ledger.tables.kept.archives.items()):

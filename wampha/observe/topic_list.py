@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
 import attrs
@@ -16,6 +16,7 @@ from wampha.observe.rates import Rates
 from wampha.observe.searches import ROWS_MAX, ListQuery, Searches, SearchResult, matches, truncate
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Ledger
+from wampha.routing.pubsub.subscriptions import Subscription
 from wampha.routing.router import Router
 from wampha.routing.singletons import REALM as SINGLETONS
 from wampha.routing.traffic_meter import PROCEDURES, TOPICS
@@ -23,6 +24,7 @@ from wampha.state.commands import Owner
 from wampha.state.tables import Registration, Route
 
 _SESSIONS_SHOWN_MAX: Final = 10  # subscribers listed per topic, and callees per procedure
+_SCAN_S: Final = 6e-6  # the time per topic that a busy node gets to search its subscriptions: 3 s for 500,000
 
 
 class SubscribersOf(Question, frozen=True, tag="SubscribersOf"):
@@ -60,7 +62,7 @@ class ListedSubscribers(msgspec.Struct, frozen=True, array_like=True):
 
 class _RealmRow(NamedTuple):
     realm: str
-    row: Any  # Route or Registration
+    row: Registration
 
 
 TOPIC_SORTS: Final[Mapping[str, Callable[[Route], Any]]] = {
@@ -91,33 +93,43 @@ class TopicList:
 
     def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None], rates: Rates) -> None:
         """Call `callback` with the matching topics and their subscriber counts, at once or later."""
-        sort = TOPIC_SORTS[query.sort]
+        sort, search = TOPIC_SORTS[query.sort], query.search
+        busiest = rates.by_kind[TOPICS] if query.sort == "rate" and rates.by_kind else ()
+        rank = {route_id: _rank(query, rates, TOPICS, route_id) for route_id in busiest}.get
 
-        def key(entry: _RealmRow) -> tuple[Any, ...] | None:
-            route: Route = entry.row
-            if not matches(query.search, route.topic):
+        def key(route: Route) -> tuple[Any, ...] | None:  # runs for each of a million routes, so it avoids calls
+            if search and search not in route.topic.casefold():
                 return None
-            return (_rank(query, rates, TOPICS, route.id), sort(route), route.id)
+            return (rank(route.id, 0), sort(route), route.id)
 
-        def done(found: SearchResult[_RealmRow]) -> None:
+        def done(found: SearchResult[Route]) -> None:
             if query.sort == "subscribers" and found.total > 1:
                 self._ask_popular(query, found.total, callback)
             else:
                 self._add_subscribers(found, callback)
 
-        self._searches.run(
-            lambda: _iter_rows(self._ledger.tables.routes, query.realm), key=key, limit=query.limit, done=done
-        )
+        def routes() -> Iterator[Route]:
+            tables = self._ledger.tables.routes
+            return chain.from_iterable(list(tables.get(realm, ())) for realm in self._realms(query.realm))
+
+        self._searches.run(routes, key=key, limit=query.limit, wanted=query.wanted, done=done)
+
+    def _realms(self, only: str | None) -> list[str]:
+        return [realm for realm in self._ledger.tables.routes if only in (None, realm)]
+
+    def _scan_s(self, only: str | None) -> float:
+        """Return the time that a node gets to search its subscriptions, beyond the usual timeout of a query."""
+        return _SCAN_S * sum(len(self._ledger.tables.routes[realm]) for realm in self._realms(only))
 
     def _add_subscribers(
-        self, found: SearchResult[_RealmRow], callback: Callable[[dict[str, Any]], None], missing: tuple[str, ...] = ()
+        self, found: SearchResult[Route], callback: Callable[[dict[str, Any]], None], missing: tuple[str, ...] = ()
     ) -> None:
         """Ask the nodes for the subscribers of the topics in `found`, then call `callback` with the finished list.
 
         `missing` names nodes that did not answer an earlier query. The list reports them with those that miss this one.
         """
-        nodes = dict.fromkeys(owner for entry in found.rows for owner in entry.row.owners)
-        question = SubscribersOf([(entry.realm, entry.row.id) for entry in found.rows])
+        nodes = dict.fromkeys(owner for route in found.rows for owner in route.owners)
+        question = SubscribersOf([(route.realm, route.id) for route in found.rows])
         queries = self._router.cluster_queries
         try:
             queries.ask(question, lambda result: callback(_topics_json(found, result, missing)), nodes=nodes)
@@ -131,36 +143,39 @@ class TopicList:
         """
 
         def on_result(result: QueryResult) -> None:
+            if not query.wanted():
+                return
             counts = Counter[tuple[str, int]]()
             for answer in result.answers.values():
                 counts.update({(each.realm, each.id): each.count for each in answer})
-            rows = (
-                _RealmRow(realm, self._ledger.tables.subscription(realm, subscription))
-                for (realm, subscription), _ in counts.most_common(query.limit)
-            )
-            existing = [entry for entry in rows if entry.row is not None]
+            routes = (self._ledger.tables.subscription(*place) for place, _ in counts.most_common(query.limit))
+            existing = [route for route in routes if route is not None]
             self._add_subscribers(SearchResult(existing, total), callback, result.missing)
 
+        question = PopularTopics(query.search, query.realm)
         try:
-            self._router.cluster_queries.ask(PopularTopics(query.search, query.realm), on_result)
+            self._router.cluster_queries.ask(question, on_result, extra_s=self._scan_s(query.realm))
         except Unavailable:  # too many pending queries
             self._add_subscribers(
                 SearchResult([], total), callback, tuple(owner.name for owner in self._ledger.tables.up)
             )
 
     def _answer_popular(self, question: PopularTopics, answer: Callable[[list[Popular]], None]) -> None:
-        def key(entry: _RealmRow) -> tuple[Any, ...] | None:
-            if not matches(question.search, entry.row.topic):
+        search = question.search
+
+        def key(subscription: Subscription) -> tuple[Any, ...] | None:
+            if search and search not in subscription.key.uri.casefold():
                 return None
-            count = len(self._router.subscribers(entry.realm, entry.row.id))
-            return (-count, entry.row.id) if count else None
+            return (-len(subscription.members), subscription.id) if subscription.members else None
 
-        def done(found: SearchResult[_RealmRow]) -> None:
-            answer([Popular(realm, row.id, len(self._router.subscribers(realm, row.id))) for realm, row in found.rows])
+        def done(found: SearchResult[Subscription]) -> None:
+            answer([Popular(each.key.realm, each.id, len(each.members)) for each in found.rows])
 
-        self._searches.run(
-            lambda: _iter_rows(self._ledger.tables.routes, question.realm), key=key, limit=ROWS_MAX, done=done
-        )
+        def subscriptions() -> Iterator[Subscription]:
+            return chain.from_iterable(map(self._router.subscriptions, self._realms(question.realm)))
+
+        wanted = self._searches.within(self._router.cluster_queries.timeout_s + self._scan_s(question.realm))
+        self._searches.run(subscriptions, key=key, limit=ROWS_MAX, wanted=wanted, done=done)
 
     def _answer_subscribers(self, question: SubscribersOf) -> list[ListedSubscribers]:
         found = (self._router.subscribers(realm, subscription) for realm, subscription in question.subscriptions)
@@ -194,7 +209,11 @@ class ProcedureList:
             callback({"count": found.total, "procedures": procedures, "missing": []})
 
         self._searches.run(
-            lambda: _iter_rows(self._ledger.tables.registrations, query.realm), key=key, limit=query.limit, done=done
+            lambda: _iter_rows(self._ledger.tables.registrations, query.realm),
+            key=key,
+            limit=query.limit,
+            wanted=query.wanted,
+            done=done,
         )
 
     def _procedure_json(self, realm: str, registration: Registration) -> dict[str, Any]:
@@ -219,7 +238,7 @@ def _rank(query: ListQuery, rates: Rates, kind: str, row_id: int) -> float:
 
 
 def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> Iterator[_RealmRow]:
-    """Yield the routes or registrations of `realm`, or of all realms if it is None.
+    """Yield the registrations of `realm`, or of all realms if it is None.
 
     Copy a realm's entries only when the iteration reaches that realm.
     """
@@ -228,14 +247,14 @@ def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> It
             yield _RealmRow(name, row)
 
 
-def _topics_json(found: SearchResult[_RealmRow], result: QueryResult, missing: tuple[str, ...]) -> dict[str, Any]:
+def _topics_json(found: SearchResult[Route], result: QueryResult, missing: tuple[str, ...]) -> dict[str, Any]:
     answers: Mapping[Owner, list[ListedSubscribers]] = result.answers
     topics = []
-    for index, (realm, route) in enumerate(found.rows):
+    for index, route in enumerate(found.rows):
         by_node = {owner.name: answer[index] for owner, answer in answers.items()}
         topics.append(
             {
-                **_common_fields(realm, route.id, route.topic, route.match, route.created),
+                **_common_fields(route.realm, route.id, route.topic, route.match, route.created),
                 "nodes": sorted(owner.name for owner in route.owners),
                 "count": sum(each.count for each in by_node.values()),
                 "subscribers": [

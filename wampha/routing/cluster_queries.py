@@ -117,13 +117,22 @@ class ClusterQueries:
         self._kinds[kind] = _Kind(handler, later, msgspec.msgpack.Decoder(answers))
         self._decoder = None
 
+    @property
+    def timeout_s(self) -> float:
+        return self._limits.gather_timeout_s
+
     def ask(
-        self, question: Question, done: Callable[[QueryResult], None], *, nodes: Iterable[Owner] | None = None
+        self,
+        question: Question,
+        done: Callable[[QueryResult], None],
+        *,
+        nodes: Iterable[Owner] | None = None,
+        extra_s: float = 0.0,
     ) -> None:
         """Send a request to `nodes`, or by default to all live nodes including this one.
 
-        `done` gets their answers within `gather_timeout_s`, possibly before this returns. It never runs if this node
-        stops or is declared dead first. Raises Unavailable if too many queries are pending.
+        `done` gets their answers within `timeout_s` plus `extra_s`, possibly before this returns. It never runs if this
+        node stops or is declared dead first. Raises Unavailable if too many queries are pending.
         """
         if len(self._pending) >= self._limits.gathers_max:
             self._counters.add("gathers_refused")
@@ -143,7 +152,7 @@ class ClusterQueries:
         if self.stopped:
             del self._pending[pending.number]
         elif not self._finish(pending):
-            pending.timer = StallTolerantTimer(self._clock, self._limits.gather_timeout_s, self._time_out, pending)
+            pending.timer = StallTolerantTimer(self._clock, self.timeout_s + extra_s, self._time_out, pending)
 
     # ---- events from the router
 

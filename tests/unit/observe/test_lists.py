@@ -10,6 +10,7 @@ import pytest
 from tests.support.core import Cluster, Node, Peer, hello
 from wampha.observe import rates, searches, session_details, shared_answers, topic_list
 from wampha.observe.http import HttpRequest, HttpResponse
+from wampha.observe.lifetime import Lifetime
 from wampha.observe.lists import Lists
 from wampha.observe.session_list import SessionsOf
 from wampha.observe.shared_answers import SharedAnswers
@@ -35,8 +36,25 @@ class Watch:
             clock=node.clock,
         )
 
-    def ask(self, path: str, **query: str) -> None:
-        self.lists["a"].routes()[path]["GET"](HttpRequest(query, ""), self.responses.append)
+    def ask(self, path: str, **query: str) -> Lifetime:
+        lifetime = Lifetime()
+        self.lists["a"].routes()[path]["GET"](HttpRequest(query, "", lifetime=lifetime), self.responses.append)
+        return lifetime
+
+    def run(self, seconds: float) -> None:
+        for _ in range(round(seconds / searches._PAUSE_S)):
+            self.cluster.settle()
+            for node in self.cluster.nodes.values():
+                node.clock.advance(searches._PAUSE_S)
+
+    def subscribe(self, node: str, count: int) -> None:
+        peer = self.join(node)
+        for number in range(count):
+            peer.subscribe(f"com.t{number}")
+        self.cluster.settle()
+
+    def is_searching(self, node: str) -> bool:
+        return bool(self.lists[node]._details._session_list._searches._searches)
 
     def found(self, path: str, **query: str) -> Any:
         self.ask(path, **query)
@@ -194,6 +212,7 @@ def test_the_number_of_listed_subscribers_and_callees_is_limited(watch: Watch, m
 
 def test_large_tables_are_scanned_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(searches, "_SCAN_BATCH_MAX", 10)
+    monkeypatch.setattr(searches, "_SLICE_S", 0)
     watch = Watch("a")
     node = watch.cluster["a"]
     for _ in range(25):
@@ -208,6 +227,79 @@ def test_large_tables_are_scanned_in_batches(monkeypatch: pytest.MonkeyPatch) ->
         node.clock.advance(searches._PAUSE_S)
     assert iterations >= 4, "one batch per iteration, for all searches together"
     assert json.loads(watch.responses[0].body)["count"] == 25
+
+
+@pytest.fixture
+def slow(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> Watch:
+    """Return a cluster with 60 topics on node b. Its nodes scan one row per event-loop iteration."""
+    monkeypatch.setattr(searches, "_SCAN_BATCH_MAX", 1)
+    monkeypatch.setattr(searches, "_SLICE_S", 0)
+    watch.subscribe("b", 60)
+    return watch
+
+
+@pytest.mark.parametrize("limit", [1, 7, 60, 100])
+def test_a_scan_in_batches_finds_the_first_rows(slow: Watch, limit: int) -> None:
+    slow.ask("/topics", limit=str(limit))
+    slow.run(1)
+    found = json.loads(slow.responses[0].body)
+    assert [each["uri"] for each in found["topics"]] == sorted(f"com.t{number}" for number in range(60))[:limit]
+    assert found["count"] == 60
+
+
+def test_long_searches_delay_no_short_one(slow: Watch) -> None:
+    for number in range(shared_answers._ANSWERS_MAX):
+        slow.ask("/topics", search=str(number))
+    slow.run(0.2)
+    slow.ask("/sessions")
+    slow.run(3 * searches._PAUSE_S)
+    (sessions,) = (json.loads(each.body) for each in slow.responses)
+    assert (sessions["count"], sessions["missing"]) == (1, [])
+    slow.run(3)
+    assert [each.status for each in slow.responses] == [200] * (1 + shared_answers._ANSWERS_MAX)
+
+
+def test_a_search_ends_when_its_request_times_out(slow: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shared_answers, "_TIMEOUT_S", 0.05)
+    slow.ask("/topics")
+    slow.run(0.07)
+    assert [each.status for each in slow.responses] == [503] and not slow.is_searching("a")
+
+
+def test_a_search_ends_when_its_last_client_disconnects(slow: Watch) -> None:
+    first, second = slow.ask("/topics"), slow.ask("/topics")
+    first.end()
+    slow.run(0.02)
+    assert slow.is_searching("a")
+    second.end()
+    slow.run(0.02)
+    assert not slow.is_searching("a") and slow.responses == []
+    slow.ask("/topics")
+    slow.run(1)
+    assert [each.status for each in slow.responses] == [200]
+
+
+@pytest.mark.parametrize(("scan_s", "rows", "missing"), [(0.06, 60, []), (0, 0, ["b"])])
+def test_a_node_with_many_topics_gets_more_time_and_stops_when_it_is_over(
+    slow: Watch, monkeypatch: pytest.MonkeyPatch, scan_s: float, rows: int, missing: list[str]
+) -> None:
+    monkeypatch.setattr(searches, "_PAUSE_S", 0.05)  # a scan takes 3 s, which is more than `gather_timeout_s`
+    monkeypatch.setattr(topic_list, "_SCAN_S", scan_s)
+    slow.ask("/topics", sort="subscribers")
+    while not slow.responses:
+        slow.run(0.1)
+    slow.run(0.2)
+    found = json.loads(slow.responses[0].body)
+    assert (len(found["topics"]), found["missing"]) == (rows, missing) and not slow.is_searching("b")
+
+
+def test_too_many_searches_end_the_longest(slow: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(searches, "_SEARCHES_MAX", 2)
+    for search in ("t", "t1", "t59"):
+        slow.ask("/topics", search=search)
+        slow.run(0.02)
+    slow.run(1)
+    assert sorted(json.loads(each.body)["count"] for each in slow.responses) == [1, 11]
 
 
 def test_long_names_are_truncated(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,17 @@
 // Sends requests to the node that serves the dashboard. The login's token stays in this tab, and is never a cookie.
 const TIMEOUT_MS = 10000;
 const TOKEN = "wampha-token";
+let search = new AbortController(); // aborts the latest request for a list
+
+// Return the signal that aborts a request. A new search aborts the previous one, so that the node stops working on it.
+function signalFor(parameters) {
+  if (!("search" in parameters)) return AbortSignal.timeout(TIMEOUT_MS);
+  search.abort();
+  const current = (search = new AbortController());
+  const timeout = AbortSignal.timeout(TIMEOUT_MS);
+  timeout.addEventListener("abort", () => current.abort(timeout.reason));
+  return current.signal;
+}
 
 export function setToken(token) {
   if (token) sessionStorage.setItem(TOKEN, token);
@@ -12,7 +23,7 @@ async function request(method, path, parameters, body) {
   const query = String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value || value === 0)));
   const token = sessionStorage.getItem(TOKEN);
   const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
-  const response = await fetch(query ? `${path}?${query}` : path, { method, headers, body, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const response = await fetch(query ? `${path}?${query}` : path, { method, headers, body, cache: "no-store", signal: signalFor(parameters) });
   if (response.status === 401) dispatchEvent(new Event("login-ended"));
   if (!response.ok) throw Object.assign(new Error((await response.text()).trim()), { status: response.status });
   return response.headers.get("Content-Type") === "application/json" ? response.json() : response.text();

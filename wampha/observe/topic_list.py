@@ -68,7 +68,7 @@ class _RealmRow(NamedTuple):
 TOPIC_SORTS: Final[Mapping[str, Callable[[Route], Any]]] = {
     "uri": lambda route: route.topic,
     "created": lambda route: -route.created,
-    "subscribers": lambda route: 0,  # the tables have no subscriber counts; see `_ask_popular`
+    "subscribers": lambda route: -len(route.owners),  # the tables have no subscriber counts; see `_ask_popular`
     "rate": lambda route: route.topic,  # among equal rates
 }
 PROCEDURE_SORTS: Final[Mapping[str, Callable[[Registration], Any]]] = {
@@ -104,7 +104,7 @@ class TopicList:
 
         def done(found: SearchResult[Route]) -> None:
             if query.sort == "subscribers" and found.total > 1:
-                self._ask_popular(query, found.total, callback)
+                self._ask_popular(query, found, callback)
             else:
                 self._add_subscribers(found, callback)
 
@@ -136,28 +136,34 @@ class TopicList:
         except Unavailable:  # too many pending queries
             callback(_topics_json(found, QueryResult({}, tuple(owner.name for owner in nodes)), missing))
 
-    def _ask_popular(self, query: ListQuery, total: int, callback: Callable[[dict[str, Any]], None]) -> None:
+    def _ask_popular(
+        self, query: ListQuery, widest: SearchResult[Route], callback: Callable[[dict[str, Any]], None]
+    ) -> None:
         """Ask all nodes for their topics with the most subscribers, and call `callback` with the finished list.
 
-        The ranking is approximate, because each node returns only its top `ROWS_MAX`.
+        `widest` has the topics with subscribers on the most nodes. The ranking is approximate, because each node
+        returns only its top `ROWS_MAX`. For any other topic, a node that subscribes to it counts as one subscriber.
         """
 
         def on_result(result: QueryResult) -> None:
             if not query.wanted():
                 return
-            counts = Counter[tuple[str, int]]()
-            for answer in result.answers.values():
-                counts.update({(each.realm, each.id): each.count for each in answer})
-            routes = (self._ledger.tables.subscription(*place) for place, _ in counts.most_common(query.limit))
-            existing = [route for route in routes if route is not None]
-            self._add_subscribers(SearchResult(existing, total), callback, result.missing)
+            counts = Counter({route: len(route.owners) for route in widest.rows if len(route.owners) > 1})
+            for each in chain.from_iterable(result.answers.values()):
+                if (route := self._ledger.tables.subscription(each.realm, each.id)) is not None:
+                    counts[route] = counts.get(route, len(route.owners)) + each.count - 1
+            routes = [route for route, _ in counts.most_common(query.limit)]
+            self._add_subscribers(SearchResult(routes, widest.total), sort_and_return, result.missing)
+
+        def sort_and_return(found: dict[str, Any]) -> None:
+            callback({**found, "topics": sorted(found["topics"], key=lambda topic: -topic["count"])})
 
         question = PopularTopics(query.search, query.realm)
         try:
             self._router.cluster_queries.ask(question, on_result, extra_s=self._scan_s(query.realm))
         except Unavailable:  # too many pending queries
             self._add_subscribers(
-                SearchResult([], total), callback, tuple(owner.name for owner in self._ledger.tables.up)
+                SearchResult([], widest.total), callback, tuple(owner.name for owner in self._ledger.tables.up)
             )
 
     def _answer_popular(self, question: PopularTopics, answer: Callable[[list[Popular]], None]) -> None:

@@ -3,15 +3,18 @@ import { bytes, element } from "./format.js";
 
 const TOKENS = /"(?:[^"\\]|\\.)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s"[\]{},:]+/g;
 const ONE_LINE = 72; // characters; a shorter value is not indented
-const COLOURED = 2000; // tokens; a longer value stays plain, so that the page has few elements
+const COLOURED = 500; // tokens; a longer value stays plain, so that the page has few elements
+const INDENTED = 2000; // tokens; a longer value is shown as it arrived
+const DEPTH_MAX = 10; // deeper levels stay on one line, because indentation would multiply their size
 
 function formatted(json) {
   const tokens = json.match(TOKENS) ?? [];
-  const lineBreak = (depth, otherwise) => (json.length > ONE_LINE ? `\n${"  ".repeat(Math.max(0, depth))}` : otherwise);
+  if (tokens.length > INDENTED) return [json];
+  const lineBreak = (depth, otherwise) => (json.length > ONE_LINE && depth <= DEPTH_MAX ? `\n${"  ".repeat(Math.max(0, depth))}` : otherwise);
   let depth = 0;
   const parts = tokens.map((token, index) => {
     if (token === "[" || token === "{") return token + lineBreak(++depth, "");
-    if (token === "]" || token === "}") return lineBreak(--depth, "") + token;
+    if (token === "]" || token === "}") return (depth-- > DEPTH_MAX ? "" : lineBreak(depth, "")) + token;
     if (token === ",") return token + lineBreak(depth, " ");
     if (token === ":") return ": ";
     const kind = tokens[index + 1] === ":" ? "key" : token[0] === '"' ? "string" : "literal";

@@ -335,6 +335,7 @@ class NodeService(Service):
         admin = Admin(
             directory=Path(directory),
             routes=self._node.monitor.socket_routes(),
+            guard=self._node.controls.operators,
             node=self,
             level=self._worker.commands if self._worker else self._logs,
             counters=self._node.counters,

@@ -22,7 +22,7 @@ from wampha.errors import StartError
 from wampha.metrics import Counters
 from wampha.observe import admin as module
 from wampha.observe.admin import SOCKET, Admin
-from wampha.observe.http import text
+from wampha.observe.http import Routes, text
 from wampha.observe.logs import Logs
 
 
@@ -40,11 +40,15 @@ class Process:
         self.admin = Admin(
             directory=directory,
             routes={"/readyz": {"GET": lambda request, respond: respond(text("ok"))}},
+            guard=self,
             node=self,
             level=logs,
             counters=Counters(),
             reactor=reactor,
         )
+
+    def socket_routes(self, routes: Routes) -> Routes:
+        return routes
 
     def drain(self) -> None:
         self.done.append("drain")

@@ -237,6 +237,30 @@ def test_live_events_publishing_and_calling_follow_the_permissions(nodes: Watche
     nodes.cluster["a"].wait_for_log("operator_action operator='alice' .* action='call' realm='realm1' procedure='shop")
 
 
+def test_indentation_never_multiplies_the_size_of_a_payload(bob: Page) -> None:
+    def shown(text: str) -> str:
+        return str(
+            bob.value(f"import('./payload.js').then(it => it.payload({{args: {text!r}}}).lastChild.textContent)")
+        )
+
+    for depth, count in ((60, 30_000), (400, 500), (900, 1)):
+        text = f"{'[' * depth}{','.join('1' * count)}{']' * depth}"
+        found = shown(text)
+        assert "".join(found.split()) == text and len(found) < 2 * len(text)
+    assert shown(f'[["{"x" * 80}",1]]') == f'[\n  [\n    "{"x" * 80}",\n    1\n  ]\n]'
+
+
+def test_the_page_leaves_authorization_to_a_proxy_and_aborts_a_replaced_search(bob: Page) -> None:
+    script = """import('./api.js').then(async (api) => {
+      const [original, sent] = [fetch, []];
+      window.fetch = (url, options) => (sent.push(options), original(url, options));
+      const searches = ["a", "ab"].map((search) => api.get("topics", { search }));
+      window.fetch = original;
+      return [Object.keys(sent[0].headers), (await Promise.allSettled(searches)).map((each) => each.status)];
+    })"""
+    assert bob.value(script) == [["Wampha-Token"], ["rejected", "fulfilled"]]
+
+
 def test_a_node_with_workers_is_drained_and_taken_back(nodes: Watched, alice: Page, bob: Page) -> None:
     node = nodes.cluster["c"]
     worker = int(node.wait_for_log("worker 2 was started, pid").rpartition(" ")[2])
@@ -332,9 +356,10 @@ def test_the_command_line_has_the_same_functions_and_permissions(nodes: Watched,
         assert wampha("drain", "--keep-running", "--node", "b", "--wait", *alice).code == 0
         assert client.is_sent_away()
         assert "The nodes are: a, b, c" in wampha("take-back", "--node", "x", *alice).err
+        assert "The nodes are: a, b, c" in wampha("sessions", "--node", "x", *bob).err
         assert "accepts clients again" in wampha("take-back", "--socket", str(nodes.socket("b"))).err
     nodes.becomes("b", "/readyz", 200)
-    nodes.cluster["b"].wait_for_log("admin_action action='take-back'")
+    nodes.cluster["b"].wait_for_log("admin_action action='take-back' node='b'")
 
 
 def test_a_reload_that_removes_an_operator_ends_the_login(nodes: Watched, _tabs: dict[str, Page]) -> None:

@@ -156,7 +156,7 @@ def test_every_node_shows_the_whole_cluster_and_nothing_secret(watched: Watched)
         for report in status["nodes"]:
             assert report["ready"] and report["reasons"] == []
             assert set(report["links"]) == set("abc") - {report["name"]}
-            assert any(event["kind"] == "leader" for event in report["events"])
+        assert any(event["kind"] == "leader" for report in status["nodes"] for event in report["events"])
         assert b"loopback only" not in answer.body, "the secret of the cluster"
 
 
@@ -167,7 +167,11 @@ def test_only_the_admin_socket_accepts_commands(watched: Watched) -> None:
     for path in ("/drain", "/reload", "/log-level?level=debug"):
         assert watched.get("a", path, method="POST").status == 404
     assert ask(watched.socket("a"), "/readyz").text == "ok\n"
+    for path in ("/drain?node=b", "/reload?node=b", "/log-level?level=debug&node=b", "/drain-clients?node="):
+        assert ask(watched.socket("a"), path, "POST").status == 400, path
     reloaded = ask(watched.socket("a"), "/reload", "POST")
+    for action in ("'log-level' level='debug'", "'reload'"):
+        watched.cluster["a"].wait_for_log(f"admin_action action={action}")
     assert (reloaded.status, reloaded.json) == (
         200,
         {"done": True, "changed": [], "restart": [], "problems": [], "warnings": []},

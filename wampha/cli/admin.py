@@ -29,6 +29,13 @@ JSON_OPTION: Final = click.option(
 )
 
 
+def _not_empty(_context: click.Context, _option: click.Parameter, value: str | None) -> str | None:
+    """Refuse an empty target, as from an unset shell variable. It would otherwise select the default node."""
+    if value == "":
+        raise click.BadParameter("it is empty; give a value, or omit the option")
+    return value
+
+
 class _Reloaded(msgspec.Struct):
     """A node's response to POST /reload."""
 
@@ -156,7 +163,9 @@ def status_address(config: Path) -> str | Path:
 @click.command()
 @socket_options
 @click.option("--keep-running", is_flag=True, help="keep the node running without clients, until `wampha take-back`")
-@click.option("--node", help="with --keep-running: name of the node to drain; default: the node contacted")
+@click.option(
+    "--node", callback=_not_empty, help="with --keep-running: name of the node to drain; default: the node contacted"
+)
 @_URL_OPTION
 @login_options
 @click.option(
@@ -176,6 +185,8 @@ def drain(path: Path | None, config: Path | None, wait: bool, timeout: float, **
         wampha drain --wait --socket /run/wampha/admin.sock
         wampha drain --keep-running --node b -c config.yaml
     """
+    if options["url"] == "":
+        raise click.UsageError("--url is empty; give a URL, or omit the option")
     if options["keep_running"]:
         where = options["url"] or socket_path(path, config)
         _drain_clients(where, options["node"], options["login"], timeout if wait else None)
@@ -196,7 +207,8 @@ class _DrainState(msgspec.Struct):
 
 
 def _set_drained(where: str | Path, route: str, node: str | None, login: OperatorLogin) -> _DrainState:
-    response = admin_request(where, f"{route}?{urlencode({'node': node or ''}, errors='surrogateescape')}", login)
+    query = "" if node is None else f"?{urlencode({'node': node}, errors='surrogateescape')}"
+    response = admin_request(where, route + query, login)
     try:
         return msgspec.json.decode(response, type=_DrainState)
     except msgspec.DecodeError:
@@ -219,7 +231,7 @@ def _drain_clients(where: str | Path, node: str | None, login: OperatorLogin, ti
 
 
 @click.command("take-back")
-@click.option("--node", help="name of the drained node; default: the node contacted")
+@click.option("--node", callback=_not_empty, help="name of the drained node; default: the node contacted")
 @node_options
 def take_back(node: str | None, where: str | Path, login: OperatorLogin) -> None:
     """Let a drained node accept clients again, after `wampha drain --keep-running` or the dashboard's Drain button.

@@ -185,7 +185,7 @@ def fetch_list(where: str | Path, request: str, login: OperatorLogin | None = No
     """Fetch a list such as `/sessions` from a monitoring URL or an admin socket. Raises CommandFailed."""
     result = _send(where, "GET", request, login)
     name = where if isinstance(where, Path) else shown_url(where)
-    if result.status == http.client.NOT_FOUND and isinstance(where, str):
+    if result.status == http.client.NOT_FOUND and isinstance(where, str) and not result.body.startswith(b"No node "):
         advice = (
             "use the node's monitoring port and set `monitoring.show_clients: true` or `monitoring.auth`, "
             "or use -c FILE"

@@ -23,6 +23,7 @@ from twisted.logger import InvalidLogLevelError
 from wampha.errors import StartError, Unavailable
 from wampha.logger import Logger
 from wampha.metrics import Counters
+from wampha.observe.actions import Action
 from wampha.observe.http import HttpRequest, Respond, Routes, Server, json, text
 from wampha.sockets import cannot_listen
 from wampha.threads import Threads
@@ -51,11 +52,25 @@ class NodeControl(Protocol):
         """Reload the configuration. The Deferred fires with a dict of results, whose `done` is true on success."""
 
 
+class ActionGuard(Protocol):
+    """The object that checks and audits actions (`operators.Operators`)."""
+
+    def socket_routes(self, routes: Routes) -> Routes: ...
+
+
 class Admin:
     _log = Logger(namespace="wampha.admin")
 
     def __init__(
-        self, *, directory: Path, routes: Routes, node: NodeControl, level: Level, counters: Counters, reactor: Any
+        self,
+        *,
+        directory: Path,
+        routes: Routes,
+        guard: ActionGuard,
+        node: NodeControl,
+        level: Level,
+        counters: Counters,
+        reactor: Any,
     ) -> None:
         """Prepare a socket in `directory` that serves `routes`, and also `/drain`, `/reload` and `/log-level`."""
         self.path: Final = directory / SOCKET
@@ -63,11 +78,11 @@ class Admin:
         self._level: Final = level
         self._reactor: Final = reactor
         own: Routes = {
-            "/drain": {"POST": self._on_drain},
-            "/reload": {"POST": self._on_reload},
-            "/log-level": {"POST": self._on_log_level},
+            "/drain": {"POST": Action(self._on_drain)},
+            "/reload": {"POST": Action(self._on_reload)},
+            "/log-level": {"POST": Action(self._on_log_level, options=("level",))},
         }
-        self._server: Final = Server({**routes, **own}, counters, reactor)
+        self._server: Final = Server(guard.socket_routes({**routes, **own}), counters, reactor)
         self._port: Any = None
         self._check_timer: Any = None
         self._threads: Final = Threads(reactor=reactor, counters=counters)

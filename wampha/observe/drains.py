@@ -20,6 +20,7 @@ import msgspec
 
 from wampha.errors import Unavailable
 from wampha.names.workers import node_of, nodes_in
+from wampha.observe.actions import Action
 from wampha.observe.http import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Clock, Ledger
@@ -67,9 +68,12 @@ class Drains:
     def routes(self) -> Routes:
         return {
             "/node": {"GET": partial(self._ask, None)},
-            "/drain-clients": {"POST": partial(self._ask, True)},
-            "/take-back": {"POST": partial(self._ask, False)},
+            "/drain-clients": {"POST": Action(partial(self._ask, True), options=("node",), own_node=self._own_node)},
+            "/take-back": {"POST": Action(partial(self._ask, False), options=("node",), own_node=self._own_node)},
         }
+
+    def _own_node(self) -> str:
+        return node_of(self._ledger.owner.name)
 
     def follow_other_workers(self) -> None:
         """Drain this newly started worker too if another worker of its node is drained. Retry until one answers."""
@@ -110,12 +114,16 @@ class Drains:
             done(None)
 
     def _ask(self, drained: bool | None, request: HttpRequest, respond: Respond) -> None:
-        node = request.query.get("node") or node_of(self._ledger.owner.name)
+        node = request.query.get("node") or self._own_node()
         if members := self._members(node):
             self._query(drained, members, lambda result: respond(_response(node, result)))
         else:
-            running = ", ".join(sorted(nodes_in(owner.name for owner in self._ledger.tables.up)))
-            respond(text(f"No node named {node!r} is running. The nodes are: {running}.", HTTPStatus.NOT_FOUND))
+            respond(no_such_node(node, self._ledger))
+
+
+def no_such_node(node: str, ledger: Ledger) -> HttpResponse:
+    running = ", ".join(sorted(nodes_in(owner.name for owner in (ledger.owner, *ledger.tables.up))))
+    return text(f"No node named {node!r} is running. The nodes are: {running}.", HTTPStatus.NOT_FOUND)
 
 
 def _response(node: str, result: QueryResult | None) -> HttpResponse:

@@ -16,6 +16,7 @@ import attrs
 
 from wampha.errors import Unavailable
 from wampha.names.workers import node_of
+from wampha.observe.actions import Action
 from wampha.observe.cluster_status import ClusterStatus
 from wampha.observe.health import Status, cluster_problems
 from wampha.observe.history_file import HistoryFile
@@ -159,6 +160,9 @@ class History:
     def routes(self) -> Routes:
         return {"/history": {"GET": self._on_history}, "/problems": {"GET": self._on_problems}}
 
+    def node_names(self) -> list[str]:
+        return list(self._timeline.nodes)
+
     def dead_nodes(self) -> list[dict[str, Any]]:
         """List the nodes that died within the last day, unless they have returned or an operator removed them."""
         members = {node_of(owner.name) for owner in self._ledger.tables.up}
@@ -196,7 +200,7 @@ class History:
     # ---- removing a dead node
 
     def admin_routes(self) -> Routes:
-        return {"/forget": {"POST": self._on_forget}}
+        return {"/forget": {"POST": Action(self._on_forget, targets=("node",))}}
 
     def _on_forget(self, request: HttpRequest, respond: Respond) -> None:
         name = request.query.get("node", "")

@@ -38,6 +38,9 @@ IDLE_S: Final = 30.0
 
 TEXT: Final = "text/plain; charset=utf-8"
 JSON: Final = "application/json"
+TOKEN_HEADER: Final = "wampha-token"  # the dashboard leaves `Authorization` to a reverse proxy
+YES: Final = ("1", "true", "yes", "on")  # values of a URL parameter
+NO: Final = ("", "0", "false", "no", "off")
 _NO_HEADERS: Final[Mapping[str, str]] = MappingProxyType({})
 # Other sites may not embed these responses, and the dashboard loads nothing from other sites.
 _HEADERS: Final = {
@@ -68,11 +71,18 @@ class HttpRequest(NamedTuple):
     accept: str
     body: bytes = b""
     kind: str = ""  # the body's content type, without parameters
-    token: str = ""  # from `Authorization: Bearer`
+    token: str = ""  # from `Wampha-Token` or `Authorization: Bearer`
     peer: str = ""  # such as `tcp4:192.0.2.1:50000`; behind a trusted proxy, the address of its client
     secure: bool = False  # it came over HTTPS or from this machine
     operator: Operator | None = None  # set by the routes that need a login
+    login: Lifetime | None = None  # set with `operator`
     lifetime: Lifetime | None = None  # ends when the response is sent, or the client disconnects
+    repeats: bool = False  # the URL gives a parameter different values
+    program: str = ""  # the value of `PROGRAM_HEADER`
+
+    def flag(self, name: str) -> bool:
+        """Return True if the URL has the parameter `name`, with a value that does not mean no."""
+        return self.query.get(name, "").lower() not in NO
 
 
 class HttpResponse(NamedTuple):
@@ -172,10 +182,12 @@ class _Request(BaseRequest):
             accept=self._header("accept"),
             body=self.content.getvalue(),
             kind=self._header("content-type").partition(";")[0].strip().lower(),
-            token=token if scheme.lower() == "bearer" else "",
+            token=self._header(TOKEN_HEADER) or (token if scheme.lower() == "bearer" else ""),
             peer=peer,
             secure=secure,
             lifetime=lifetime,
+            repeats=len(set(found)) > len(dict(found)),
+            program=self._header(PROGRAM_HEADER),
         )
 
     def _header(self, name: str) -> str:

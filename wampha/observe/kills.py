@@ -12,6 +12,7 @@ from typing import Final
 import attrs
 
 from wampha.logger import Logger
+from wampha.observe.actions import Action
 from wampha.observe.http import HttpRequest, Respond, Routes, text
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.sessions.session_registry import KILLED_REASON
@@ -40,7 +41,7 @@ class Kills:
     _log = Logger(namespace="wampha.admin")
 
     def routes(self) -> Routes:
-        return {"/kill": {"POST": self._kill}}
+        return {"/kill": {"POST": Action(self._kill, targets=("session",), options=("message",))}}
 
     def _kill(self, request: HttpRequest, respond: Respond) -> None:
         given = request.query.get("session", "")

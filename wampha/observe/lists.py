@@ -7,13 +7,14 @@ GET /session?session=ID [&rates=0]         the details of one session
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
 
-from wampha.names.workers import has_workers
+from wampha.names.workers import has_workers, nodes_in
 from wampha.observe import session_list, topic_list
+from wampha.observe.drains import no_such_node
 from wampha.observe.http import Handler, HttpRequest, Respond, Routes, text
 from wampha.observe.rates import NO_RATES, ClusterRates, Rates
 from wampha.observe.searches import ROWS_MAX, ListQuery, Searches, Wanted
@@ -33,7 +34,17 @@ BuildList = Callable[[ListQuery, _Callback], None]
 class Lists:
     """The HTTP handlers that list sessions, topics, procedures and stored events."""
 
-    def __init__(self, *, ledger: Ledger, router: Router, shared_answers: SharedAnswers, clock: Clock) -> None:
+    def __init__(
+        self,
+        *,
+        ledger: Ledger,
+        router: Router,
+        shared_answers: SharedAnswers,
+        clock: Clock,
+        known_nodes: Callable[[], Collection[str]] = tuple,
+    ) -> None:
+        """`known_nodes` returns further valid names for `node=`, such as those of voters that are down."""
+        self._known_nodes: Final = known_nodes
         self._ledger: Final = ledger
         self._shared_answers: Final = shared_answers
         searches = Searches(clock)
@@ -55,7 +66,7 @@ class Lists:
 
     def _session(self, request: HttpRequest, respond: Respond) -> None:
         if session := _number(request.query.get("session", "")):
-            rates = request.query.get("rates") != "0"
+            rates = not request.query.get("rates") or request.flag("rates")
 
             def build(_: Wanted, callback: _Callback) -> None:
                 self._details.ask(session, self._finishing(callback), with_rates=rates)
@@ -78,9 +89,12 @@ class Lists:
 
         def handle(request: HttpRequest, respond: Respond) -> None:
             try:
-                list_query = _parse_query(request.query, sorts)
+                list_query = _parse_query(request, sorts)
             except ValueError as error:
                 respond(text(str(error), HTTPStatus.BAD_REQUEST))
+                return
+            if path == "/sessions" and list_query.node and self._is_unknown(list_query.node):
+                respond(no_such_node(list_query.node, self._ledger))
             else:
                 self._shared_answers.ask((path, list_query), partial(build, list_query), respond, request.lifetime)
 
@@ -88,6 +102,11 @@ class Lists:
             ask(list_query._replace(wanted=wanted), self._finishing(callback))
 
         return handle
+
+    def _is_unknown(self, node: str) -> bool:
+        """Return True if no such node exists. Without a lease, this node cannot know that."""
+        members = nodes_in(owner.name for owner in self._ledger.tables.up)
+        return self._ledger.serving() and node not in members and node not in self._known_nodes()
 
     def _finishing(self, callback: _Callback) -> _Callback:
         """Return a function that finishes a list of sessions, topics or the like, and passes it to `callback`.
@@ -111,8 +130,9 @@ def _mark_outdated(callback: Callable[[dict[str, Any]], None], result: dict[str,
     callback({**result, "apart": True})
 
 
-def _parse_query(query: Mapping[str, str], sorts: tuple[str, ...]) -> ListQuery:
+def _parse_query(request: HttpRequest, sorts: tuple[str, ...]) -> ListQuery:
     """Parse the URL parameters. Raises ValueError with a message for the client."""
+    query = request.query
     sort = query.get("sort") or sorts[0]
     if sort not in sorts:
         raise ValueError(f"sort must be one of {', '.join(sorts)}.")
@@ -122,7 +142,7 @@ def _parse_query(query: Mapping[str, str], sorts: tuple[str, ...]) -> ListQuery:
     holding = _number(query.get("holding", ""))
     if query.get("holding") and not holding:
         raise ValueError("holding must be the ID of a subscription or registration.")
-    search, rates = query.get("search", "").casefold(), query.get("rates", "") not in ("", "0") or sort == "rate"
+    search, rates = query.get("search", "").casefold(), request.flag("rates") or sort == "rate"
     return ListQuery(search, query.get("realm") or None, sort, limit, rates, query.get("node") or None, holding)
 
 

@@ -26,6 +26,7 @@ from wampha.messages.model import Call, Error, Event, Published, Result, Subscri
 from wampha.messages.payload import Family, Payload, Untranscodable
 from wampha.messages.serializers import Serializer
 from wampha.names.uri import EXACT
+from wampha.observe.actions import Action
 from wampha.observe.http import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.observe.operator_session import OperatorSession, Reply, SessionHost
 from wampha.routing.meta.events import GET_EVENTS
@@ -120,19 +121,19 @@ class Live:
 
     def routes(self) -> Routes:
         return {
-            "/watch": {"POST": self._watch},
+            "/watch": {"POST": Action(self._watch, targets=("realm",), options=("topic", "match"), flags=("stored",))},
             "/events": {"GET": self._events},
-            "/unwatch": {"POST": self._unwatch},
-            "/publish": {"POST": self._publish},
-            "/call": {"POST": self._call},
+            "/unwatch": {"POST": Action(self._unwatch, targets=("watch",))},
+            "/publish": {"POST": Action(self._publish, targets=("realm", "topic"), flags=("retain",))},
+            "/call": {"POST": Action(self._call, targets=("realm", "procedure"))},
         }
 
     def _publish(self, request: HttpRequest, respond: Respond) -> None:
-        options = {"acknowledge": True, **({"retain": True} if request.query.get("retain") else {})}
-        self._ask_once(request, respond, [PUBLISH, 1, options, request.query.get("topic", "")])
+        options = {"acknowledge": True, **({"retain": True} if request.flag("retain") else {})}
+        self._ask_once(request, respond, [PUBLISH, 1, options, request.query["topic"]])
 
     def _call(self, request: HttpRequest, respond: Respond) -> None:
-        self._ask_once(request, respond, [CALL, 1, {}, request.query.get("procedure", "")])
+        self._ask_once(request, respond, [CALL, 1, {}, request.query["procedure"]])
 
     def _ask_once(self, request: HttpRequest, respond: Respond, head: list[Any]) -> None:
         message = self._message(request, head)
@@ -153,13 +154,11 @@ class Live:
         Return an HttpResponse with an error instead if the request is invalid, or the operator has no role in the
         realm.
         """
-        operator, realm = request.operator, request.query.get("realm", "")
+        operator, realm = request.operator, request.query["realm"]
         if operator is None or operator.role is None:
             return text("This needs a WAMP role. Give the operator a `role` in monitoring.auth.", HTTPStatus.FORBIDDEN)
         if operator.realm not in (None, realm):
             return text(f"Operator {operator.name} may use only the realm {operator.realm}.", HTTPStatus.FORBIDDEN)
-        if not realm:
-            return text("The parameter `realm` is missing.", HTTPStatus.BAD_REQUEST)
         try:
             payload = msgspec.json.decode(request.body or b"[]", type=list[msgspec.Raw])
             message = self._serializer.parse(msgspec.json.encode([*head, *payload]))  # applies a client's limits
@@ -170,12 +169,14 @@ class Live:
     # ---- watching
 
     def _watch(self, request: HttpRequest, respond: Respond) -> None:
-        stored = bool(request.query.get("stored"))
+        stored = request.flag("stored")
         options = {"match": request.query.get("match") or EXACT, "get_retained": stored}
         message = self._message(request, [SUBSCRIBE, 1, options, request.query.get("topic", "")])
         if isinstance(message, HttpResponse):
             respond(message)
             return
+        if len(self._watches) >= _WATCHES_MAX:  # an ended watch stays only to report why it ended
+            self._watches = {number: watch for number, watch in self._watches.items() if not watch.ended}
         if len(self._watches) >= _WATCHES_MAX:
             respond(text(f"This node already has {_WATCHES_MAX} watches. Stop one, or use another node.", 429))
             return

@@ -105,6 +105,9 @@ AUTO: Final = "auto"  # TEXT on a terminal, else JSON
 TWISTED: Final = "twisted"  # replaces all of Twisted's namespaces in the text format
 _LEGACY: Final = "log_legacy"  # the namespace of events from Twisted's legacy logging API
 AUDIT: Final = "wampha.audit"  # has its own rate limit; its field names start with `audit_`
+# Audit records that neither the log level nor a rate limit drops, so that nobody can hide an action. No client can
+# cause them, and `operators.py` limits the rate of operators.
+_ALWAYS_AUDITED: Final = ("admin_action", "operator_action", "configuration_changed")
 _ASKED: Final = "asked"  # marks an event that was explicitly requested, which is never rate-limited
 _VALUE_CHARACTERS_MAX: Final = 1000
 _STANDARD_FIELDS: Final = ("time", "level", "namespace", "message", "node", "severity")
@@ -210,7 +213,7 @@ class Logs:
             observer(event)
 
     def _is_enabled(self, event: LogEvent) -> bool:
-        return bool(event.get("log_level", LogLevel.info) >= self._effective)
+        return bool(event.get("log_level", LogLevel.info) >= self._effective or event.get("audit") in _ALWAYS_AUDITED)
 
     def render(self, event: LogEvent) -> str:
         """Return the text to write for an event, which is empty if the log level or the rate limit drops it.
@@ -235,7 +238,8 @@ class Logs:
         for key, value in event.items():
             if not key.startswith("log_") and key not in _OMITTED_FIELDS:
                 name = key.removeprefix("audit_")
-                line[f"{name}_" if name in _STANDARD_FIELDS else name] = _json_value(value)
+                is_taken = name in _STANDARD_FIELDS or (name != key and name in event)
+                line[f"{name}_" if is_taken else name] = _json_value(value)
         if event.get("log_failure") is not None:
             line["traceback"] = eventAsText(event, includeTimestamp=False, includeSystem=False)
         return json.dumps(line) + "\n"
@@ -348,12 +352,13 @@ class Audit:
         """Write an audit record of `kind`, such as `authentication_failed`. `fields` must contain no secrets.
 
         Beyond `AUDIT_LINES_MAX` records of one kind per second, only count them, and log the count afterwards.
+        The kinds in `_ALWAYS_AUDITED` have no such limit.
         """
         now = self._clock.now()
         if now - self._began.get(kind, -AUDIT_PERIOD_S) >= AUDIT_PERIOD_S:
             self._end_period(kind)
             self._began[kind] = now
-        self._count[kind] = count = self._count.get(kind, 0) + 1
+        self._count[kind] = count = 0 if kind in _ALWAYS_AUDITED else self._count.get(kind, 0) + 1
         if count <= AUDIT_LINES_MAX:
             shown = {name: _truncate(value) for name, value in fields.items()}
             text = " ".join(f"{name}={value!r}" for name, value in shown.items())

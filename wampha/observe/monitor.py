@@ -152,7 +152,9 @@ class Monitor:
             ledger=ledger, cluster_queries=router.cluster_queries, clock=clock, reporter=self
         )
         shared_answers = SharedAnswers(clock)
-        self._lists: Final = Lists(ledger=ledger, router=router, shared_answers=shared_answers, clock=clock)
+        self._lists: Final = Lists(
+            ledger=ledger, router=router, shared_answers=shared_answers, clock=clock, known_nodes=self._known_nodes
+        )
         self._history: Final = History(
             ledger=ledger,
             cluster_status=self._cluster_status,
@@ -209,6 +211,10 @@ class Monitor:
         leadership = {"leader": status.get("leader"), "term": status.get("term")}
         return {**self._static, **leadership, "dead": self._history.dead_nodes(), "at_ms": self._clock.wall_ms()}
 
+    def _known_nodes(self) -> set[str]:
+        """Return the names of the voters and of the nodes that ran within the last day."""
+        return {*self._static.get("voters", ()), *self._history.node_names()}
+
     def _public_routes(self) -> Routes:
         """Return the routes that never need a login: the dashboard's files, the health checks and the metrics."""
         handlers: dict[str, Handler] = {
@@ -229,9 +235,8 @@ class Monitor:
         return {**self._lists.routes(), **self._kill.routes(), **self._history.admin_routes(), **drains.routes()}
 
     def socket_routes(self) -> Routes:
-        """Return the admin socket's HTTP routes. They need no login, and omit watching, publishing and calling."""
-        found = {**self._public_routes(), **self._overview_routes(), **self._private_routes()}
-        return self._controls.operators.socket_routes(found)
+        """Return the HTTP routes for `Admin`, which audits them. They omit watching, publishing and calling."""
+        return {**self._public_routes(), **self._overview_routes(), **self._private_routes()}
 
     def port_routes(self) -> Routes:
         """Return the HTTP routes of the monitoring port, with the login checks that `monitoring.auth` requires."""

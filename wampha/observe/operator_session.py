@@ -18,6 +18,7 @@ from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps
 from wampha.errors import RetryLater
 from wampha.messages.model import Abort, Error, Goodbye, Published, Result, Subscribed, SubscriptionRevoked
 from wampha.observe.http import HttpRequest, HttpResponse, text
+from wampha.observe.lifetime import Lifetime
 from wampha.routing.access.unconnected import Unconnected
 from wampha.routing.ports import Cancellable, Clock, Ledger
 from wampha.routing.router import Router
@@ -34,6 +35,7 @@ _ROLES: Final = {
 _UNAVAILABLE: Final = text("This node cannot serve clients at the moment. Use another node's dashboard.", 503)
 _TIMED_OUT: Final = text(f"No reply within {TIMEOUT_S:g} s. The request may still have taken effect.", 504)
 _CLOSED: Final = text("The session has ended.", HTTPStatus.GONE)
+_LOGGED_OUT: Final = text("The login that started this session has ended.", HTTPStatus.GONE)
 
 Reply = Published | Subscribed | Result | Error | HttpResponse  # an HttpResponse says why the session has ended
 
@@ -63,7 +65,7 @@ class OperatorSession(Unconnected):
     def __init__(self, host: SessionHost, request: HttpRequest) -> None:
         """Prepare a WAMP session for the operator who sent `request`. It joins on the first call of `ask`.
 
-        The operator must have a role, and `request` must have the query parameter `realm`.
+        It ends with the operator's login. The operator must have a role, and `request` the parameter `realm`.
         """
         assert request.operator is not None and request.operator.role is not None, "the route has checked this"
         self.operator: Final = request.operator
@@ -75,6 +77,11 @@ class OperatorSession(Unconnected):
         self._timer: Cancellable | None = None
         auth = ListenerAuth({METHOD: _LoggedIn(request.operator.role, request.operator.name)})
         self._handler: Final = host.router.connected(self, auth)
+        self._login: Final = request.login or Lifetime()
+        self._login.observe(self._on_login_ended)
+
+    def _on_login_ended(self) -> None:
+        self.close(_LOGGED_OUT)
 
     def ask(self, message: Any, on_reply: Callable[[Reply], None]) -> None:
         """Send the WAMP request `message` to the router, and call `on_reply` once, in a later event-loop iteration.
@@ -110,6 +117,7 @@ class OperatorSession(Unconnected):
         """End the WAMP session. A pending WAMP request gets `reason` as its reply."""
         if self.ended is None:
             self.ended = reason
+            self._login.forget(self._on_login_ended)
             self._host.clock.call_later(0, self._handler.lost, Ending(EndReason.LEFT))  # not inside a router call
             self._reply(reason)
 

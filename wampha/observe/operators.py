@@ -2,16 +2,16 @@
 
 GET  /login    says if a login is configured and possible, and names the operator if the request has a valid token
 POST /login    takes {"authid": ..., "ticket": ...} and returns a token for `Authorization: Bearer TOKEN`
+               or `Wampha-Token: TOKEN`
 POST /logout
 
 Unlike a cookie, the token is never sent by a browser automatically. So a page of another site cannot use it.
-Every other POST is an *action* and goes to the audit log. It needs `access: act`, except for /watch and /unwatch.
+Every other POST is an `Action` and goes to the audit log. It needs `access: act`, except for /watch and /unwatch.
 """
 
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Callable, Mapping
 from functools import partial
 from http import HTTPStatus
@@ -20,15 +20,16 @@ from typing import Any, Final, NamedTuple
 import attrs
 import msgspec
 
+from wampha.observe.actions import Action
 from wampha.observe.http import JSON, Handler, HttpRequest, HttpResponse, Operator, Respond, Routes, json, text
+from wampha.observe.lifetime import Lifetime
 from wampha.observe.passwords import Account, Passwords
-from wampha.routing.ports import Audit, Clock
+from wampha.routing.ports import Audit, Cancellable, Clock
 from wampha.routing.router import Router
 
 _TOKENS_MAX: Final = 32  # per operator; a further login ends the oldest one
-_ACTIONS_MAX: Final = 10  # per second; the audit log would summarize more than 20
+_ACTIONS_MAX: Final = 10  # per second, because the audit log omits no action
 _FOR_READERS: Final = frozenset(("/watch", "/unwatch"))  # POST routes that change nothing for clients
-_PARAMETER: Final = re.compile(r"(?!(?:operator|peer|action)$)[a-z]{1,20}")  # names that are safe as audit fields
 
 _NO_LOGIN: Final = text("Log in first. A login ends after a while, and when the node restarts.", 401)._replace(
     headers={"WWW-Authenticate": 'Bearer realm="wampha"'}
@@ -55,6 +56,8 @@ class _Credentials(msgspec.Struct):
 class _Login(NamedTuple):
     account: Account  # as it was at the login
     expires_at: float
+    lifetime: Lifetime
+    timer: Cancellable  # ends the login at `expires_at`
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -76,7 +79,8 @@ class Operators:
         """Apply new `monitoring.auth` settings. Log out the operators whose accounts were changed or removed."""
         self._rules = rules
         self._passwords.replace(rules.accounts if rules else {})
-        self._logins = {key: login for key, login in self._logins.items() if self._is_valid(login)}
+        for key in [key for key, login in self._logins.items() if not self._is_valid(login)]:
+            self._end_login(key)
 
     def port_routes(self, *, public: Routes, overview: Routes, private: Routes) -> Routes:
         """Return the routes of the monitoring port, wrapped in the checks that `monitoring.auth` requires.
@@ -95,11 +99,11 @@ class Operators:
         }
 
     def socket_routes(self, routes: Routes) -> Routes:
-        """Wrap `routes` for the admin socket, so that each POST is written to the audit log.
+        """Wrap `routes` for the admin socket, so that each POST is checked and written to the audit log.
 
         No login is needed there, because the socket's file permissions control access.
         """
-        return _wrapped(routes, self._audited, "GET")
+        return _wrapped(routes, self._checked_on_socket, "GET")
 
     @property
     def has_login(self) -> bool:
@@ -108,41 +112,52 @@ class Operators:
     # ---- checking requests
 
     def _checked(self, path: str, method: str, handler: Handler, request: HttpRequest, respond: Respond) -> None:
-        operator = self._operator_of(request)
-        if operator is None:
+        login = self._login_of(request)
+        if login is None:
             respond(_NO_LOGIN)
-        elif method != "GET" and (refusal := self._admit_action(path, operator, request)):
-            respond(refusal)
+            return
+        request = request._replace(operator=login.account.operator, login=login.lifetime)
+        if method == "GET":
+            handler(request, respond)
         else:
-            handler(request._replace(operator=operator), respond)
+            self._act(path, handler, request, respond)
 
-    def _admit_action(self, path: str, operator: Operator, request: HttpRequest) -> HttpResponse | None:
-        """Check an operator's POST request. Return an error response if it must not run, or else None.
+    def _checked_on_socket(self, path: str, _: str, handler: Handler, request: HttpRequest, respond: Respond) -> None:
+        self._act(path, handler, request, respond)
 
-        The operator may lack `access: act`, or the node may have reached its limit of actions per second. Write allowed
-        and denied actions to the audit log, but not those beyond that limit.
+    def _act(self, path: str, handler: Handler, request: HttpRequest, respond: Respond) -> None:
+        """Check a POST request, write it to the audit log, and run it. The admin socket sets no operator.
+
+        An operator who lacks `access: act` gets a record too. Invalid requests and those beyond the limit of actions
+        per second get none. A record omits the body, which holds payloads.
         """
-        fields = {"operator": operator.name, "peer": request.peer, **_action_fields(path, request)}
-        if not operator.may_act and path not in _FOR_READERS:
+        action = handler if isinstance(handler, Action) else Action(handler)
+        operator, parameters = request.operator, action.parameters(request)
+        own = {**({"operator": operator.name, "peer": request.peer} if operator else {}), "action": path[1:]}
+        fields = own | parameters | own  # the record's own fields come first, and no parameter replaces them
+        kind = "admin_action" if operator is None else "operator_watch" if path in _FOR_READERS else "operator_action"
+        if operator is not None and not operator.may_act and path not in _FOR_READERS:
             self._audit.record("operator_denied", fields)
-            return text(f"Operator {operator.name} may only read. This needs `access: act` in monitoring.auth.", 403)
-        kind = "operator_watch" if path in _FOR_READERS else "operator_action"
+            respond(text(f"Operator {operator.name} may only read. This needs `access: act` in monitoring.auth.", 403))
+        elif problem := action.problem(request):
+            respond(text(problem, HTTPStatus.BAD_REQUEST))
+        elif operator is not None and self._count_action(kind) > _ACTIONS_MAX:
+            respond(text(f"This node accepts {_ACTIONS_MAX} actions per second. Try again.", 429))
+        else:
+            self._audit.record(kind, fields)
+            action(request._replace(query=parameters), respond)
+
+    def _count_action(self, kind: str) -> int:
+        """Count an action with this kind of audit record, and return their number in the current second."""
         second = self._clock.now() // 1
         last, count = self._recent.get(kind, (second, 0))
         count = count + 1 if last == second else 1
         self._recent[kind] = (second, count)
-        if count > _ACTIONS_MAX:
-            return text(f"This node accepts {_ACTIONS_MAX} actions per second. Try again.", 429)
-        self._audit.record(kind, fields)
-        return None
+        return count
 
-    def _audited(self, path: str, method: str, handler: Handler, request: HttpRequest, respond: Respond) -> None:
-        self._audit.record("admin_action", _action_fields(path, request))
-        handler(request, respond)
-
-    def _operator_of(self, request: HttpRequest) -> Operator | None:
+    def _login_of(self, request: HttpRequest) -> _Login | None:
         login = self._logins.get(_key(request.token)) if request.secure else None
-        return login.account.operator if login is not None and self._is_valid(login) else None
+        return login if login is not None and self._is_valid(login) else None
 
     def _is_valid(self, login: _Login) -> bool:
         current = self._rules.accounts.get(login.account.operator.name) if self._rules else None
@@ -151,12 +166,12 @@ class Operators:
     # ---- logging in and out
 
     def _describe(self, request: HttpRequest, respond: Respond) -> None:
-        operator = self._operator_of(request)
+        login = self._login_of(request)
         description = {
             "configured": self._rules is not None,
             "public_overview": self._rules is None or self._rules.public_overview,
             "refusal": None if request.secure else _NOT_SECURE,
-            "operator": operator and self._operator_json(operator),
+            "operator": login and self._operator_json(login.account.operator),
         }
         respond(json(description))
 
@@ -172,7 +187,7 @@ class Operators:
         try:
             # Another site's page cannot send this content type, so it cannot guess passwords or use up the rate limit.
             given = msgspec.json.decode(request.body if request.kind == JSON else b"", type=_Credentials)
-        except ValueError:
+        except (ValueError, RecursionError):
             respond(text(f'Send {{"authid": ..., "ticket": ...}} as {JSON}.', HTTPStatus.BAD_REQUEST))
             return
 
@@ -191,13 +206,21 @@ class Operators:
         assert self._rules is not None, "the route exists only with a login"
         own = [key for key, login in self._logins.items() if login.account == account]
         if len(own) >= _TOKENS_MAX:
-            del self._logins[own[0]]
-        token = self._passwords.new_token()
-        self._logins[_key(token)] = _Login(account, self._clock.now() + self._rules.lifetime_s)
+            self._end_login(own[0])
+        token, lifetime_s = self._passwords.new_token(), self._rules.lifetime_s
+        timer = self._clock.call_later(lifetime_s, self._end_login, _key(token))
+        self._logins[_key(token)] = _Login(account, self._clock.now() + lifetime_s, Lifetime(), timer)
         return token
 
+    def _end_login(self, key: bytes) -> None:
+        """End the login with this key, and the WAMP sessions that it has opened."""
+        login = self._logins.pop(key)
+        login.timer.cancel()
+        login.lifetime.end()
+
     def _log_out(self, request: HttpRequest, respond: Respond) -> None:
-        if login := self._logins.pop(_key(request.token), None):
+        if login := self._logins.get(_key(request.token)):
+            self._end_login(_key(request.token))
             self._audit.record("operator_logged_out", {"operator": login.account.operator.name, "peer": request.peer})
         respond(text("You are logged out."))
 
@@ -211,11 +234,6 @@ def _wrapped(routes: Routes, wrapper: Callable[..., None], exempt: str = "") -> 
         }
         for path, methods in routes.items()
     }
-
-
-def _action_fields(path: str, request: HttpRequest) -> dict[str, str]:
-    """Return the audit fields of an action: its name and parameters. They omit the body, which holds payloads."""
-    return {"action": path[1:], **{name: value for name, value in request.query.items() if _PARAMETER.fullmatch(name)}}
 
 
 def _key(token: str) -> bytes:

@@ -6,9 +6,10 @@ import json
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from wampha.certs import Authority, write
-from wampha.cli.admin import format_reload, socket_path, status_address
+from wampha.cli.admin import COMMANDS, format_reload, socket_path, status_address
 from wampha.cli.exit_status import CommandFailed
 
 
@@ -47,6 +48,22 @@ def test_the_address_may_come_from_an_environment_variable(tmp_path: Path, monke
     monkeypatch.setenv("OF_TEST", "1")
     assert status_address(file) == "http://127.0.0.1:9181"
     assert socket_path(None, file) == Path("run1/admin.sock")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "drain --node=",
+        "drain --url=",
+        "drain --keep-running --node=",
+        "drain --keep-running --url=",
+        "take-back --node=",
+    ],
+)
+def test_an_empty_target_is_refused(tmp_path: Path, line: str) -> None:
+    command, *options = line.split()
+    done = CliRunner().invoke(COMMANDS[command], [*options, "--socket", str(tmp_path / "admin.sock")])
+    assert done.exit_code == 2 and "is empty" in done.output
 
 
 def test_a_reload_response_is_formatted_as_lines() -> None:

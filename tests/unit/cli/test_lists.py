@@ -37,6 +37,11 @@ def run(monkeypatch: pytest.MonkeyPatch, answer: dict[str, Any], *arguments: str
     return done, asked[0]
 
 
+def test_a_list_whose_rows_all_timed_out_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    done, _ = run(monkeypatch, {"count": 9, "topics": [], "missing": ["a", "b"]}, "topics")
+    assert done.exit_code == 5 and "No topics found" not in done.output
+
+
 def test_sessions_have_a_line_each(monkeypatch: pytest.MonkeyPatch) -> None:
     now_ms = round(time.time() * 1000)
     rows = [

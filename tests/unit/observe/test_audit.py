@@ -35,6 +35,17 @@ def test_an_event_is_one_line_with_its_fields_and_repeats_are_summed_up() -> Non
     assert {line["log_namespace"] for line in lines} == {"wampha.audit"}
 
 
+def test_no_action_is_omitted() -> None:
+    lines, audit = list[LogEvent](), Audit(FakeClock())
+    globalLogPublisher.addObserver(lines.append)
+    try:
+        for _ in range(2 * AUDIT_LINES_MAX):
+            audit.record("admin_action", {"action": "kill"})
+    finally:
+        globalLogPublisher.removeObserver(lines.append)
+    assert len(lines) == 2 * AUDIT_LINES_MAX
+
+
 def test_long_values_are_truncated() -> None:
     lines = list[LogEvent]()
     globalLogPublisher.addObserver(lines.append)

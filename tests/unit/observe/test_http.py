@@ -89,6 +89,17 @@ def parsed(answer: bytes) -> tuple[int, dict[str, str], bytes]:
 GET = "GET {} HTTP/1.1\nHost: node\n\n"
 
 
+def test_a_handler_learns_that_its_client_has_disconnected() -> None:
+    served = Served()
+    served.server.routes = {"/later": {"GET": lambda asked, respond: served.asked.append(asked)}}
+    transport = served.connect()
+    transport.protocol.dataReceived(b"GET /later HTTP/1.1\r\nHost: node\r\n\r\n")
+    lifetime = served.asked[0].lifetime
+    assert lifetime is not None and not lifetime.ended
+    transport.loseConnection()
+    assert lifetime.ended
+
+
 def test_a_response_has_the_security_headers() -> None:
     served = Served()
     status, headers, body = served.ask(GET.format("/hello?verbose&a=1&a=2"))

@@ -34,6 +34,7 @@ class Watch:
             router=node.router,
             shared_answers=SharedAnswers(node.clock),
             clock=node.clock,
+            known_nodes=lambda: ["down"],
         )
 
     def ask(self, path: str, **query: str) -> Lifetime:
@@ -110,6 +111,12 @@ def test_sessions_are_searched_sorted_and_limited(watch: Watch) -> None:
     assert watch.found("/sessions", search="nobody") == {"count": 0, "sessions": [], "missing": []}
 
 
+def test_an_unknown_node_is_refused_but_one_that_is_down_has_no_sessions(watch: Watch) -> None:
+    assert watch.found("/sessions", node="down")["count"] == 0
+    watch.ask("/sessions", node="typo")
+    assert watch.responses[0].status == 404 and b"The nodes are: a, b, c." in watch.responses[0].body
+
+
 def test_a_node_without_a_lease_marks_its_list_as_outdated(watch: Watch) -> None:
     assert "apart" not in watch.found("/topics")
     watch.cluster["a"].ledger.is_serving = False
@@ -170,6 +177,16 @@ def test_topics_are_sorted_by_their_subscribers_on_all_nodes(watch: Watch) -> No
     found = watch.found("/topics", sort="subscribers", limit="3", search="com.")
     assert {each["uri"]: each["count"] for each in found["topics"]} == {"com.b": 4, "com.c": 4, "com.d": 3}
     assert found["topics"][2]["uri"] == "com.d" and found["count"] == 4 and found["missing"] == []
+
+
+def test_a_topic_with_few_subscribers_on_each_node_is_popular(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(topic_list, "ROWS_MAX", 1)
+    for topic, nodes in {"com.a": "aa", "com.b": "bb", "com.c": "c", "com.wide": "abc"}.items():
+        for node in nodes:
+            watch.join(node).subscribe(topic)
+            watch.cluster.settle()
+    found = watch.found("/topics", sort="subscribers", limit="2")["topics"]
+    assert [(each["uri"], each["count"]) for each in found] == [("com.wide", 3), ("com.a", 2)]
 
 
 def test_an_older_node_is_missing_from_the_popular_topics() -> None:

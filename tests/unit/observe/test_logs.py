@@ -45,6 +45,13 @@ class Bench:
         return list(map(json.loads, self.lines))
 
 
+def test_actions_are_audited_at_every_level_and_no_field_replaces_their_kind() -> None:
+    bench = Bench("critical")
+    for kind in ("left", "admin_action", "operator_action", "configuration_changed"):
+        bench.emit("{audit}", namespace="wampha.audit", audit=kind, audit_audit="left")
+    assert [each["audit"] for each in bench.objects] == ["admin_action", "operator_action", "configuration_changed"]
+
+
 def each_level(log: Logger) -> None:
     log.debug("d")
     log.info("i")

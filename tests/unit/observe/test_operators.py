@@ -19,6 +19,7 @@ from wampha.messages.payload import Payload, Transcoder
 from wampha.messages.serializers import JsonSerializer
 from wampha.messages.writing import JsonWriter
 from wampha.observe import live, operator_session, operators
+from wampha.observe.actions import Action
 from wampha.observe.http import HttpRequest, Operator, Respond, Server, text
 from wampha.observe.operators import LoginRules, Operators
 from wampha.observe.passwords import Account, Passwords
@@ -69,7 +70,12 @@ class Port:
         routes = self.operators.port_routes(
             public={"/metrics": {"GET": self._handle}},
             overview={"/status": {"GET": self._handle}, "/misplaced": {"POST": self._handle}},
-            private={"/sessions": {"GET": self._handle}, "/kill": {"POST": self._handle}, **live_routes},
+            private={
+                "/sessions": {"GET": self._handle},
+                "/kill": {"POST": Action(self._handle, targets=("session",))},
+                "/drain-clients": {"POST": Action(self._handle, options=("node",), own_node=lambda: "a")},
+                **live_routes,
+            },
         )
         proxy = SimpleNamespace(header="x-forwarded-for", addresses=[PROXY])
         proxies = TrustedProxies(proxy, connection_limit=cast(Any, None), counters=node.counters, clock=node.clock)
@@ -110,7 +116,7 @@ def port() -> Port:
 
 
 def statuses(port: Port, token: str = "") -> list[int]:
-    lines = ("GET /metrics", "GET /status", "GET /sessions", "POST /kill", "POST /misplaced")
+    lines = ("GET /metrics", "GET /status", "GET /sessions", "POST /kill?session=1", "POST /misplaced")
     return [port.ask(line, token).status for line in lines]
 
 
@@ -129,7 +135,7 @@ def test_without_a_configured_login_the_port_is_read_only() -> None:
 
 
 def test_actions_and_refusals_are_audited_with_the_operators_name(port: Port) -> None:
-    port.ask("POST /kill?session=7&operator=eve&x%0Ay=1", port.token("alice"))
+    port.ask("POST /kill?session=7&operator=eve&x%0Ay=1&audit=left&authid=eve", port.token("alice"))
     port.ask("POST /kill?session=8", port.token("bob"))
     common = {"peer": "tcp4:127.0.0.1:50000", "action": "kill"}
     assert port.audited("operator_action") == [{"operator": "alice", "session": "7", **common}]
@@ -137,13 +143,51 @@ def test_actions_and_refusals_are_audited_with_the_operators_name(port: Port) ->
     assert "right" not in str(port.node.audit)
 
 
+@pytest.mark.parametrize(
+    ("target", "body", "reason"),
+    [
+        ("/drain-clients?node=", "", "`node` is empty"),
+        ("/drain-clients?name=b", "", "'name' is unknown. This action takes only the URL parameter `node`"),
+        ("/drain-clients", '{"node": "b"}', "must have no body"),
+        ("/drain-clients?node=a&node=b", "", "given twice"),
+        ("/misplaced?node=b", "", "affects only the node that gets the request"),
+        ("/kill?session=", "", "`session` is missing or empty"),
+        ("/call?realm=realm1", "", "`procedure` is missing or empty"),
+        ("/publish?topic=open.a", "", "`realm` is missing or empty"),
+        ("/publish?realm=realm1&topic=open.a&retain=never", "", "`retain` must be 1 or 0"),
+    ],
+)
+def test_an_action_with_an_unclear_target_is_refused(port: Port, target: str, body: str, reason: str) -> None:
+    refused = port.ask(f"POST {target}", port.token("alice"), body)
+    assert refused.status == 400 and reason in refused.text
+    assert port.handled == [] and port.audited("operator_action") == []
+
+
+def test_the_record_of_a_drain_names_the_default_node(port: Port) -> None:
+    token = port.token("alice")
+    port.ask("POST /drain-clients", token)
+    port.ask("POST /drain-clients", token, "{}")
+    port.ask("POST /drain-clients?node=", token, Sec_Wampha_Client="cli")  # as an earlier release's command sends it
+    assert [each["node"] for each in port.audited("operator_action")] == ["a"] * 3
+    assert [each.query for each in port.handled] == [{"node": "a"}] * 3
+
+
+def test_a_deeply_nested_login_is_refused(port: Port) -> None:
+    assert port.ask("POST /login", body=f'{{"x": {"[" * 5000}{"]" * 5000}}}').status == 400
+
+
+def test_the_token_has_a_header_that_leaves_authorization_to_a_proxy(port: Port) -> None:
+    assert port.ask("GET /status", Authorization="Basic eDp5").status == 401
+    assert port.ask("GET /status", Authorization="Basic eDp5", Wampha_Token=port.token("bob")).status == 200
+
+
 def test_actions_are_limited_so_that_the_audit_log_shows_each(port: Port) -> None:
     token = port.token("alice")
-    found = [port.ask("POST /kill", token).status for _ in range(operators._ACTIONS_MAX + 1)]
+    found = [port.ask("POST /kill?session=1", token).status for _ in range(operators._ACTIONS_MAX + 1)]
     assert found == [200] * operators._ACTIONS_MAX + [429]
     assert len(port.audited("operator_action")) == len(port.handled) == operators._ACTIONS_MAX
     port.node.clock.advance(1)
-    assert port.ask("POST /kill", token).status == 200
+    assert port.ask("POST /kill?session=1", token).status == 200
 
 
 @pytest.mark.parametrize(
@@ -272,6 +316,38 @@ def test_stored_events_come_first_if_requested(port: Port) -> None:
     (event,) = port.ask(f"GET /events?watch={found['watch']}", token).json["events"]
     assert (event["args"], event["retained"]) == ("[2]", True)
     assert "No history" in port.ask("POST /watch?realm=realm1&topic=open.a&stored=1", token).json["note"]
+
+
+@pytest.mark.parametrize("no", ["0", "false", ""])
+def test_a_flag_can_say_no(port: Port, no: str) -> None:
+    token = port.token("alice")
+    port.ask(f"POST /publish?realm=realm1&topic=open.a&retain={no}", token, "[[1]]")
+    assert port.ask(start_watch(port, token, "topic=open.a&stored=1"), token).json["events"] == []
+    assert list(port.ask(f"POST /watch?realm=realm1&topic=open.a&stored={no}", token).json) == ["watch"]
+
+
+@pytest.mark.parametrize("end", ["logout", "removal", "expiry", "eviction"])
+def test_watches_end_with_their_login_and_free_their_places(end: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(live, "_WATCHES_MAX", 2)
+    monkeypatch.setattr(operators, "_TOKENS_MAX", 1)
+    port = Port(RULES._replace(lifetime_s=20))
+    bob = port.token("bob")
+    start_watch(port, bob)
+    port.node.clock.advance(10)
+    alice = port.token("alice")
+    events = start_watch(port, alice)
+    if end == "logout":
+        port.ask("POST /logout", bob)
+    elif end == "removal":
+        port.operators.replace(RULES._replace(accounts={"alice": ALICE}))
+    elif end == "expiry":
+        port.node.clock.advance(10)
+    else:
+        port.token("bob")
+    port.node.tick()
+    assert port.node.router.sessions() == 1
+    start_watch(port, alice)
+    assert port.ask(events, alice).status == 200
 
 
 def test_a_watch_ends_when_its_role_loses_the_permission(port: Port) -> None:

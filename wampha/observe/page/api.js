@@ -22,7 +22,8 @@ export function setToken(token) {
 async function request(method, path, parameters, body) {
   const query = String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value || value === 0)));
   const token = sessionStorage.getItem(TOKEN);
-  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
+  // `Authorization` would replace the credentials that the browser sends to a proxy with Basic authentication.
+  const headers = { ...(token && { "Wampha-Token": token }), ...(body && { "Content-Type": "application/json" }) };
   const response = await fetch(query ? `${path}?${query}` : path, { method, headers, body, cache: "no-store", signal: signalFor(parameters) });
   if (response.status === 401) dispatchEvent(new Event("login-ended"));
   if (!response.ok) throw Object.assign(new Error((await response.text()).trim()), { status: response.status });

@@ -21,6 +21,7 @@ from wampha.routing.router import Router
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.stages import Event, Stage, after
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
+from wampha.state.commands import Owner
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.listeners import Listeners
 
@@ -50,6 +51,8 @@ class Lifecycle(LedgerListener):
     _warning_timer: Cancellable | None = attrs.field(default=None, init=False)
     _refusal_timer: StallTolerantTimer | None = attrs.field(default=None, init=False)
     _ports_closed: defer.Deferred[Any] | None = attrs.field(default=None, init=False)  # fires after a drain
+    _joined: Owner | None = attrs.field(default=None, init=False)  # the last incarnation that became a member
+    _saw_leader: bool = attrs.field(default=False, init=False)
     stage: Stage = attrs.field(default=Stage.JOINING, init=False)
     drained: bool = attrs.field(default=False, init=False)  # an operator keeps clients away; independent of the stage
 
@@ -159,6 +162,8 @@ class Lifecycle(LedgerListener):
         wait.
         """
         self._move(Event.LEASED if serving else Event.LAPSED)
+        if serving:  # a snapshot may have hidden the entry with which this node joined
+            self._joined = self._ledger.owner
         if self.stage is not Stage.LEAVING:
             self._log.info("{name} {verb}", name=self._name, verb="serves" if serving else "is suspended")
             self._recent_events.add("stage", stage=self.stage.value)
@@ -194,12 +199,32 @@ class Lifecycle(LedgerListener):
         self._components.on_fenced()
 
     def leader_changed(self, change: LeaderChanged) -> None:
+        """Log an election. While this node catches up, record it as an event only if this node has just won it."""
         self._log.info("{name} leads the cluster in term {term}", name=change.name, term=change.term)
-        self._recent_events.add("leader", name=change.name, term=change.term)
-        self._counters.add("raft_leader_changes")
+        is_news = self._is_caught_up() or self._leads_in(change.term)
+        if is_news:
+            self._recent_events.add("leader", name=change.name, term=change.term)
+        if is_news or not self._saw_leader:
+            self._counters.add("raft_leader_changes")
+        self._saw_leader = True
 
     def member_changed(self, change: NodeUp | NodeGone) -> None:
+        if isinstance(change, NodeUp) and change.owner == self._ledger.owner:
+            self._joined = change.owner
+        if not self._is_caught_up():
+            return
         if isinstance(change, NodeUp):
             self._recent_events.add("up", name=change.owner.name)
         else:
             self._recent_events.add("gone", name=change.owner.name, reason=change.reason)
+
+    def _is_caught_up(self) -> bool:
+        """Return True if the log entries that this node applies are news, so that they may get the current time.
+
+        Entries before its own `Up` are history. So are those that it finds after a pause in which it was declared dead.
+        """
+        return self._joined == self._ledger.owner and self._joined in self._ledger.tables.up
+
+    def _leads_in(self, term: int) -> bool:
+        status = self._ledger.status()
+        return bool(status.get("leading")) and status.get("term") == term

@@ -27,7 +27,9 @@ class FakeNode:
         self.clock = FakeClock()
         self.counters = Counters()
         self.recent_events = RecentEvents(FakeClock())
-        self.status = dict[str, str]
+        self.status: Any = dict[str, str]
+        self.owner = Owner("a", 2)
+        self.tables = SimpleNamespace(up={self.owner: 9})
         self.lifecycle = Lifecycle(
             name="a",
             voters=voters,
@@ -171,9 +173,37 @@ def test_the_warning_repeats_until_the_node_stops(node: FakeNode) -> None:
     assert node.clock.pending() == 0
 
 
+def test_a_restarted_node_records_nothing_from_before_it_joined(node: FakeNode) -> None:
+    node.status = lambda: {"leading": False, "term": 2}
+    for term, name in enumerate("ab", 1):
+        node.lifecycle.leader_changed(LeaderChanged(term, name))
+        node.lifecycle.member_changed(NodeUp(Owner(name, 1)))
+    node.lifecycle.member_changed(NodeGone(Owner("a", 1), "down"))
+    assert node.events() == [] and node.counters["raft_leader_changes"] == 1
+    node.lifecycle.member_changed(NodeUp(node.owner))
+    node.lifecycle.member_changed(NodeGone(Owner("b", 1), "down"))
+    assert node.events() == ["up", "gone"]
+
+
+def test_a_node_that_was_declared_dead_records_nothing_that_it_missed(node: FakeNode) -> None:
+    node.serve(True)
+    node.tables.up.clear()
+    node.lifecycle.leader_changed(LeaderChanged(2, "b"))
+    node.lifecycle.member_changed(NodeGone(node.owner, "down"))
+    assert node.events() == ["stage"]
+
+
+def test_the_winner_records_the_first_election(node: FakeNode) -> None:
+    node.status = lambda: {"leading": True, "term": 2}
+    for term in (1, 2):
+        node.lifecycle.leader_changed(LeaderChanged(term, "a"))
+    assert [event["term"] for event in node.recent_events.events()] == [2]
+
+
 def test_leader_and_member_changes_are_recorded(node: FakeNode) -> None:
+    node.serve(True)
     node.lifecycle.leader_changed(LeaderChanged(3, "b"))
     node.lifecycle.member_changed(NodeUp(Owner("b", 1)))
     node.lifecycle.member_changed(NodeGone(Owner("b", 1), "down"))
-    assert node.events() == ["leader", "up", "gone"]
+    assert node.events() == ["stage", "leader", "up", "gone"]
     assert node.counters["raft_leader_changes"] == 1

@@ -1,0 +1,44 @@
+"""Run random WAMP programs on a standalone node and on a simulated cluster, and print what differs."""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import sys
+
+import txaio
+
+txaio.use_twisted()
+
+from tests.simulation.programs.run import runs, shrink  # noqa: E402 - txaio comes first
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.simulation.programs", description=__doc__)
+    parser.add_argument("--seed", type=int, required=True)
+    parser.add_argument("--count", type=int, default=1, help="run this many seeds, and print one line for each failure")
+    parser.add_argument("--shrink", action="store_true", help="print a failing program without its needless steps")
+    parser.add_argument("--trace", action="store_true", help="also print what the sessions sent and received")
+    given = parser.parse_args()
+    gc.freeze()  # each run ends with a full garbage collection
+    failed = sum(_fails(seed, given) for seed in range(given.seed, given.seed + given.count))
+    print(f"{failed} of {given.count} seeds failed")
+    return int(failed > 0)
+
+
+def _fails(seed: int, given: argparse.Namespace) -> bool:
+    """Run a seed, and print its first failing run. If it is the only seed, print a run in any case."""
+    for run in runs(seed):
+        if run.differences:
+            break
+    if run.differences and given.shrink:
+        run = shrink(run)
+    if given.count == 1 or (run.differences and given.shrink):
+        print(*[run.trace()] * given.trace, run.report(), sep="\n\n", end="\n\n", flush=True)
+    elif run.differences:
+        print(f"seed {seed}, {type(run.stage.router).__name__.lower()}: {run.differences[0]}", flush=True)
+    return bool(run.differences)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

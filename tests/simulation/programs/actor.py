@@ -161,8 +161,10 @@ class Actor(ClientFactory):
             self._meta_event(topic, args, via)
         elif args[0] == p.LAST_WORDS:
             self._observe(Kind.META, f"testament #{args[1]} {topic}{via}")
+        elif "retained" in details:
+            self._observe(Kind.ACKNOWLEDGEMENT, f"EVENT #{args[0]} {topic}{via} retained")
         else:
-            self._observe(Kind.TRAFFIC, f"EVENT #{args[0]} {topic}{via}" + " retained" * ("retained" in details))
+            self._observe(Kind.TRAFFIC, f"EVENT #{args[0]} {topic}{via}")
 
     def _meta_event(self, topic: str, args: list[Any], via: str) -> None:
         """Observe a meta event. Only `on_create` names the URI: the other events have an id that may be unknown."""

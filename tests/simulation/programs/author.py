@@ -263,7 +263,8 @@ class Author:
 
     def _kill(self, actor: Actor) -> Message:
         victim = self._chance.choice(self._present())
-        if self._chance.random() < 0.1:
+        # Several victims end in any order, which would decide the outcome of their open calls.
+        if self._chance.random() < 0.2 and not any(each.invocations for each in self._present()):
             return self._meta_call(*self._chance.choice(((p.KILLS[1], "anonymous"), (p.KILLS[2],))))
         return None if victim is actor else self._meta_call(p.KILLS[0], IdFrom(victim.welcome))
 

@@ -39,7 +39,7 @@ class Kind(enum.Enum):
 
     TRAFFIC = "traffic"  # from a session: an event, INVOCATION, INTERRUPT, or a callee's answer
     META = "meta"  # a meta event or a testament
-    ACKNOWLEDGEMENT = "acknowledgement"  # the router's answer to anything but a CALL
+    ACKNOWLEDGEMENT = "acknowledgement"  # the router's answer to anything but a CALL, including retained events
     RESULT = "result"  # the router's answer to a CALL
     NOTICE = "notice"  # the router ends a session, a subscription or a registration
 

@@ -22,7 +22,7 @@ _ANSWERS = (Kind.ACKNOWLEDGEMENT, Kind.RESULT)
 
 
 class Difference(NamedTuple):
-    rule: str  # unexpected, missing or order
+    rule: str  # unexpected, missing, order, or node for a failure inside a node
     text: str
 
     def __str__(self) -> str:

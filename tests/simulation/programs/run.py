@@ -58,6 +58,7 @@ def runs(seed: int, routers: Iterable[type[Router]] = ROUTERS) -> Iterator[Run]:
     with Standalone(seed) as router:
         router.open()
         rehearsal = Author(seed, router).write()
+    assert not router.violations, f"seed {seed}: the rehearsal failed: {router.violations[0]}"
     oracle = Oracle(rehearsal.program(), rehearsal.expected)
     return (_run(seed, oracle, kind) for kind in routers)
 
@@ -71,8 +72,8 @@ def _run(seed: int, oracle: Oracle, kind: type[Router]) -> Run:
         router.open()
         stage, finished = perform(router, oracle.program, oracle.awaited())
     sent = max(each.number for _, each in stage.log if isinstance(each, Step))
-    differences = oracle.differences(list(stage.seen), sent)
-    differences += [Difference("node", str(violation)) for violation in router.violations]
+    differences = [Difference("node", str(violation)) for violation in router.violations]
+    differences += oracle.differences(list(stage.seen), sent)
     assert finished or differences, f"seed {seed}: the run got stuck behind step {sent}, but no message is missing"
     return Run(seed, oracle, stage, differences)
 

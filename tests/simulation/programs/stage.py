@@ -64,7 +64,7 @@ class Stage:
 
     def _receives_within(self, seconds: float) -> bool:
         count = len(self.seen)
-        return self.router.run(seconds, lambda: len(self.seen) > count)
+        return self.router.timeline.run(seconds, lambda: len(self.seen) > count)
 
 
 class Rehearsal(Stage):
@@ -100,7 +100,7 @@ def perform(router: Router, program: Program, awaited: Mapping[int, Collection[O
         if step.pauses:
             stage.wait_until_idle()
         elif not step.starts_turn and chance.random() < gaps:
-            router.run(chance.uniform(*GAPS_S))
+            router.timeline.run(chance.uniform(*GAPS_S))
         stage.send(step)
     finished = stage.wait_for(awaited[0])
     stage.wait_until_idle()

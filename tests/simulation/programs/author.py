@@ -247,7 +247,7 @@ class Author:
     def _remove(self, _: Actor) -> Message:
         holder = self._chance.choice(self._present())
         procedure, held = self._chance.choice(
-            list(zip(p.REMOVALS, (holder.subscriptions, holder.registrations), strict=True))
+            ((p.REMOVE_SUBSCRIBER, holder.subscriptions), (p.REMOVE_CALLEE, holder.registrations))
         )
         return self._meta_call(procedure, self._id_of_any(held), IdFrom(holder.welcome)) if held else None
 

@@ -2,9 +2,9 @@
 
 Each session must receive the same messages in the same order. A permitted difference is handled in one of three ways:
 
-* `awaited` delays a step whose outcome would otherwise be open.
+* `Oracle.waits` delays a step whose outcome would otherwise be open.
 * `_may_be_lost` excuses a missing message.
-* `_may_overtake` excuses two messages that changed places.
+* `_may_overtake` excuses two messages that have changed places.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from itertools import combinations
 from typing import NamedTuple
 
 from tests.simulation.programs import program as p
-from tests.simulation.programs.program import Expected, Kind, Observation, Program, Step
+from tests.simulation.programs.program import Expected, Kind, Observation, Program, Step, Wait
 
-_ADDITIONS = (p.SUBSCRIBE, p.REGISTER)
-_REMOVALS = (p.UNSUBSCRIBE, p.UNREGISTER)
-_ANSWERS = (Kind.ACKNOWLEDGEMENT, Kind.RESULT)
+_ADDITIONS = {p.SUBSCRIBE, p.REGISTER}
+_REMOVALS = {p.UNSUBSCRIBE, p.UNREGISTER}
+_CALLEE_LEFT = ("wamp.registration.on_unregister", "wamp.registration.on_delete")
 
 
 class Difference(NamedTuple):
@@ -34,55 +34,84 @@ class Oracle:
 
     def __init__(self, program: Program, expected: Expected) -> None:
         self._turns: dict[int, int] = {}  # step number -> number of the first step of its turn
-        self._endings = {step.session: step for step in program.steps if step.code in p.ENDINGS}
+        self._since_pause: dict[int, tuple[Step, ...]] = {}  # step number -> the steps from the last pause up to it
+        self._endings = {step.session: step for step in program.steps if step.code in p.ENDINGS}  # by session
         self.program, self.expected = program, expected
-        turn = 0
+        turn, steps = 0, ()
         for step in program.steps:
             turn = self._turns[step.number] = step.number if step.starts_turn else turn
-        self._required = [each for each in expected if not self._may_be_lost(each)]
+            steps = self._since_pause[step.number] = (step,) if step.pauses else (*steps, step)
+        self.required = [each for each in expected if not self._may_be_lost(each)]
 
     # ---- waiting
 
-    def awaited(self) -> dict[int, list[Observation]]:
-        """Return the messages that must arrive before each step is sent, and under 0 those that end the run."""
+    def waits(self) -> Iterator[Wait]:
+        """Yield the conditions for sending each step."""
         steps = self.program.steps
-        awaited = {
-            step.number: list(self._awaited(step, last)) for last, step in zip((steps[0], *steps), steps, strict=False)
-        }
-        return {0: self._required, **awaited}
+        for previous, step in zip((steps[0], *steps), steps, strict=False):
+            pauses = step.pauses or self._may_meet_a_leaving_subscriber(step) or self._may_meet_no_callee(step)
+            earlier = [each for each in self.required if self.expected[each].number < step.number]
+            awaited = [each for each in earlier if pauses or self._must_precede(each, step, previous)]
+            yield Wait(step, [*awaited, *step.sources(), *filter(None, [step.cue])], pauses)
 
-    def _awaited(self, step: Step, previous: Step) -> Iterator[Observation]:
-        yield from step.sources()
-        if step.cue:
-            yield step.cue
-        for each in self._required:
-            cause = self.expected[each]
-            if cause.number < step.number and self._must_precede(each, cause, step, previous):
-                yield each
-
-    def _must_precede(self, message: Observation, cause: Step, step: Step, previous: Step) -> bool:
-        """Return True if `step` must wait for a message that the earlier step `cause` brings about."""
-        if step.pauses or (message.text == "WELCOME" and message.receiver == step.session):
+    def _must_precede(self, message: Observation, step: Step, previous: Step) -> bool:
+        """Return True if `step` must wait for a message that an earlier step causes."""
+        cause, places = self.expected[message], self.program.places
+        if message.text == "WELCOME" and (message.receiver == step.session or step.code == p.HELLO):
+            return True  # only one session joins at a time, so that `Stage.name_of` can name it
+        if cause.code == p.CALL and not cause.meta_procedure and self._may_meet_a_leaving_callee(cause):
             return True
         if self._turns[cause.number] == self._turns[step.number]:
-            return False
-        if cause.is_query:  # another session's request may overtake a query
-            return True
-        places = self.program.places
+            # A second kill or removal may take effect before the meta events of the first.
+            is_second = bool(step.meta_procedure) and self._are_consecutive(cause, step)
+            return is_second and message.kind is Kind.META and message.receiver in self._losers(step)
         nodes = {places[previous.session], places[step.session]}
-        if len(nodes) == 2 and places[message.receiver] not in nodes:  # cause and effect across three nodes
-            return True
-        if message.receiver == step.session and step.code in (p.CLOSE, p.DROP):  # the client stops reading
-            return True
-        # The order between two senders is open, so a session might stop listening before such a message arrives.
-        return message.kind is not Kind.TRAFFIC and message.receiver in self._losers(step)
+        return (
+            cause.is_query  # another session's request may overtake a query
+            or (len(nodes) == 2 and places[message.receiver] not in nodes)  # cause and effect across three nodes
+            or (message.receiver == step.session and step.code in (p.CLOSE, p.DROP))  # the client stops reading
+            or (step.cue is not None and self._is_early_revocation(step.cue, message))
+            # The order between two senders is open, so a session might stop listening before the message arrives.
+            or (message.kind is not Kind.TRAFFIC and message.receiver in self._losers(step))
+        )
+
+    def _cues(self, step: Step) -> list[Observation]:
+        """Return the cues since the last pause before the step."""
+        return [each.cue for each in self._since_pause[step.number] if each.cue]
 
     def _losers(self, step: Step) -> set[str]:
         """Return the sessions that the step ends, or deprives of a subscription or registration."""
-        notified = {
-            each.receiver for each, cause in self.expected.items() if cause is step and each.kind is Kind.NOTICE
-        }
-        return notified | {step.session} if step.code in (p.UNSUBSCRIBE, *p.ENDINGS) else notified
+        notices = [each for each, cause in self.expected.items() if cause is step and each.kind is Kind.NOTICE]
+        losers = {each.receiver for each in notices}
+        return losers | {step.session} if step.code in (p.UNSUBSCRIBE, *p.ENDINGS) else losers
+
+    def _may_meet_a_leaving_subscriber(self, step: Step) -> bool:
+        """Return True if this is a SUBSCRIBE that reacts to a subscriber's removal that may be incomplete.
+
+        The topic may then keep its id, without `on_delete` and `on_create`. A testament may still come.
+        """
+        return step.code == p.SUBSCRIBE and any(
+            self.expected[cue].removes_subscriber and not cue.text.startswith("wamp.session.on_leave")
+            for cue in self._cues(step)
+        )
+
+    def _may_meet_no_callee(self, step: Step) -> bool:
+        """Return True if the step reacts to the first half of a session replacing its own registration."""
+        if step.cue is None or not step.cue.text.startswith(_CALLEE_LEFT):
+            return False
+        cause = self.expected[step.cue]
+        return cause.is_forced and cause.session in self._losers(cause)
+
+    def _may_meet_a_leaving_callee(self, call: Step) -> bool:
+        """Return True if the call follows a forced REGISTER, or reacts to a callee's removal that may be incomplete.
+
+        The call may then be routed again or wait for the new callee's REGISTERED, and later messages may overtake it.
+        """
+        cues = self._cues(call)
+        return any(self.expected[cue].removes_callee and not cue.text.startswith(_CALLEE_LEFT) for cue in cues) or any(
+            step.is_forced and self._losers(step) and call.message[3].startswith(step.message[3])
+            for step in self._since_pause[call.number]
+        )
 
     # ---- comparing
 
@@ -91,7 +120,7 @@ class Oracle:
         found = [Difference("unexpected", f"{each.receiver} got {each}") for each in seen if each not in self.expected]
         found += [
             Difference("missing", f"{each.receiver} did not get {self._with_cause(each)}")
-            for each in self._required
+            for each in self.required
             if each not in seen and self.expected[each].number <= sent
         ]
         for session in self.program.places:
@@ -110,13 +139,11 @@ class Oracle:
     def _may_be_lost(self, message: Observation) -> bool:
         """Return True if the receiver leaves right behind the step that causes the message."""
         ending = self._endings.get(message.receiver)
-        if ending is None or message.text == "WELCOME":
+        if ending is None or self._turns[self.expected[message].number] != self._turns[ending.number]:
             return False
-        if self._turns[self.expected[message].number] != self._turns[ending.number]:
+        if message.text == "WELCOME" or any(message in step.sources() for step in self.program.steps):
             return False
-        if any(message in step.sources() for step in self.program.steps):
-            return False
-        return ending.code != p.GOODBYE or message.kind in (*_ANSWERS, Kind.META)
+        return ending.code != p.GOODBYE or message.kind not in (Kind.TRAFFIC, Kind.NOTICE)
 
     def _may_overtake(self, later: Observation, earlier: Observation) -> bool:
         """Return True if `later` may arrive before `earlier`, although a later step causes it."""
@@ -126,11 +153,20 @@ class Oracle:
             return kinds != {Kind.TRAFFIC}
         if Kind.RESULT in kinds:  # libraries match results by their request id
             return True
-        if kinds <= {Kind.META, Kind.ACKNOWLEDGEMENT, Kind.NOTICE}:
-            return self._are_consecutive(first, second)
-        return False
+        if Kind.TRAFFIC in kinds:
+            return self._is_early_revocation(later, earlier)
+        return self._are_consecutive(first, second)
+
+    def _is_early_revocation(self, notice: Observation, traffic: Observation) -> bool:
+        """Return True if a forced REGISTER causes `notice`. Its log entry may overtake traffic to another node."""
+        register, places = self.expected[notice], self.program.places
+        is_revocation = notice.kind is Kind.NOTICE and register.is_forced
+        return is_revocation and traffic.kind is Kind.TRAFFIC and places[traffic.receiver] != places[register.session]
 
     def _are_consecutive(self, first: Step, last: Step) -> bool:
-        """Return True if these steps and all between them add subscriptions and registrations, or all remove them."""
-        codes = {step.code for step in self.program.steps if first.number <= step.number <= last.number}
-        return codes <= set(_ADDITIONS) or codes <= set(_REMOVALS)
+        """Return True if the steps from `first` to `last` all add, all remove, or all call the same meta procedure."""
+        steps = [step for step in self.program.steps if first.number <= step.number <= last.number]
+        if first.meta_procedure:
+            return all(step.meta_procedure == first.meta_procedure for step in steps)
+        codes = {step.code for step in steps}
+        return codes <= _ADDITIONS or codes <= _REMOVALS

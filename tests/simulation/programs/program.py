@@ -23,10 +23,11 @@ ENDINGS = (GOODBYE, ABORT, CLOSE, DROP)
 HISTORY_TOPIC = "h.a"
 LAST_WORDS = "last words"  # the first argument of every testament
 KILLS = ("wamp.session.kill", "wamp.session.kill_by_authrole", "wamp.session.kill_all")
-REMOVALS = ("wamp.subscription.remove_subscriber", "wamp.registration.remove_callee")
+REMOVE_SUBSCRIBER, REMOVE_CALLEE = "wamp.subscription.remove_subscriber", "wamp.registration.remove_callee"
 CHANGES = (
     *KILLS,
-    *REMOVALS,
+    REMOVE_SUBSCRIBER,
+    REMOVE_CALLEE,
     "wamp.session.add_testament",
     "wamp.session.flush_testaments",
     "wamp.session.modify_details",
@@ -94,6 +95,18 @@ class Step:
     def is_query(self) -> bool:
         return self.meta_procedure not in ("", *CHANGES)
 
+    @property
+    def is_forced(self) -> bool:
+        return self.code == REGISTER and "force_reregister" in self.message[2]
+
+    @property
+    def removes_subscriber(self) -> bool:
+        return self.code in (UNSUBSCRIBE, *ENDINGS) or self.meta_procedure in (REMOVE_SUBSCRIBER, *KILLS)
+
+    @property
+    def removes_callee(self) -> bool:
+        return self.is_forced or self.code in (UNREGISTER, *ENDINGS) or self.meta_procedure in (REMOVE_CALLEE, *KILLS)
+
     def sources(self) -> list[Observation]:
         """Return the received messages whose ids the step needs."""
         parts = [each for part in self.message for each in (part if isinstance(part, list) else [part])]
@@ -111,6 +124,14 @@ class Program:
 
     steps: tuple[Step, ...]
     places: dict[str, int]  # session -> number of its node
+
+
+class Wait(NamedTuple):
+    """A step, and the conditions for sending it."""
+
+    step: Step
+    messages: list[Observation]  # these must have arrived
+    pauses: bool  # the router must be idle
 
 
 Expected = dict[Observation, Step]  # every message that the router must send -> its cause; in the order of the steps

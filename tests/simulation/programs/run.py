@@ -70,11 +70,11 @@ def first_failure(seeds: Iterable[int], routers: Iterable[type[Router]] = ROUTER
 def _run(seed: int, oracle: Oracle, kind: type[Router]) -> Run:
     with kind(seed) as router:
         router.open()
-        stage, finished = perform(router, oracle.program, oracle.awaited())
+        stage = perform(router, oracle)
     sent = max(each.number for _, each in stage.log if isinstance(each, Step))
     differences = [Difference("node", str(violation)) for violation in router.violations]
     differences += oracle.differences(list(stage.seen), sent)
-    assert finished or differences, f"seed {seed}: the run got stuck behind step {sent}, but no message is missing"
+    assert differences or sent == oracle.program.steps[-1].number, f"seed {seed} got stuck behind step {sent}"
     return Run(seed, oracle, stage, differences)
 
 

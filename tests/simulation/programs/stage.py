@@ -7,6 +7,7 @@ from typing import Any
 
 from tests.simulation.programs import program as p
 from tests.simulation.programs.actor import Actor
+from tests.simulation.programs.oracle import Oracle
 from tests.simulation.programs.program import Expected, IdFrom, Observation, Program, Step
 from tests.simulation.programs.routers import Router
 
@@ -87,21 +88,18 @@ class Rehearsal(Stage):
         return Program(tuple(self.steps), {name: self._places[name] for name in self.actors})
 
 
-def perform(router: Router, program: Program, awaited: Mapping[int, Collection[Observation]]) -> tuple[Stage, bool]:
-    """Send each step as soon as the messages in `awaited[step.number]` have arrived.
-
-    Return the stage, and False if the run got stuck. `awaited[0]` has the messages that end the run.
-    """
-    stage, chance = Stage(router, program.places), router.chance
+def perform(router: Router, oracle: Oracle) -> Stage:
+    """Send each step as early as its outcome is determined. Stop at the first message that fails to arrive."""
+    stage, chance = Stage(router, oracle.program.places), router.chance
     gaps = chance.choice((0.0, 0.0, 0.3))  # probability of a gap
-    for step in program.steps:
-        if not stage.wait_for(awaited[step.number]):
-            return stage, False
-        if step.pauses:
+    for step, messages, pauses in oracle.waits():
+        if not stage.wait_for(messages):
+            return stage
+        if pauses:
             stage.wait_until_idle()
         elif not step.starts_turn and chance.random() < gaps:
             router.timeline.run(chance.uniform(*GAPS_S))
         stage.send(step)
-    finished = stage.wait_for(awaited[0])
-    stage.wait_until_idle()
-    return stage, finished
+    if stage.wait_for(oracle.required):
+        stage.wait_until_idle()
+    return stage

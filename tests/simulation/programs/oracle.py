@@ -62,9 +62,9 @@ class Oracle:
         if cause.code == p.CALL and not cause.meta_procedure and self._may_meet_a_leaving_callee(cause):
             return True
         if self._turns[cause.number] == self._turns[step.number]:
-            # A second kill or removal may take effect before the meta events of the first.
+            # A second kill or removal may take effect before the effects of the first arrive.
             is_second = bool(step.meta_procedure) and self._are_consecutive(cause, step)
-            return is_second and message.kind is Kind.META and message.receiver in self._losers(step)
+            return is_second and message.kind is not Kind.RESULT and message.receiver in self._losers(step)
         nodes = {places[previous.session], places[step.session]}
         return (
             cause.is_query  # another session's request may overtake a query

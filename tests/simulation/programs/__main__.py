@@ -6,6 +6,7 @@ import argparse
 import gc
 import sys
 
+import pytest
 import txaio
 
 txaio.use_twisted()
@@ -19,7 +20,12 @@ def main() -> int:
     parser.add_argument("--count", type=int, default=1, help="run this many seeds, and print one line for each failure")
     parser.add_argument("--shrink", action="store_true", help="print a failing program without its needless steps")
     parser.add_argument("--trace", action="store_true", help="also print what the sessions sent and received")
+    parser.add_argument("--mutant", help="first remove the wait that has this name in `mutants.py`")
     given = parser.parse_args()
+    if given.mutant:
+        from tests.simulation.programs.mutants import MUTANTS  # only these depend on the router's internals
+
+        MUTANTS[given.mutant](pytest.MonkeyPatch())
     gc.freeze()  # each run ends with a full garbage collection
     failed = sum(_fails(seed, given) for seed in range(given.seed, given.seed + given.count))
     print(f"{failed} of {given.count} seeds failed")

@@ -1,0 +1,84 @@
+"""Remove one kind of wait from the router, and check that a random program notices it."""
+
+from __future__ import annotations
+
+from functools import cache
+
+import pytest
+
+from tests.simulation.programs.mutants import MUTANTS
+from tests.simulation.programs.routers import Cluster
+from tests.simulation.programs.run import first_failure
+
+SEEDS = range(1000)  # searched if a change to the router's timing makes the named seed miss its mutant
+
+# Mutant -> the first seed that notices it. `python -m tests.simulation.programs --mutant NAME` finds one.
+FIRST_SEEDS = {
+    "store-holds-nothing": 0,
+    "add-holds-nothing": 0,
+    "force-holds-nothing": 11,
+    "watch-holds-nothing": 7,
+    "presence-holds-nothing": 2,
+    "removal-holds-nothing": 0,
+    "query-holds-nothing": 6,
+    "joined-holds-nothing": 72,
+    "added-holds-nothing": 16,
+    "change-holds-nothing": 0,
+    "traffic-waits-for-nothing": 1,
+    "event-waits-for-nothing": 0,
+    "answer-waits-for-nothing": 0,
+    "store-waits-for-nothing": 10,
+    "add-waits-for-nothing": 6,
+    "force-waits-for-nothing": 19,
+    "watch-waits-for-nothing": 0,
+    "presence-waits-for-nothing": 95,
+    "removal-waits-for-nothing": 0,
+    "unwatch-waits-for-nothing": 1,
+    "query-waits-for-nothing": 4,
+    "store_query-waits-for-nothing": 50,
+    "end-waits-for-nothing": 49,
+    "change-waits-for-nothing": 21,
+    "store-always-starts-early": 20,
+    "add-always-starts-early": 6,
+    "force-always-starts-early": 15,
+    "watch-always-starts-early": 431,
+    "presence-always-starts-early": 95,
+    "early-start-takes-effect-at-once": 10,
+    "early-start-ignores-waiting-calls": 236,
+    "early-start-ignores-meta-subscribers": 16,
+    "goodbye-is-answered-at-once": 11,
+    "lost-connection-ends-at-once": 49,
+    "unregister-ignores-other-nodes": 92,
+    "meta-call-ignores-other-nodes": 9,
+    "forced-register-ignores-calls": 225,
+    "kill-has-no-fence": 288,
+    "meta-events-are-not-confirmed": 16,
+    "meta-events-have-no-fence": 15,
+}
+# Mutant -> why the programs don't notice it.
+UNNOTICED = {
+    "unwatch-holds-nothing": "this UNSUBSCRIBE is in effect as soon as it has had its turn",
+    "store_query-holds-nothing": "without an authorizer, the call is answered in its turn",
+    "testament-holds-nothing": "the session's end follows its testaments in the log anyway",
+    "testament-waits-for-nothing": "a testament has no effect before the session's end",
+    "fence-ignores-postponed-answers": "no seed has produced this race yet",
+}
+
+
+@cache
+def passes(seed: int) -> bool:
+    return first_failure([seed], [Cluster]) is None
+
+
+@pytest.mark.parametrize("name", FIRST_SEEDS)
+def test_a_missing_wait_is_noticed(name: str) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        MUTANTS[name](patch)
+        failed = first_failure(dict.fromkeys((FIRST_SEEDS[name], *SEEDS)), [Cluster])
+    assert failed is not None, f"no seed of {SEEDS} noticed"
+    assert failed.differences[0].rule != "node", f"the mutant only crashes the node:\n{failed.report()}"
+    assert passes(failed.seed), f"seed {failed.seed} also fails without the mutant"
+
+
+def test_every_mutant_has_a_seed_or_a_reason() -> None:
+    assert sorted(MUTANTS) == sorted([*FIRST_SEEDS, *UNNOTICED])

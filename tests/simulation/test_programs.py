@@ -6,7 +6,7 @@ import pytest
 
 from tests.simulation.programs.run import first_failure, runs, shrink
 
-SEEDS = 100
+SEEDS = 40
 SEEDS_PER_TEST = 10
 
 

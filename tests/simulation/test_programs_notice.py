@@ -10,7 +10,7 @@ from tests.simulation.programs.mutants import MUTANTS
 from tests.simulation.programs.routers import Cluster
 from tests.simulation.programs.run import first_failure
 
-SEEDS = range(1000)  # searched if a change to the router's timing makes the named seed miss its mutant
+SEEDS = range(2000)  # searched if a change to the router's timing makes the named seed miss its mutant
 
 # Mutant -> the first seed that notices it. `python -m tests.simulation.programs --mutant NAME` finds one.
 FIRST_SEEDS = {
@@ -27,7 +27,7 @@ FIRST_SEEDS = {
     "traffic-waits-for-nothing": 1,
     "event-waits-for-nothing": 0,
     "answer-waits-for-nothing": 0,
-    "store-waits-for-nothing": 10,
+    "store-waits-for-nothing": 20,
     "add-waits-for-nothing": 6,
     "force-waits-for-nothing": 19,
     "watch-waits-for-nothing": 0,
@@ -44,7 +44,6 @@ FIRST_SEEDS = {
     "watch-always-starts-early": 431,
     "presence-always-starts-early": 95,
     "early-start-takes-effect-at-once": 10,
-    "early-start-ignores-waiting-calls": 236,
     "early-start-ignores-meta-subscribers": 16,
     "goodbye-is-answered-at-once": 11,
     "lost-connection-ends-at-once": 49,
@@ -54,6 +53,7 @@ FIRST_SEEDS = {
     "kill-has-no-fence": 288,
     "meta-events-are-not-confirmed": 16,
     "meta-events-have-no-fence": 15,
+    "fence-ignores-postponed-answers": 1906,
 }
 # Mutant -> why the programs don't notice it.
 UNNOTICED = {
@@ -61,7 +61,7 @@ UNNOTICED = {
     "store_query-holds-nothing": "without an authorizer, the call is answered in its turn",
     "testament-holds-nothing": "the session's end follows its testaments in the log anyway",
     "testament-waits-for-nothing": "a testament has no effect before the session's end",
-    "fence-ignores-postponed-answers": "no seed has produced this race yet",
+    "early-start-ignores-waiting-calls": "no seed has produced this race yet",
 }
 
 

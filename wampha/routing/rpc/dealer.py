@@ -282,11 +282,10 @@ class Dealer:
             return False
         if returned and registration.callees != (pending.target,) and self._ledger.serving():
             return False
-        has_pattern = len(self._ledger.tables.registrations[self._realm].match(pending.call.procedure)) > 1
         listed = [
             callee
             for callee in registration.callees
-            if returned or callee.owner != self._ledger.owner or (has_pattern and callee.session != pending.caller.id)
+            if returned or callee.owner != self._ledger.owner or self._hides_pattern(registration, callee, pending.call)
         ]
         absent = pending.failed_attempts().forget_absent(listed)
         if not absent:
@@ -295,6 +294,13 @@ class Dealer:
             pending.target = None
         self._holds.add_until_tick(pending, registration, self)
         return True
+
+    def _hides_pattern(self, registration: Registration, callee: Callee, call: Call) -> bool:
+        """Return True if this local callee has left, and a pattern will take the call once the table shows that."""
+        procedure, session = call.procedure, callee.session
+        if (registration.id, session) in self._active or self.callees.unacknowledged(procedure, session):
+            return False
+        return len(self._ledger.tables.registrations[self._realm].match(procedure)) > 1
 
     def _choose(self, registration: Registration, free: list[Callee]) -> Callee:
         rows = self._ledger.tables.registrations[self._realm]

@@ -156,6 +156,14 @@ def test_a_call_falls_back_to_a_pattern_when_its_local_callee_has_just_left(clus
     assert kinds(pattern) == [Invocation]
 
 
+def test_a_revoked_callee_reaches_the_pattern_behind_its_own_procedure(cluster: Cluster) -> None:
+    exact, pattern = callee_of(cluster, "a", "p.x"), callee_of(cluster, "b", "p.", match="prefix")
+    cluster["a"].router._realms["realm1"].offers.remove(exact.registration, exact.session, "")
+    exact.call("p.x")
+    cluster.report_sessions()
+    assert kinds(pattern) == [Invocation]
+
+
 def test_a_removal_makes_room_for_the_next_request() -> None:
     cluster = Cluster("a", limits=Limits(session_subscriptions_max=2))
     peer = cluster["a"].join()

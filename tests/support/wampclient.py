@@ -55,6 +55,7 @@ FEATURES: Final = dict.fromkeys(
     True,
 )
 ROLES: Final = {role: {"features": FEATURES} for role in ("publisher", "subscriber", "caller", "callee")}
+REQUESTS: Final = frozenset((PUBLISH, SUBSCRIBE, UNSUBSCRIBE, CALL, REGISTER, UNREGISTER))
 REPLIES: Final = frozenset(
     (PUBLISHED, SUBSCRIBED, UNSUBSCRIBED, RESULT, REGISTERED, UNREGISTERED)
 )  # codes whose second element is the request id
@@ -432,6 +433,20 @@ class Session:
         self.requests += 1
         self.connection.send([code, self.requests, *rest])
         return self.requests
+
+    def pipeline(self, *messages: list[Any]) -> list[int]:
+        """Send messages in one write, as a client that doesn't wait. Return the ids of the requests among them.
+
+        Give each request without its id. Other messages, such as YIELD and GOODBYE, are sent as they are.
+        """
+        first, whole = self.requests + 1, []
+        for code, *rest in messages:
+            if code in REQUESTS:
+                self.requests += 1
+                rest.insert(0, self.requests)
+            whole.append([code, *rest])
+        self.connection.send_many(whole)
+        return list(range(first, self.requests + 1))
 
     def answer(self, request: int, timeout_s: float = WAIT_S) -> list[Any]:
         """Wait for the answer to a request; raises AnsweredError if that is an ERROR."""

@@ -1,6 +1,7 @@
 """Clients that perform random operations, answer calls, and record their requests and observations.
 
 Each client is a thread with one session at a time, on its node's host. When the session ends, it joins its next node.
+A client waits for each answer, except within a *pipeline*: changes and the traffic that depends on them, in one write.
 """
 
 from __future__ import annotations
@@ -62,6 +63,7 @@ class Load:
     unregister: float = 1
     publish: float = 6
     call: float = 4
+    pipeline: float = 4
 
 
 class RandomClient(threading.Thread):
@@ -79,7 +81,8 @@ class RandomClient(threading.Thread):
         self._ending: Final = threading.Event()
         self._session: Session
         self._node: HostNode
-        self._pending: tuple[int, h.Operation] | None = None  # (request, operation) that waits for its answer
+        self._pending: dict[int, h.Operation] = {}  # request id -> operation that waits for its answer
+        self._unsent: list[tuple[h.Operation, list[Any]]] = []  # operations of the next write, with their requests
         self._held: dict[str, dict[str, int]] = {}  # "subscribe" and "register" -> uri -> id
         self._numbers: dict[str, int] = {}  # of publish and call, per session
         self._due = 0.0
@@ -89,14 +92,14 @@ class RandomClient(threading.Thread):
         self._quiet.set()
 
     def end(self) -> None:
-        """Ask the thread to stop. A pending operation gets an unknown outcome."""
+        """Ask the thread to stop. Pending operations get an unknown outcome."""
         self._quiet.set()
         self._ending.set()
 
     @property
     def idle(self) -> bool:
         """Return True if no request is pending."""
-        return self._pending is None
+        return not self._pending
 
     def run(self) -> None:
         """Join, work, and rejoin whenever the session ends."""
@@ -123,15 +126,16 @@ class RandomClient(threading.Thread):
         self.history.add(join)
         self._held = {"subscribe": {}, "register": {}}
         self._numbers = {"publish": 0, "call": 0}
-        self._pending = None
+        self._pending, self._unsent = {}, []
         return True
 
     def _live(self) -> None:
         try:
             while not self._ending.is_set():
-                if self._pending is None and not self._quiet.is_set() and time.monotonic() >= self._due:
+                if not self._pending and not self._quiet.is_set() and time.monotonic() >= self._due:
                     self._due = time.monotonic() + self._chance.expovariate(self._load.per_second)
                     self._begin()
+                    self._send()
                 if self._receive() is GOODBYE:
                     return
         except ConnectionEndedError as ended:
@@ -145,11 +149,11 @@ class RandomClient(threading.Thread):
         self.history.add(
             h.Ending(self.name, self._session.id, self._node.name, time.monotonic(), cause, reason),
         )
-        self._pending = None
+        self._pending = {}
 
     def _wait_s(self) -> float:
         """Return the time to wait for a message, which ends when the next operation is due."""
-        if self._pending is not None or self._quiet.is_set():
+        if self._pending or self._quiet.is_set():
             return IDLE_S
         return min(IDLE_S, max(TICK_S, self._due - time.monotonic()))
 
@@ -175,67 +179,79 @@ class RandomClient(threading.Thread):
     def _begin(self) -> None:
         load, subscribed, registered = self._load, self._held["subscribe"], self._held["register"]
         code = self._chance.choices(
-            (SUBSCRIBE, UNSUBSCRIBE, REGISTER, UNREGISTER, PUBLISH, CALL),
-            (load.subscribe, load.unsubscribe, load.register, load.unregister, load.publish, load.call),
+            (SUBSCRIBE, UNSUBSCRIBE, REGISTER, UNREGISTER, PUBLISH, CALL, None),
+            (load.subscribe, load.unsubscribe, load.register, load.unregister, load.publish, load.call, load.pipeline),
         )[0]
-        if code == SUBSCRIBE:
-            free = [topic for topic in load.topics if topic not in subscribed]
-            self._ask(code, free, lambda topic: ({}, topic))
-        elif code == UNSUBSCRIBE:
-            self._ask(code, list(subscribed), lambda topic: (subscribed[topic],))
-        elif code == REGISTER:
-            free = [procedure for procedure in load.procedures if procedure not in registered]
-            self._ask(code, free, lambda procedure: ({}, procedure))
-        elif code == UNREGISTER:
-            self._ask(code, list(registered), lambda procedure: (registered[procedure],))
-        elif code == PUBLISH:
-            self._publish(self._chance.random() < 0.5)
-        else:
-            self._ask(code, load.procedures, lambda procedure: ({}, procedure, self._payload("call", procedure)))
-
-    def _payload(self, series: str, uri: str) -> list[Any]:
-        self._numbers[series] += 1
-        return [self._session.id, self._numbers[series], uri]
-
-    def _operation(self, code: int, uri: str) -> h.Operation:
-        operation = h.Operation(self.name, self._session.id, self._node.name, _NAMES[code], time.monotonic(), uri=uri)
-        self.history.add(operation)
-        return operation
-
-    def _ask(self, code: int, uris: Sequence[str], rest: Any) -> None:
-        if not uris:
+        if code is None:
+            self._pipeline()
             return
-        uri = self._chance.choice(uris)
-        arguments = rest(uri)
-        operation = self._operation(code, uri)
-        if code == CALL:
-            operation.number = self._numbers["call"]
-        if code in (UNSUBSCRIBE, UNREGISTER):
-            operation.id = arguments[0]
-            del self._held["subscribe" if code == UNSUBSCRIBE else "register"][uri]
-        self._pending = (self._session.start(code, *arguments), operation)
+        uris = {
+            SUBSCRIBE: [topic for topic in load.topics if topic not in subscribed],
+            UNSUBSCRIBE: list(subscribed),
+            REGISTER: [procedure for procedure in load.procedures if procedure not in registered],
+            UNREGISTER: list(registered),
+            PUBLISH: load.topics,
+            CALL: load.procedures,
+        }[code]
+        if uris:
+            self._add(code, self._chance.choice(uris), acknowledge=self._chance.random() < 0.5)
 
-    def _publish(self, acknowledge: bool) -> None:
-        topic = self._chance.choice(self._load.topics)
-        payload = self._payload("publish", topic)
-        operation = self._operation(PUBLISH, topic)
-        operation.number, operation.acknowledge, operation.excludes_me = payload[1], acknowledge, False
-        options = {"acknowledge": acknowledge, "exclude_me": False}
-        request = self._session.start(PUBLISH, options, topic, payload)
-        if acknowledge:
-            self._pending = (request, operation)
-        else:
-            operation.returned, operation.outcome = time.monotonic(), h.OK
+    def _pipeline(self) -> None:
+        """Change a subscription, a registration or both, and use their URIs at once. `pipelines.py` checks the order.
+
+        Half of the URIs are the session's own, because a topic with another subscriber on this node needs no log entry.
+        The changes come first, so that the answer to a later request still proves that a PUBLISH was handled.
+        """
+        own, load = f"test.own{self._session.id}", self._load
+        kinds = self._chance.choice(((SUBSCRIBE,), (REGISTER,), (SUBSCRIBE, REGISTER)))
+        uses = []
+        for kind in kinds:
+            shared, removal, use = (
+                (load.topics, UNSUBSCRIBE, PUBLISH) if kind == SUBSCRIBE else (load.procedures, UNREGISTER, CALL)
+            )
+            uri = self._chance.choice((own, self._chance.choice(shared)))
+            self._add(removal if uri in self._held[_NAMES[kind]] else kind, uri)
+            uses.append((use, uri))
+        for use, uri in uses:
+            self._add(use, uri)
+
+    def _add(self, code: int, uri: str, *, acknowledge: bool = True) -> None:
+        """Add a request to the next write."""
+        operation = h.Operation(self.name, self._session.id, self._node.name, _NAMES[code], 0.0, uri=uri)
+        options: dict[str, bool] = {}
+        request = [code, options, uri]
+        if code in (UNSUBSCRIBE, UNREGISTER):
+            operation.id = self._held[operation.op.removeprefix("un")].pop(uri)
+            request = [code, operation.id]
+        if code in (PUBLISH, CALL):
+            operation.number = self._numbers[operation.op] = self._numbers[operation.op] + 1
+            request.append([self._session.id, operation.number, uri])
+        if code == PUBLISH:
+            operation.acknowledge, operation.excludes_me = acknowledge, False
+            options.update(acknowledge=acknowledge, exclude_me=False)
+        self._unsent.append((operation, request))
+
+    def _send(self) -> None:
+        """Send the added requests in one write. Their operations get the same start time."""
+        unsent, self._unsent, now = self._unsent, [], time.monotonic()
+        for operation, _ in unsent:
+            operation.invoke = now
+            self.history.add(operation)
+        ids = self._session.pipeline(*(request for _, request in unsent))
+        for request, (operation, _) in zip(ids, unsent, strict=True):
+            if operation.op == "publish" and not operation.acknowledge:
+                operation.returned, operation.outcome = time.monotonic(), h.OK
+            else:
+                self._pending[request] = operation
 
     # ---- received messages
 
     def _answered(self, message: list[Any], now: float) -> None:
         is_error = message[0] == ERROR
         request = message[2] if is_error else message[1]
-        if self._pending is None or self._pending[0] != request:
+        if request not in self._pending:
             raise AssertionError(f"{self.name} did not wait for {message}")
-        operation = self._pending[1]
-        self._pending = None
+        operation = self._pending.pop(request)
         operation.returned, operation.outcome = now, h.ERROR if is_error else h.OK
         operation.answers += operation.op == "call"
         if is_error:

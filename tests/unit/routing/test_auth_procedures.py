@@ -70,20 +70,24 @@ def assert_refused(peer: Peer) -> None:
         assert peer.one().error == "wamp.error.not_authorized", options
 
 
-@pytest.mark.parametrize("role", [NAMED, PATTERN])
-def test_a_role_that_is_meant_for_the_procedure_reserves_it(config: Config, role: Any) -> None:
-    node = config.apply(Node(), role)
+def test_a_role_that_is_meant_for_the_procedure_reserves_it(config: Config) -> None:
+    node = config.apply(Node(), NAMED)
     user = node.join()
     assert_refused(user)
     node.join(role="provider").registered(URI, invoke="roundrobin")
     assert_refused(user)
     user.registered("com.auth.other")
     user.registered("org.", match="prefix")
-    assert config.load(role).warnings == ()
+    assert config.load(NAMED).warnings == ()
 
 
 def test_an_exact_permission_reserves_it_against_patterns(config: Config) -> None:
     assert_refused(config.apply(Node(), NAMED, {**PATTERN, "name": "other"}).join(role="other"))
+
+
+@pytest.mark.parametrize("role", ["user", "provider"])
+def test_a_pattern_does_not_decide_which_role_provides_it(config: Config, role: str) -> None:
+    config.apply(Node(), PATTERN).join(role=role).registered(URI)
 
 
 def test_a_function_reserves_it_against_clients_with_the_same_role(config: Config) -> None:
@@ -93,7 +97,7 @@ def test_a_function_reserves_it_against_clients_with_the_same_role(config: Confi
     assert config.load(components=[FUNCTION]).warnings == ()
 
 
-@pytest.mark.parametrize("roles", [(), (GENERAL,)])
+@pytest.mark.parametrize("roles", [(), (GENERAL,), (PATTERN,)])
 def test_general_access_is_enough_without_a_provider_and_check_warns(config: Config, roles: Any) -> None:
     config.apply(Node(), *roles, components=[PROGRAM]).join().registered(URI)
     (warning,) = config.load(*roles).warnings

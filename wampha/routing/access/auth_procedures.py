@@ -3,11 +3,10 @@
 Their callee decides who logs in and who may do what, so general permissions are not enough to register them:
 
 1. If a role's permission names the URI, or a `create` component provides it, only such roles may register it.
-2. Otherwise, if a role has a pattern for it that is not general access, roles need a pattern narrower than `*`.
-   A pattern is general access if it is `*`, or if it allows all four actions.
-3. Otherwise every role with the `register` permission for it may register it, as in Crossbar.io.
+2. Otherwise every role with the `register` permission for it may register it, as in Crossbar.io, and `wampha check`
+   warns. A pattern does not identify the provider: either the users or the backend may have the narrower one.
 
-In cases 2 and 3, only components may register it once a component has done so, and that component displaces
+In case 2, only components may register it once a component has done so, and that component displaces
 earlier clients. Components are the operator's own programs: they need only their role's permission.
 
 An authenticator without `authenticator-realm` can admit a client to any realm. It is therefore reserved in all realms.
@@ -22,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from wampha.errors import NotAuthorized
 from wampha.names.patterns import matcher
 from wampha.names.uri import EXACT
-from wampha.routing.access.permissions import ACTIONS, Authorizer, Permission, Permissions
+from wampha.routing.access.permissions import Authorizer, Permission, Permissions
 from wampha.routing.ports import Ports
 
 COMPONENT: Final = "component"  # the authmethod of a component's session
@@ -39,8 +38,12 @@ class AuthProcedure:
     key: tuple[str | int, ...]  # its path in the configuration
     permitted: frozenset[str]  # the roles whose permissions allow registering it
     providers: frozenset[str] | None  # the roles for which it is reserved; None: it is not reserved
-    is_named: bool  # case 1 above
     has_components: bool  # the realm has local components
+
+    @property
+    def is_named(self) -> bool:
+        """True if the configuration names the procedure's provider (case 1 above)."""
+        return self.providers is not None
 
     def refuses(self, role: str) -> bool:
         """Return True if the configuration reserves registering this procedure for other roles than `role`."""
@@ -76,17 +79,12 @@ def find(
             each.procedure == uri and realm in (None, each.realm) and section_of(each.realm) in sections
             for each in local
         )
-        is_reserved = is_named or any(_is_narrow(each) and len(each.allow) < len(ACTIONS) for each in permissions)
         for section, by_role in grants.items():
             providers = frozenset(
-                role
-                for role, deciding in by_role.items()
-                if any(each.uri == uri if is_named else _is_narrow(each) for each in deciding)
+                role for role, deciding in by_role.items() if any(each.uri == uri for each in deciding)
             )
             found[section].append(
-                AuthProcedure(
-                    uri, realm, key, frozenset(by_role), providers if is_reserved else None, is_named, section in hosts
-                )
+                AuthProcedure(uri, realm, key, frozenset(by_role), providers if is_named else None, section in hosts)
             )
     return found
 
@@ -119,10 +117,6 @@ def _grants(roles: Roles, uri: str) -> Iterator[tuple[str, Sequence[Permission]]
             allowed, deciding = role.judge("register", EXACT, uri)
             if allowed:
                 yield name, deciding
-
-
-def _is_narrow(permission: Permission) -> bool:
-    return bool(permission.uri.strip("."))
 
 
 class ReservedProcedures:

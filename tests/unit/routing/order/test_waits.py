@@ -288,7 +288,7 @@ def test_a_drain_ends_a_session_behind_the_messages_that_it_has_accepted() -> No
 
 def authorized_node() -> tuple[Node, Peer]:
     """Return a node whose role `asked` has an authorizer, and that authorizer's session."""
-    reserved = AuthProcedure(AUTHORIZE, None, (), frozenset(), None, is_named=False, has_components=False)
+    reserved = AuthProcedure(AUTHORIZE, None, (), frozenset(), None, has_components=False)
     roles = {"user": Permissions((ALL,)), "asked": Authorizer(AUTHORIZE)}
     node = Node(realms=[RealmRules("guarded", roles, auth_procedures=(reserved,))])
     authorizer = node.join(realm="guarded")

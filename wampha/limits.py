@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -282,8 +282,15 @@ class Limits(BaseModel):
         ge=1 * KIB,
         le=128 * KIB,
         description="maximum size of a retained or history event, in bytes; these events use the replicated log, "
-        "where a large one would delay lease renewal. A larger event is delivered, but not stored. A standalone node "
-        "stores up to 4 MiB, unless this limit is below its default",
+        "where a large one would delay lease renewal. A larger event is not stored. With `retain` and `acknowledge` "
+        "it is refused, and otherwise it is delivered",
+    )
+    standalone_event_bytes_max: int = Field(
+        4 * MIB,
+        ge=0,
+        le=4 * MIB,  # well within a journal frame
+        description="size up to which a standalone node with one worker also stores events above "
+        "`kept_event_bytes_max`, in bytes. The default is 0 if the file sets that limit",
     )
     retained_topics_max: int = Field(
         10_000,
@@ -364,6 +371,13 @@ class Limits(BaseModel):
     link_handshakes_max: int = Field(
         64, ge=8, description="maximum number of concurrent handshakes with peer nodes; a new one replaces the oldest"
     )
+
+    @model_validator(mode="before")
+    @classmethod
+    def _obey_stated_event_size(cls, given: Any) -> Any:
+        if isinstance(given, dict) and "kept_event_bytes_max" in given:
+            return {"standalone_event_bytes_max": 0, **given}
+        return given
 
 
 class RoleLimits(BaseModel):
@@ -480,6 +494,7 @@ LIVE: Final = frozenset(
         "realm_testaments_max",
         "realm_testaments_bytes_max",
         "kept_event_bytes_max",
+        "standalone_event_bytes_max",
         "retained_topics_max",
         "retained_bytes_max",
         "retained_events_sent_max",

@@ -181,6 +181,7 @@ _NODE_SPECIFIC_LIMITS: Final = frozenset(
         "link_queue_bytes_max",
         "link_ring_bytes_max",
         "link_handshakes_max",
+        "standalone_event_bytes_max",  # has no effect in a cluster
         "busy_timeout_s",  # depends on the proxies in front of a node
     )
 )

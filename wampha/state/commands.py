@@ -155,8 +155,15 @@ class Entrusted(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
     rings: tuple[Ring, ...]
 
 
+OLDEST_LARGE: Final = "oldest large "
+
+
 class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
-    """A request to delete the retained events of all topics that match a pattern."""
+    """A request to delete the retained events of all topics that match a pattern.
+
+    If `match` starts with `OLDEST_LARGE`, delete only the oldest large event of the history with that pattern instead.
+    Only a standalone node requests that. An earlier release that reads its journal ignores the request.
+    """
 
     realm: str
     match: str

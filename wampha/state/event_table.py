@@ -15,9 +15,10 @@ import msgspec
 from wampha.names.patterns import beginning, matcher
 from wampha.names.sorted_uris import SortedUris
 from wampha.names.uri import EXACT, MATCHES, PREFIX
-from wampha.state.commands import KeptEvent, Owner, Ring
+from wampha.state.commands import OLDEST_LARGE, KeptEvent, Owner, Ring
 
 RESTRICTED_MAX: Final = 10  # retained events with receiver lists per topic, besides the last unrestricted one
+LARGE_BYTES: Final = 64 * 1024  # larger events are also counted separately, so that they displace no small ones
 _OVERHEAD_BYTES: Final = 300  # the approximate size of an event without its strings and payload
 _DIRECT_SORT_TOPICS: Final = 5000  # a query sorts up to this many topics directly, in about 2 ms
 
@@ -46,28 +47,44 @@ NOTHING_HANDLED: Final = Handled(0, 0, ())
 class History:
     """The most recent events for one configured topic pattern."""
 
-    __slots__ = ("bytes", "events")
+    __slots__ = ("bytes", "events", "large", "large_bytes")
 
     def __init__(self) -> None:
         self.events: Final[deque[StoredEvent]] = deque()
         self.bytes = 0
+        self.large: Final[deque[StoredEvent]] = deque()  # those of `events` above `LARGE_BYTES`
+        self.large_bytes = 0
 
     def add(self, stored: StoredEvent, ring: Ring) -> None:
         """Append an event, then drop the oldest events until the history fits the limits in `ring`."""
         self.restore(stored)
         while len(self.events) > ring.events_max or self.bytes > ring.bytes_max:
-            self.bytes -= weight(self.events.popleft().event)
+            if self.large and self.large[0] is self.events[0]:
+                self.drop_oldest_large()
+            else:
+                self.bytes -= weight(self.events.popleft().event)
+
+    def drop_oldest_large(self) -> None:
+        if self.large:
+            oldest = self.large.popleft()
+            self.events.remove(oldest)
+            self.bytes -= weight(oldest.event)
+            self.large_bytes -= weight(oldest.event)
 
     def restore(self, stored: StoredEvent) -> None:
         """Append an event without checking the limits."""
+        size = weight(stored.event)
         self.events.append(stored)
-        self.bytes += weight(stored.event)
+        self.bytes += size
+        if size > LARGE_BYTES:
+            self.large.append(stored)
+            self.large_bytes += size
 
 
 class Archive:
     """The retained events and event histories of one realm."""
 
-    __slots__ = ("_is_sorted", "_topics", "histories", "retained", "retained_bytes")
+    __slots__ = ("_is_sorted", "_topics", "histories", "large_bytes", "retained", "retained_bytes")
 
     def __init__(self) -> None:
         # Topic -> its last unrestricted event, if any, then the later restricted ones. The most recently updated topic
@@ -76,6 +93,7 @@ class Archive:
         self._is_sorted = True  # False after a restore, because older releases order `retained` differently
         self._topics: Final = SortedUris()  # the keys of `retained`
         self.retained_bytes = 0
+        self.large_bytes = 0  # the part of `retained_bytes` in events above `LARGE_BYTES`
         self.histories: Final[dict[tuple[str, str], History]] = {}  # by (match, topic) of the configured pattern
 
     def has_events(self) -> bool:
@@ -104,12 +122,22 @@ class Archive:
             del self.retained[topic]  # moves the topic to the end
         self.retained[topic] = events
         self.retained_bytes += growth
+        self.large_bytes += large_weights(events) - large_weights(former)
         return True
 
     def clear(self, match: str, pattern: str) -> None:
-        """Delete the retained events of all matching topics. An unknown match policy matches nothing."""
+        """Delete the retained events of all matching topics. An unknown match policy matches nothing.
+
+        With `OLDEST_LARGE` in front of the match policy, delete one event of a history instead.
+        """
+        if match.startswith(OLDEST_LARGE):
+            if history := self.histories.get((match.removeprefix(OLDEST_LARGE), pattern)):
+                history.drop_oldest_large()
+            return
         for topic in self.topics(match, pattern):
-            self.retained_bytes -= _weights(self.retained.pop(topic))
+            events = self.retained.pop(topic)
+            self.retained_bytes -= _weights(events)
+            self.large_bytes -= large_weights(events)
             self._topics.remove(topic)
 
     def topics(self, match: str, pattern: str) -> list[str]:
@@ -145,6 +173,7 @@ class Archive:
             self._topics.add(topic)
         self.retained[topic] = (*former, stored)
         self.retained_bytes += weight(stored.event)
+        self.large_bytes += large_weights((stored,))
         self._is_sorted = False
 
     def history(self, match: str, topic: str) -> History:
@@ -186,6 +215,11 @@ class EventTable:
 def weight(event: KeptEvent) -> int:
     """Estimate an event's memory use in bytes. With an ASCII topic, this also exceeds its size in the log."""
     return _OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)
+
+
+def large_weights(events: tuple[StoredEvent, ...]) -> int:
+    """Return the total weight of the events above `LARGE_BYTES`."""
+    return sum(size for stored in events if (size := weight(stored.event)) > LARGE_BYTES)
 
 
 def _last(events: tuple[StoredEvent, ...]) -> tuple[int, int]:

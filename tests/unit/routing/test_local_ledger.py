@@ -18,7 +18,6 @@ from wampha.names.uri import Ids
 from wampha.node.cluster import LedgerEventDispatcher, LedgerListener
 from wampha.routing.access.permissions import Permissions
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.retention import STANDALONE_EVENT_BYTES_MAX
 from wampha.routing.realm_rules import RealmRules
 from wampha.routing.router import Router
 from wampha.state.commands import Owner, Ring
@@ -162,7 +161,11 @@ def test_a_clean_stop_ends_every_connection_and_leaves() -> None:
         (1_000_000, {"retained_bytes_max": 1_500_000}, True),
         (1_000_000, {"retained_bytes_max": 500_000}, False),
         (2000, {"kept_event_bytes_max": 1024}, False),
-        (STANDALONE_EVENT_BYTES_MAX, {}, False),
+        (100_000, {"kept_event_bytes_max": 65536}, False),
+        (200_000, {"kept_event_bytes_max": 131072}, False),
+        (200_000, {"kept_event_bytes_max": 131072, "standalone_event_bytes_max": 300_000}, True),
+        (100_000, {"standalone_event_bytes_max": 0}, False),
+        (4 * 1024 * 1024, {}, False),
     ],
 )
 def test_large_events_are_delivered_and_retained_if_they_fit(size: int, limits: dict[str, int], is_kept: bool) -> None:
@@ -184,3 +187,37 @@ def test_a_large_event_skips_a_history_that_it_would_empty() -> None:
         publisher.publish("com.topic", Payload.of(["x" * size]))
     histories = node.ledger.tables.kept.in_realm("realm1").histories
     assert {match: len(each.events) for (match, _), each in histories.items()} == {"prefix": 1, "exact": 2}
+
+
+def test_large_and_small_retained_events_each_have_the_realm_s_bytes() -> None:
+    node = Alone(retained_bytes_max=250_000)
+    publisher = Peer(node)
+
+    def retain(topic: str, size: int) -> str | None:
+        publisher.publish(topic, Payload.of(["x" * size]), retain=True, acknowledge=True)
+        return getattr(publisher.one(), "error", None)
+
+    full = "wamp.error.unavailable"
+    assert retain("large.a", 120_000) is None
+    assert [retain(f"small.{each}", 60_000) for each in "abcde"] == [None, None, None, None, full]
+    assert [retain(f"large.{each}", 120_000) for each in "bca"] == [None, full, None]
+    assert retain("large.a", 5_000_000) == "wamp.error.payload_size_exceeded"
+    assert len(node.ledger.tables.kept.in_realm("realm1").retained) == 6
+    assert (retain("large.a", 1), retain("large.c", 120_000)) == (None, None)
+
+
+def test_a_large_event_displaces_only_large_ones_from_a_history() -> None:
+    node = Alone(Ring("prefix", "com.", 100, 250_000))
+    publisher = Peer(node)
+
+    def kept_after(size: int, names: str) -> str:
+        for name in names:
+            publisher.publish(f"com.{name}", Payload.of(["x" * size]))
+        history = node.ledger.tables.kept.in_realm("realm1").history("prefix", "com.")
+        return "".join(each.event.topic[-1] for each in history.events)
+
+    assert kept_after(60_000, "abc") == "abc"
+    assert kept_after(100_000, "ABCD") == "abcCD"
+    assert kept_after(60_000, "de") == "bcCDde"
+    assert kept_after(240_000, "E") == "bcdeE"
+    assert kept_after(60_000, "fghijk") == "hijk"

@@ -363,13 +363,24 @@ def test_a_new_incarnation_starts_fresh_and_sends_nothing_of_the_dead_one() -> N
 def test_an_oversized_event_is_delivered_in_order_and_deletes_the_outdated_one(place: Place) -> None:
     large, peer = "x" * 100_000, place.subscriber()
     place.publish(1)
-    place.published(large, acknowledge=True)
+    place.published(large)
     place.published(2, retain=False)
-    assert isinstance(place.publisher.one(), Published)
     assert events(peer) == [(1, False), (large, False), (2, False)]
     assert place.cluster["a"].counters["events_too_large_to_keep"] == 1
     assert [each.kind for each in place.cluster["a"].counters.problems.current()] == ["event_too_large"]
     assert events(place.subscriber()) == []
+
+
+def test_an_oversized_event_with_acknowledge_fails_in_order_and_changes_nothing(place: Place) -> None:
+    peer = place.subscriber()
+    place.publish(1, acknowledge=True)
+    place.published("x" * 100_000, acknowledge=True)
+    place.published(2, retain=False, acknowledge=True)
+    first, refusal, last = place.publisher.take()
+    assert isinstance(first, Published) and isinstance(last, Published)
+    assert refusal.error == "wamp.error.payload_size_exceeded"
+    assert events(peer) == [(1, False), (2, False)]
+    assert events(place.subscriber()) == [(1, True)]
 
 
 def test_an_oversized_event_with_a_receiver_list_leaves_the_retained_one(place: Place) -> None:

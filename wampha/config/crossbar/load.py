@@ -17,7 +17,6 @@ from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document
 from wampha.errors import ConfigError
 from wampha.limits import MIB
-from wampha.routing.pubsub.retention import STANDALONE_EVENT_BYTES_MAX
 
 # A standalone node has no failover target, so it disconnects all clients at once. `docker stop` kills it after 10 s.
 _DRAIN: Final = {"spread_s": 0.0, "answer_s": 1.0, "deadline_s": 8.0}
@@ -59,7 +58,8 @@ def _added_limits(settings: Settings) -> Iterator[str]:
     if settings.listeners:
         yield (
             f"unlike Crossbar.io, a realm retains at most {limits.retained_bytes_max // MIB} MiB of events on "
-            f"{limits.retained_topics_max} topics, and stores no event above {STANDALONE_EVENT_BYTES_MAX // MIB} MiB"
+            f"{limits.retained_topics_max} topics, and stores no event above "
+            f"{limits.standalone_event_bytes_max // MIB} MiB"
         )
     auths = (getattr(each, "auth", None) for listener in settings.listeners for each in (listener, *listener.paths))
     if any(auth and (auth.ticket or auth.wampcra or auth.scram or auth.cryptosign) for auth in auths):

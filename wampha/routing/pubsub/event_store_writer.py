@@ -14,6 +14,7 @@ from wampha.errors import NodeBehind
 from wampha.limits import KIB
 from wampha.routing.log_writer import LogWriter
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.large_events import retained_bytes_max
 from wampha.state.commands import Clear, Command, Entrusted, Keep
 from wampha.state.event_table import Handled, weight
 
@@ -66,7 +67,8 @@ class EventStoreWriter(LogWriter[_Write]):
     def _command_of(self, batch: Sequence[_Write]) -> Command:
         self._waiting_bytes -= sum(map(self._size, batch))
         limits, requests = self._limits, tuple(write.request for write in batch)
-        return Keep(self._ledger.owner, self._number, limits.retained_topics_max, limits.retained_bytes_max, requests)
+        bytes_max = retained_bytes_max(limits, self._ledger.tables.kept, requests)
+        return Keep(self._ledger.owner, self._number, limits.retained_topics_max, bytes_max, requests)
 
     def _handled(self) -> Handled:
         return self._ledger.tables.kept.handled_of(self._ledger.owner)

@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from wampha.errors import WampError
 from wampha.limits import KIB
 from wampha.messages.model import Options, Publish
 from wampha.routing.order.messages import weight_of
@@ -28,7 +29,7 @@ class Publication(msgspec.Struct):
     receiver_filter: ReceiverFilter | None
     retained: bool  # it becomes its topic's retained event
     ready: bool = True  # False while it is being stored
-    refused: bool = False  # the store was full
+    refusal: WampError | None = None  # why it cannot be retained; it is then not delivered
     index: int = 0  # the log entry that stores it, or 0
     size: int = 0  # in bytes, while it is queued
 

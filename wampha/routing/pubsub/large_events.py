@@ -1,0 +1,69 @@
+"""Give large stored events their own budgets, so that they never use up the room of small ones.
+
+Only a standalone node stores events above `kept_event_bytes_max`. A realm's `retained_bytes_max` and a history's
+`bytes_max` then apply twice: to the events above `LARGE_BYTES`, and to the others. The tables apply one limit to both,
+which each command carries. So the node checks the large events itself, and adds their size to that limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from wampha.limits import Limits
+from wampha.state.commands import OLDEST_LARGE, Clear, Entrusted, KeptEvent, Ring
+from wampha.state.event_table import LARGE_BYTES, Archive, EventTable, History, large_weights, weight
+
+
+def can_retain(limits: Limits, archive: Archive | None, event: KeptEvent) -> bool:
+    """Return True if a standalone node's realm has room to retain this event, which exceeds `kept_event_bytes_max`."""
+    archive = archive or Archive()
+    former = archive.retained.get(event.topic, ())
+    replaced = () if event.lists else former
+    if _own_weight(limits, event):
+        used = archive.large_bytes - large_weights(replaced)
+    else:
+        used = archive.retained_bytes - sum(weight(each.event) for each in replaced)
+    has_topic = bool(former) or len(archive.retained) < limits.retained_topics_max
+    return has_topic and used + weight(event) <= limits.retained_bytes_max
+
+
+def retained_bytes_max(limits: Limits, kept: EventTable, requests: Iterable[Entrusted | Clear]) -> int:
+    """Return the limit on a realm's retained bytes for the command that carries these requests."""
+    if not _has_own_budgets(limits):
+        return limits.retained_bytes_max
+    extras = (
+        (archive.large_bytes if (archive := kept.of(each.realm)) else 0) + _own_weight(limits, each.event)
+        for each in requests
+        if isinstance(each, Entrusted) and each.retain
+    )
+    return limits.retained_bytes_max + min(extras, default=0)
+
+
+def with_room(limits: Limits, archive: Archive | None, request: Entrusted) -> tuple[Entrusted | Clear, ...]:
+    """Return the requests that store an event, in order. In a history, a large event displaces older large ones."""
+    if not request.rings or not _has_own_budgets(limits):
+        return (request,)
+    added = _own_weight(limits, request.event)
+    deletions: list[Clear] = []
+    rings: list[Ring] = []
+    for ring in request.rings:
+        history = (archive.histories.get((ring.match, ring.topic)) if archive else None) or History()
+        large_bytes = history.large_bytes + added
+        for oldest in history.large if added else ():
+            if large_bytes <= ring.bytes_max:
+                break
+            large_bytes -= weight(oldest.event)
+            deletions.append(Clear(request.realm, OLDEST_LARGE + ring.match, ring.topic))
+        rings.append(Ring(ring.match, ring.topic, ring.events_max, ring.bytes_max + large_bytes))
+    return (*deletions, Entrusted(request.realm, request.event, request.retain, tuple(rings)))
+
+
+def _has_own_budgets(limits: Limits) -> bool:
+    """Return False if the operator has raised `kept_event_bytes_max`, and so made large events ordinary ones."""
+    return limits.kept_event_bytes_max <= LARGE_BYTES
+
+
+def _own_weight(limits: Limits, event: KeptEvent) -> int:
+    """Return the event's weight if it counts against the budgets for large events, or else 0."""
+    size = weight(event)
+    return size if size > LARGE_BYTES and _has_own_budgets(limits) else 0

@@ -41,6 +41,8 @@ _SYSTEMD_VARIABLES: Final = (
 
 # Changes to the node's environment for a child. None removes a variable.
 Variables = Mapping[str, str | None]
+# Lets a child keep the node's raised limit on open files. Programs that run in our own reactor never use `select`.
+ALL_OPEN_FILES: Final[Variables] = {OPEN_FILES: None}
 
 
 def hidden_variables(inherited: Collection[str] | None) -> Variables:
@@ -83,8 +85,8 @@ class Launcher:
     def launch(self, command: Sequence[str], directory: str, environment: Variables) -> ProcessRun:
         """Run a command in the node's environment, modified by `environment`. Raises OSError."""
         own = {key: value for key, value in os.environ.items() if key not in _SYSTEMD_VARIABLES}
+        own[OPEN_FILES] = str(INITIAL_DESCRIPTORS)
         variables = {key: value for key, value in {**own, **environment}.items() if value is not None}
-        variables[OPEN_FILES] = str(INITIAL_DESCRIPTORS)
         if "PATH" in own and "PATH" not in variables:
             variables[SEARCH_PATH] = own["PATH"]
         run = ProcessRun(self._clock, self.guard)

@@ -18,7 +18,7 @@ import attrs
 from twisted.internet import defer
 
 from wampha.components import COMPONENT, NODE, REALM, SOCKET, URL
-from wampha.components.child_process import Variables, hidden_variables, python_command
+from wampha.components.child_process import ALL_OPEN_FILES, Variables, hidden_variables, python_command
 from wampha.components.processes import STOP_S, ChildOwner, ChildProcess, ChildProcesses
 from wampha.components.sockets import ComponentSocket, ComponentSockets, Identity, PrivateListeners
 from wampha.components.watching import watch
@@ -243,7 +243,8 @@ class Component(ChildOwner):
             given |= {REALM: settings.realm, URL: settings.router.url}
         if settings.command and settings.python_path:
             given["PYTHONPATH"] = self._python_path()
-        return {**hidden_variables(settings.inherit), "PYTHONUNBUFFERED": "1", **settings.environment, **given}
+        files = {} if settings.command else ALL_OPEN_FILES
+        return {**hidden_variables(settings.inherit), "PYTHONUNBUFFERED": "1", **settings.environment, **given, **files}
 
     def stdin(self, environment: Variables) -> str:
         """Return the process's standard input: a `LaunchConfig` as JSON for a class or function, none for a command."""

@@ -24,7 +24,7 @@ from twisted.internet import defer
 from twisted.python.failure import Failure
 
 from wampha.clock import ReactorClock
-from wampha.components.child_process import SUCCESS, Launcher, Lease, ProcessRun, Variables
+from wampha.components.child_process import ALL_OPEN_FILES, SUCCESS, Launcher, Lease, ProcessRun, Variables
 from wampha.components.output import Output, OutputLog
 from wampha.errors import StartError
 from wampha.logger import Logger
@@ -110,7 +110,8 @@ class ChildProcesses:
         self._spare_timer = None
         if self._spare_command and self._spare is None:
             with contextlib.suppress(OSError):  # a spare is optional
-                self._spare = self._launcher.launch(self._spare_command, ".", {"PYTHONUNBUFFERED": "1"})
+                environment = {"PYTHONUNBUFFERED": "1", **ALL_OPEN_FILES}
+                self._spare = self._launcher.launch(self._spare_command, ".", environment)
                 self._spare.keep_as_spare(self._on_spare_exit)
 
     def _on_spare_exit(self) -> None:

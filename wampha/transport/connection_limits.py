@@ -142,8 +142,8 @@ def descriptors() -> int:
     return 2**31 if soft == resource.RLIM_INFINITY else soft
 
 
-# The soft limit before `raise_descriptor_limit`. Child processes get this one: a huge limit breaks `select`, and slows
-# programs that close every possible descriptor.
+# The soft limit before `raise_descriptor_limit`. Command components get this one: a huge limit breaks `select`, and
+# slows programs that close every possible descriptor.
 INITIAL_DESCRIPTORS: Final = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 

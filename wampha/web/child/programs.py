@@ -17,7 +17,7 @@ from twisted.internet.task import deferLater
 from twisted.web.iweb import IAgentEndpointFactory
 from zope.interface import implementer
 
-from wampha.components.child_process import Variables, hidden_variables
+from wampha.components.child_process import ALL_OPEN_FILES, Variables, hidden_variables
 from wampha.components.processes import ChildOwner, ChildProcess, ChildProcesses, State
 from wampha.components.sockets import private_directory
 from wampha.logger import Logger
@@ -150,4 +150,4 @@ class Program(ChildOwner):
         if settings.python_path:
             inherited = variables.get("PYTHONPATH") or os.environ.get("PYTHONPATH", "")
             variables["PYTHONPATH"] = os.pathsep.join(filter(None, (*settings.python_path, inherited)))
-        return {**hidden_variables(settings.inherit), **variables}
+        return {**hidden_variables(settings.inherit), **variables, **ALL_OPEN_FILES}

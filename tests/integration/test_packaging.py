@@ -72,6 +72,14 @@ def test_the_module_crossbar_runs_but_cannot_be_imported(installed: Path, tmp_pa
     assert run(installed / "python", "-c", program, folder=tmp_path) == "missing\n"
 
 
+def test_a_directory_named_crossbar_can_be_imported(installed: Path, tmp_path: Path) -> None:
+    (tmp_path / "crossbar").mkdir()
+    (tmp_path / "crossbar" / "backend.py").write_text("NAME = 'mine'")
+    program = "import crossbar.backend, sys; sys.path.append('more'); import crossbar.backend as b; print(b.NAME)"
+    assert run(installed / "python", "-c", program, folder=tmp_path) == "mine\n"
+    assert "Crossbar.io" in run(installed / "python", "-m", "crossbar", "version", folder=tmp_path)
+
+
 def test_twistd_lists_wampha_in_an_empty_folder(installed: Path, tmp_path: Path) -> None:
     output = run(installed / "python", "-c", TWISTD, "--help", folder=tmp_path)
     listed = [line.split()[0] for line in output.splitlines() if line.startswith("    ") and line.strip()]

@@ -58,7 +58,6 @@ def report(document: Document) -> None:
     for rule in (
         _names,
         _permissions,
-        _realm_patterns,
         _roles,
         _components,
         _operators,
@@ -78,6 +77,7 @@ def report(document: Document) -> None:
             document.report(path, message)
     for warning in (
         _stars,
+        _realm_patterns,
         _grants,
         _authenticators,
         _shadowed_permissions,
@@ -179,8 +179,9 @@ def _permissions(data: Any) -> Iterator[Problem]:
             seen.add(pattern)
 
 
-def _realm_patterns(data: Any) -> Iterator[Problem]:
-    """Reject a name with a star in a setting that refers to one realm, unless `realms` has a realm of that name."""
+def _realm_patterns(document: Document) -> Iterator[Problem]:
+    """Warn about a star in a setting that refers to one realm, unless `realms` has a realm of that name."""
+    data = document.data
     realms = {name for _, name in _strings(data, "realms", EACH, "name")}
     for path, realm in (
         *_assigned(data, "realm"),
@@ -192,7 +193,8 @@ def _realm_patterns(data: Any) -> Iterator[Problem]:
         ),
     ):
         if isinstance(realm, str) and "*" in realm and realm not in realms:
-            yield path, f'"{realm}" is a pattern; name one realm, as in "{realm.replace("*", "example")}"'
+            example = realm.replace("*", "example")
+            yield path, f'"{realm}" is a single realm here, not a pattern; name one realm, as in "{example}"'
 
 
 def _roles(data: Any) -> Iterator[Problem]:

@@ -1062,10 +1062,12 @@ def test_a_low_rate_with_a_large_inherited_burst_gets_a_warning(files: Files, no
         "  - {endpoint: 'tcp:1', auth: {ticket: {type: dynamic, authenticator: a.b, authenticator-realm: tenants.*}}}",
     ],
 )
-def test_a_pattern_in_place_of_one_realm_is_refused(files: Files, more: str) -> None:
+def test_a_pattern_in_place_of_one_realm_gets_a_warning(files: Files, more: str) -> None:
     text = f"{SMALLEST}{more}\nrealm_templates: [{{name: tenants.*, roles: [{{name: guest}}]}}]\n"
-    assert files.problem(text).endswith('realm: "tenants.*" is a pattern; name one realm, as in "tenants.example"')
-    load(files.write(text.replace("realm: tenants.*", "realm: tenants.example")))
+    expected = 'realm: warning: "tenants.*" is a single realm here, not a pattern; name one realm'
+    assert any(expected in each for each in warnings(files, text))
+    corrected = text.replace("realm: tenants.*", "realm: tenants.example")
+    assert not any("not a pattern" in each for each in warnings(files, corrected))
 
 
 @pytest.mark.parametrize(

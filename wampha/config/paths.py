@@ -149,6 +149,11 @@ class FilesPath(PathSettings):
     guess_types: bool = Field(
         False, description="let browsers use files without an extension as pages or scripts; unsafe for uploads"
     )
+    gzip_encoding: bool = Field(
+        True,
+        description="send a compressed part of a page, such as app.js.gz or data.json.gz, with `Content-Encoding: "
+        "gzip`, so that clients unpack it; false: send it as a download that stays compressed",
+    )
     content_types: dict[str, ContentType] = Field(
         {},
         description="content types by file extension, as in .glb: model/gltf-binary; they override the built-in types",

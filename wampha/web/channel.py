@@ -36,7 +36,6 @@ class Channel(HttpChannel):
     refusal: str | None = None  # the 503 message, if the connection exceeds a connection limit
     opening = False
     tick_group = 0
-    requires_host = True
     requests_answered = 0
     was_reset = False  # True if the connection was lost without a clean close
     _dataBuffer: list[bytes]  # noqa: N815 - Twisted's name; input that waits for the current answer

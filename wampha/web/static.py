@@ -184,6 +184,7 @@ class FileResource(ReadOnlyResource):
         self._index: Final = index.strip("/").split("/")
         self._listing: Final[bool] = settings.listing
         self._guess_types: Final[bool] = settings.guess_types
+        self._gzip_encoding: Final[bool] = settings.gzip_encoding
         self._fallback: Final = settings.fallback.strip("/").split("/") if settings.fallback else None
         self._types: Final = {suffix.lower(): media_type for suffix, media_type in settings.content_types.items()}
         self._cache_control: Final = b"public, max-age=%d" % settings.cache_s if settings.cache_s else b"no-cache"
@@ -306,7 +307,7 @@ class FileResource(ReadOnlyResource):
     def _set_type(self, request: Any, opened: OpenFile, is_page: bool) -> None:
         name = os.path.basename(opened.name).lower()
         is_gzipped = opened.is_gzipped or name.endswith(GZIP_SUFFIXES)
-        if name.endswith(GZIPPED_ASSETS) and not _configured_type(name, self._types):
+        if self._gzip_encoding and name.endswith(GZIPPED_ASSETS) and not _configured_type(name, self._types):
             name, is_gzipped = name.removesuffix(".gz"), True
         media_type = _configured_type(name, self._types) or content_type(INDEX if is_page else name)
         if self._guess_types and media_type == UNKNOWN_TYPE and "." not in name and "" not in self._types:

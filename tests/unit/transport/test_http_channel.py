@@ -86,7 +86,7 @@ def test_a_byte_beyond_ascii_in_a_handshake_is_no_server_error(path: str) -> Non
 @pytest.mark.parametrize(
     ("head", "on_paths", "on_monitoring"),
     [
-        ("GET /hello HTTP/1.1", b"400", b"200"),
+        ("GET /hello HTTP/1.1", b"200", b"200"),
         ("GET /hello HTTP/1.0", b"200", b"200"),
         ("GET /hello HTTP/1.1\r\nHost: a\r\nhost: a", b"400", b"400"),
         ("GET http://a/hello HTTP/1.1\r\nHost: b", b"200", b"200"),

@@ -192,6 +192,8 @@ def test_compressed_scripts_and_files_without_an_extension_work_in_a_browser(sec
     script = Website(section).ask("/a.js.gz", accept_encoding="gzip")
     assert (script.headers["content-encoding"], gzip.decompress(script.body)) == ("gzip", b"code")
     assert "content-encoding" not in Website(section).ask("/a.tar.gz").headers
+    assert "content-encoding" not in Website(section | {"gzip_encoding": False}).ask("/a.js.gz").headers
+    assert described("/a.js.gz", gzip_encoding=False) == (binary, True)
     assert "content-encoding" not in Website(section | {"content_types": {".gz": binary}}).ask("/a.js.gz").headers
 
 

@@ -15,6 +15,7 @@ from tests.helm.charts import CHART, NAMESPACE, render
 from tests.helm.pods import of_kind
 from tests.helm.prometheus import check_alerts, check_rules, need_promtool, promtool
 from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM
+from wampha.problems import NOTES
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "guide" / "operations.md"
 JOB: Final = "infra/router-wampha"
@@ -213,7 +214,10 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
     ),
     "WamphaProblem": (
         [series("wampha_problems", "1x60", kind="link_refused")],
-        [series("wampha_problems", "1x60", kind="slow_clients"), series("wampha_problems", "1x4", kind="link_refused")],
+        [
+            *(series("wampha_problems", "1x60", kind=kind) for kind in sorted(NOTES)),
+            series("wampha_problems", "1x4", kind="link_refused"),
+        ],
     ),
 }
 

@@ -19,8 +19,9 @@ from wampha.cli.pid_file import running_node
 from wampha.cli.table import table
 from wampha.cli.values import Printer, escaped, to_json
 from wampha.config.crossbar.file import node_directory
-from wampha.observe.health import cluster_problems
+from wampha.observe.health import cluster_notes, cluster_problems
 from wampha.observe.quorum import absent_nodes, joining_nodes
+from wampha.problems import NOTES
 
 _COLUMNS: Final = (
     *("NODE", "ROLE", "STAGE", "LAG", "SESSIONS", "ROUTES", "PROCEDURES", "MESSAGES/S", "EVENTS/S", "DROPPED", "CUT"),
@@ -46,7 +47,8 @@ def lines(status: Status, earlier: Status | None, width: int | None = None) -> l
     rows += [[name, "", "waiting" if name in not_ready else "missing"] for name in absent_nodes(status)]
     messages = problems(status)
     components = _components(status["nodes"])
-    return [_head(status), "", *_table(rows, width), "", *components, *(messages or ["All is well."])]
+    notes = [f"note: {_line(each)}" for each in cluster_notes(status)]
+    return [_head(status), "", *_table(rows, width), "", *components, *notes, *(messages or ["All is well."])]
 
 
 def _head(status: Status) -> str:
@@ -137,9 +139,14 @@ def problems(status: Status) -> list[str]:
     """Return one line for each current problem in the cluster status.
 
     The status from a node of an older release has no `problems` list. In that case, derive it from the other fields.
+    Other releases have notes in that list.
     """
     found = status["problems"] if "problems" in status else cluster_problems(status)
-    return [escaped(f"{each['node']}: {each['message']}" if each["node"] else each["message"]) for each in found]
+    return [_line(each) for each in found if each.get("kind") not in NOTES]
+
+
+def _line(problem: Mapping[str, Any]) -> str:
+    return escaped(f"{problem['node']}: {problem['message']}" if problem["node"] else problem["message"])
 
 
 _SAMPLE_GAP_S: Final = 1.0  # between the two samples for the rates; a node caches its status for 0.5 s
@@ -168,7 +175,8 @@ def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: 
     slow or unresponsive. Both count from the node's start. A narrow terminal shows fewer columns.
 
     The exit status is 0 if the cluster is healthy, 1 if it has a problem, 3 if the node is unreachable, 4 if the login
-    fails, and 5 if the request times out.
+    fails, and 5 if the request times out. A line with "note:" shows something that a single client can cause, such as
+    a slow client or an oversized event. Notes don't change the exit status.
 
     \b
         wampha status

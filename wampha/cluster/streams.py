@@ -262,14 +262,14 @@ class Streams:
             self._counters.add("link_gaps")
             self._counters.add("link_frames_lost")
             self._log.warn("{frames} to {name} are lost: {why}", frames="1 frame(s)", name=name, why=reason)
-            self._show_loss(name, reason)
+            self._show_loss(name, reason, "event_too_large_for_link")
             self._report_gap(Gap(self._name, name, 1))  # may forward an event on this stream
             stream.gathered.extend(waiting)
             self._seal(stream)
             self._mark_unflushed(stream)
 
-    def _show_loss(self, name: str, reason: str) -> None:
-        self._counters.problems.report("link_loss", f"lost messages to {name}: {reason}", name, for_s=LOSS_SHOWN_S)
+    def _show_loss(self, name: str, reason: str, kind: str = "link_loss") -> None:
+        self._counters.problems.report(kind, f"lost messages to {name}: {reason}", name, for_s=LOSS_SHOWN_S)
 
     def update_behind(self) -> None:
         """Find the slow peers that have caught up, and schedule `on_relieved` to resume their senders."""
@@ -489,7 +489,8 @@ class Streams:
     def _end_stream(self, entry: _Entry) -> None:
         entry.stream.give_up()
         entry.cancel_timer()
-        self._counters.problems.clear("link_loss", entry.stream.peer.name)  # a restart may have fixed the cause
+        for kind in ("link_loss", "event_too_large_for_link"):
+            self._counters.problems.clear(kind, entry.stream.peer.name)  # a restart may have fixed the cause
         self.update_behind()
         self._park(entry)
 

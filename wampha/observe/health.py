@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from wampha.observe.quorum import absent_nodes, joining_nodes, no_quorum_reason
-from wampha.problems import Problem
+from wampha.problems import NOTES, Problem
 from wampha.stages import Stage
 
 Status = Mapping[str, Any]
@@ -136,7 +136,7 @@ def _link_problems(node: Status) -> Iterator[Problem]:
 def cluster_problems(status: Status) -> list[dict[str, Any]]:
     """List all problems in the cluster status, each as a dict with `node`, `kind`, `message` and `subject`.
 
-    `node` names the affected node, or is None for a problem of the cluster as a whole.
+    `node` names the affected node, or is None for a problem of the cluster as a whole. Notes are omitted.
     """
     nodes = status["nodes"]
     found: list[tuple[str | None, Problem]] = [
@@ -148,7 +148,13 @@ def cluster_problems(status: Status) -> list[dict[str, Any]]:
         found.append((None, Problem("versions_differ", f"nodes have different versions: {', '.join(versions)}")))
     found += [(None, problem) for problem in _config_differences(nodes)]
     found += [(node["name"], problem) for node in nodes for problem in node_problems(node)]
-    return [{"node": name, **problem._asdict()} for name, problem in found]
+    return [{"node": name, **problem._asdict()} for name, problem in found if problem.kind not in NOTES]
+
+
+def cluster_notes(status: Status) -> list[dict[str, Any]]:
+    """List the conditions that a single client can cause, in the format of `cluster_problems`."""
+    found = ((node["name"], problem) for node in status["nodes"] for problem in node_problems(node))
+    return [{"node": name, **problem._asdict()} for name, problem in found if problem.kind in NOTES]
 
 
 def _absence(name: str, status: Status) -> str:

@@ -27,7 +27,7 @@ from wampha.errors import StartError
 from wampha.metrics import Counters, Distribution
 from wampha.observe.cluster_status import ClusterStatus
 from wampha.observe.drains import Drains
-from wampha.observe.health import Check, checks, cluster_problems, storage_notes, with_problems
+from wampha.observe.health import Check, checks, cluster_notes, cluster_problems, storage_notes, with_problems
 from wampha.observe.history import History
 from wampha.observe.history_file import HistoryFile
 from wampha.observe.http import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
@@ -315,7 +315,8 @@ class Monitor:
 
 
 def _with_diagnosis(status: Mapping[str, Any]) -> dict[str, Any]:
-    return {**status, "undecided": no_quorum_reason(status), "problems": cluster_problems(status)}
+    found = {"problems": cluster_problems(status), "notes": cluster_notes(status)}
+    return {**status, "undecided": no_quorum_reason(status), **found}
 
 
 def _encode(exposition: Exposition, scrapes: list[tuple[str, Respond]]) -> None:

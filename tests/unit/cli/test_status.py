@@ -164,17 +164,30 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
         ),
         (
             cluster(node("a", links={"b": {"up": False}, "c": {"up": True, "behind": True}}), node("b"), node("c")),
-            ["a: has no link to b", "a: c reads too slowly, so the data that a sends to it queues up"],
-        ),
-        (
-            cluster(node("a", slow={"clients": 2, "bytes": 9}), node("b"), node("c")),
-            ["a: 2 slow clients with 9 bytes queued"],
+            ["a: has no link to b"],
         ),
     ],
 )
 def test_each_problem_gets_a_message(status: dict[str, Any], words: list[str]) -> None:
     assert problems(status) == words
     assert lines(status, None)[-len(words) :] == words
+
+
+def test_conditions_that_one_client_can_cause_are_only_notes() -> None:
+    large = {"kind": "event_too_large", "message": "too large", "subject": ""}
+    status = cluster(
+        node("a", slow={"clients": 2, "bytes": 9}),
+        node("b", links={"c": {"up": True, "behind": True}}),
+        node("c", problems=[large], reasons=["too large"]),
+    )
+    assert problems(status) == []
+    assert problems({**status, "problems": [{"node": "c", **large}]}) == [], "as an earlier release answers"
+    assert lines(status, None)[-4:] == [
+        "note: a: 2 slow clients with 9 bytes queued",
+        "note: b: c reads too slowly, so the data that b sends to it queues up",
+        "note: c: too large",
+        "All is well.",
+    ]
 
 
 def test_a_missing_node_has_a_row_and_names_are_escaped() -> None:

@@ -133,7 +133,7 @@ def test_a_message_above_the_peers_frame_limit_is_dropped_alone(network, clock, 
     settle(clock, 1)
     assert _received(two) == [0, 99, 2, 99, 4], "each gap is announced before the later messages"
     assert (one.counters["link_frames_lost"], one.counters["link_losses"]) == (2, 0)
-    assert "link_frame_bytes_max" in _problems(one)["link_loss"]
+    assert "link_frame_bytes_max" in _problems(one)["event_too_large_for_link"]
     assert sum("an event of 20972" in line for line in logged) == 2
 
 

@@ -20,6 +20,8 @@ from wampha.config.json_schema import json_schema
 from wampha.config.load import examine
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
+from wampha.node.page_address import page_hosts
+from wampha.observe.hosts import ANY_HOST
 
 
 @click.command()
@@ -43,17 +45,38 @@ def check(path: Path | None, cbdir: str | None) -> None:
         if cbdir is not None or path is None or _is_only_in_node_directory(path):
             path = _in_node_directory(cbdir, path)
         loaded = examine_crossbar(path) if is_node_file(path) else examine(path)
+        if loaded.refusals:
+            raise ConfigError(loaded.refusals)
     except ConfigError as error:
         click.echo(escape_controls(str(error)))
         click.echo(f"{len(error.problems)} problem{'s' if len(error.problems) > 1 else ''}", err=True)
         raise SystemExit(1) from None
+    host_notes, host_summary = _host_advice(loaded.settings)
     for line in (
         *loaded.warnings,
         *loaded.remarks,
         *_growth_advice(loaded.settings),
-        f"{path}: OK, {describe(loaded.settings)}",
+        *host_notes,
+        f"{path}: OK, {describe(loaded.settings)}{host_summary}",
     ):
         click.echo(escape_controls(line))
+
+
+def _host_advice(settings: Settings) -> tuple[list[str], str]:
+    """Return notes, and an addition to the summary, if the monitoring port refuses DNS names and the file lists none.
+
+    Most files have a port on loopback, where only a reverse proxy is affected. They get only the short addition.
+    """
+    monitoring = settings.monitoring
+    if monitoring is None or monitoring.hosts or page_hosts(settings) == ANY_HOST:
+        return [], ""
+    if not monitoring.show_clients and monitoring.auth is None:
+        return [], "; public names of the dashboard need monitoring.hosts"
+    note = (
+        "note: the monitoring port answers 403 to unknown public host names, to prevent DNS rebinding. If browsers, "
+        "scripts or a reverse proxy use such a name, add it to monitoring.hosts"
+    )
+    return [note], ""
 
 
 def _growth_advice(settings: Settings) -> list[str]:

@@ -60,6 +60,20 @@ class Admission:
         return self.voters.isdisjoint(map(canonical_host, names)) and _signed([certificate], self.client_cas)
 
 
+def refusal(settings: Any) -> str | None:
+    """Return why voters with the same listeners would refuse this observer's certificate, or None if they would not."""
+    cluster = settings.cluster
+    if cluster.tls.mode == "allow":  # an observer then connects without TLS
+        return None
+    admission = Admission.of(settings)
+    if not any(admission.is_client(own, [settings.node.name]) for own in _read([cluster.tls.certificate])[:1]):
+        return None
+    return (
+        f'is from "{CLIENT_CA}", which a listener trusts for clients, so the voters refuse this observer. Set the same '
+        f"cluster.secret on all nodes, or use node certificates. {_STEPS}"
+    )
+
+
 def warning(settings: Any) -> str | None:
     """Return a warning if a client or server might join the cluster as a node with its certificate, or else None."""
     cluster = settings.cluster

@@ -45,6 +45,7 @@ class Loaded(NamedTuple):
     files: frozenset[Path] = frozenset()  # the file itself and all files that it references, including certificates
     remarks: tuple[str, ...] = ()  # information that needs no action
     private: PrivateFiles = PrivateFiles()  # never served; includes `files`
+    refusals: tuple[str, ...] = ()  # why other nodes will refuse this one; it starts, but `wampha check` fails
 
 
 def load(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Settings:
@@ -107,7 +108,9 @@ def check(document: Document, directory: Path, *, converted: bool = False) -> Lo
     document.raise_problems()
     assert settings is not None
     access_warnings.report(document, settings)  # it needs consistent settings
-    return Loaded(settings, document.warning_lines(), files=frozenset(document.files), private=private)
+    refusal = authorities.refusal(settings) if settings.cluster and settings.cluster.tls else None
+    refusals = (document.error_line(("cluster", "tls", "certificate"), refusal),) if refusal else ()
+    return Loaded(settings, document.warning_lines(), frozenset(document.files), private=private, refusals=refusals)
 
 
 def _programs(settings: Settings) -> Iterator[tuple[PathInFile, Program]]:

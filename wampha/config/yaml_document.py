@@ -99,6 +99,10 @@ class Document:
     def warning_lines(self) -> tuple[str, ...]:
         return tuple(self._lines({place: f"warning: {message}" for place, message in self.warnings.items()}))
 
+    def error_line(self, path: PathInFile, message: str) -> str:
+        """Format an error about the value at `path`, without recording it."""
+        return self._lines({(self._position(path, at_key=False), path): message})[0]
+
     def line(self, path: PathInFile) -> int:
         """Return the line number of the value at `path`, or of the enclosing section if the value is missing."""
         return self._position(path, at_key=False).line

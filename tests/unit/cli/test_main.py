@@ -114,6 +114,23 @@ def test_a_bad_file_gives_one_line_per_problem_and_exit_status_1(tmp_path: Path)
     assert result.stderr == "2 problems\n"
 
 
+@pytest.mark.parametrize(
+    ("monitoring", "is_named"),
+    [
+        ("{endpoint: 'tcp:9180', show_clients: true}", True),
+        ("{endpoint: 'tcp:9180:interface=127.0.0.1'}", True),
+        ("{endpoint: 'tcp:9180', show_clients: true, hosts: [a.example.com]}", False),
+        ("{endpoint: 'tcp:9180'}", False),
+        ("null", False),
+    ],
+)
+def test_check_names_the_setting_for_refused_host_names(tmp_path: Path, monitoring: str, is_named: bool) -> None:
+    path = tmp_path / "config.yaml"
+    path.write_text(f"{(CONFIG / 'single.yaml').read_text()}\nmonitoring: {monitoring}\n")
+    result = run("check", str(path))
+    assert (result.exit_code, "monitoring.hosts" in result.output) == (0, is_named)
+
+
 def test_warnings_are_printed_and_are_no_failure(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     path.write_text((CONFIG / "single.yaml").read_text() + "\n")

@@ -7,9 +7,11 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from click.testing import CliRunner
 from cryptography import x509
 
 from wampha.certs import Authority, write
+from wampha.cli import main
 from wampha.cluster.authorities import CLIENT_CA, NODE_CA, Admission
 from wampha.config.load import Loaded, examine
 
@@ -137,3 +139,28 @@ def test_only_voters_join_with_a_certificate_from_the_client_ca(  # noqa: PLR091
     assert (
         admission.is_client(certificate, [name]) == admission.is_client(certificate, [f"{name.upper()}."]) == rejected
     )
+
+
+@pytest.mark.parametrize(
+    ("cas", "listener", "voter", "secret", "status"),
+    [
+        ("client", "client-joe client", "b", False, 1),
+        ("client", "client-joe client", "a", False, 0),
+        ("client", "client-joe client", "b", True, 0),
+        ("client", "client-joe", "b", False, 0),
+        ("node", "client-joe client", "b", False, 0),
+        ("old", "old-joe old", "b", False, 0),
+    ],
+)
+def test_check_fails_for_an_observer_that_the_voters_refuse(  # noqa: PLR0917
+    folder: Path, cas: str, listener: str, voter: str, secret: bool, status: int
+) -> None:
+    configured(folder, cas, listener, secret=secret)
+    file = folder / "a.yaml"
+    settings = json.loads(file.read_text())
+    settings["cluster"]["voters"] = [{"name": voter, "address": f"{voter}:8071"}]
+    file.write_text(json.dumps(settings))
+    examine(file)  # the node still starts
+    result = CliRunner().invoke(main, ["check", str(file)])
+    assert result.exit_code == status
+    assert ("voters refuse this observer. Set the same cluster.secret" in result.output) == bool(status)

@@ -169,7 +169,7 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanize }} failed logins per second with {{ $labels.method }}"
           action: The audit log (wampha.audit) shows the authids and addresses. Look for a client with an old secret, or a password-guessing attack.
       - alert: WamphaProblem
-        expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|slow_clients|link_down|link_faulty"} > 0
+        expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_faulty|slow_clients|link_behind|event_too_large|event_too_large_for_link"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

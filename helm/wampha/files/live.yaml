@@ -39,6 +39,7 @@
 - /limits/session_subscriptions_max
 - /limits/session_testaments_bytes_max
 - /limits/session_testaments_max
+- /limits/standalone_event_bytes_max
 - /limits/testament_bytes_max
 - /limits/undecided_bytes_max
 - /listeners/*/auth/anonymous

@@ -67,7 +67,12 @@ COPY --from=build /image/router/ /
 ENV PATH=/opt/wampha/bin:/usr/local/bin:/usr/bin:/bin \
     PYTHONDONTWRITEBYTECODE=1 \
     PYTHONUNBUFFERED=1 \
-    LANG=C.UTF-8
+    LANG=C.UTF-8 \
+    SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt \
+    SSL_CERT_DIR=/etc/ssl/certs
+# The build fails here if assemble.py left out a module that Wampha needs.
+COPY packaging/image/import_all.py /opt/wampha/
+RUN ["/opt/wampha/bin/python3", "/opt/wampha/import_all.py"]
 USER 10001:10001
 WORKDIR /
 EXPOSE 8080 8071 9180

@@ -3,8 +3,8 @@
     assemble.py FOLDER                                    the interpreter, its libraries and the dependencies
     assemble.py --router FOLDER --configuration FILE      the router and Twisted's plugin cache
 
-Files that a running router never reads are left out. Modules are precompiled, because Python cannot write bytecode to
-a read-only file system.
+Files that a running router never reads are left out, and import_all.py checks the result. Modules are precompiled,
+because Python cannot write bytecode to a read-only file system.
 """
 
 from __future__ import annotations
@@ -36,18 +36,15 @@ def _words(text: str) -> list[str]:
     return text.split()
 
 
-# Left out of the standard library: developer tools, GUI modules, unused protocols, legacy encodings, Python versions of
-# compiled modules, and modules that need extra shared libraries.
+# Left out of the standard library: developer tools, GUI modules, unused protocols, Python versions of compiled
+# modules, and modules that need extra shared libraries. All encodings stay, because an HTTP response may name any.
 NOT_OF_THE_LIBRARY = _words("""
     *__pycache__ */test */tests test EXTERNALLY-MANAGED config-* dist-packages site-packages sitecustomize.py
     cProfile.py distutils doctest.py ensurepip idlelib lib2to3 pickletools.py profile.py pstats.py pydoc.py
     pydoc_data trace.py tkinter turtle.py turtledemo unittest venv webbrowser.py
     ftplib.py imaplib.py mailbox.py multiprocessing nntplib.py smtpd.py sqlite3 telnetlib.py xmlrpc
-    encodings/big5* encodings/cp[125678]* encodings/cp9* encodings/cp10* encodings/euc_* encodings/gb* encodings/hp_*
-    encodings/hz.py encodings/iso2022_* encodings/iso8859_[2-9]* encodings/iso8859_1[0-46]* encodings/johab.py
-    encodings/koi8_* encodings/kz1048.py encodings/mac_* encodings/ptcp154.py encodings/shift_* encodings/tis_620.py
     _osx_support.py _pydecimal.py _pyio.py asyncio/proactor_events.py asyncio/windows_*
-    lib-dynload/_codecs_* lib-dynload/_ctypes_test* lib-dynload/_curses* lib-dynload/_dbm* lib-dynload/_gdbm*
+    lib-dynload/_ctypes_test* lib-dynload/_curses* lib-dynload/_dbm* lib-dynload/_gdbm*
     lib-dynload/_multiprocessing* lib-dynload/_sqlite3* lib-dynload/_test* lib-dynload/_tkinter* lib-dynload/_xx*
     lib-dynload/nis.* lib-dynload/ossaudiodev* lib-dynload/readline* lib-dynload/xx*
 """)
@@ -57,13 +54,14 @@ NOT_OF_THE_PACKAGES = _words("""
     */test */tests */_test *.cpp *.fbs *.h *.pxd *.pyi *.pyx */__pycache__ [!a]*.c
     autobahn/_flatc autobahn/asyncio pydantic/mypy.py pydantic/v1 ujson*
     twisted/conch twisted/enterprise twisted/mail twisted/names twisted/pair twisted/positioning
-    twisted/runner twisted/spread twisted/tap twisted/trial twisted/web/xmlrpc.py twisted/words
+    twisted/runner twisted/tap twisted/trial twisted/web/xmlrpc.py twisted/words
     twisted/plugins/autobahn_* twisted/plugins/cred_* twisted/plugins/twisted_[!cr]* twisted/plugins/twisted_conch.py
     twisted/plugins/twisted_runner.py
     websockets/asyncio websockets/legacy websockets/sync websockets/trio
 """)
 # The C library loads these at run time, so ldd does not list them.
 LOADED_BY_NAME = ("libgcc_s.so.1",)
+CA_FILE = Path("/etc/ssl/certs/ca-certificates.crt")  # SSL_CERT_FILE in the Dockerfile
 
 
 def main() -> None:
@@ -96,6 +94,7 @@ def lay_system(folder: Path) -> None:
     if not (python := within(folder, interpreter).with_name("python3")).exists():
         python.symlink_to(interpreter.name)
     lay_libraries(folder)
+    lay_authorities(folder)
     lay_accounts(folder)
     compile_all(folder, library, PACKAGES)
 
@@ -143,6 +142,19 @@ def libraries(binaries: Iterable[Path]) -> set[Path]:
     beside = {library.parent for library in found}
     named = (place / name for place in beside for name in LOADED_BY_NAME)
     return found | {library for library in named if library.exists()}
+
+
+def lay_authorities(folder: Path) -> None:
+    """Copy the CA certificates that the build system trusts."""
+    if not CA_FILE.is_file():
+        sys.exit(f"The build image has no {CA_FILE}. Install the package ca-certificates in it.")
+    target = within(folder, CA_FILE)
+    target.parent.mkdir(parents=True)
+    shutil.copyfile(CA_FILE, target)
+    # Debian's OpenSSL looks here in a component that does not inherit SSL_CERT_FILE.
+    default = folder / "usr" / "lib" / "ssl" / "cert.pem"
+    default.parent.mkdir()
+    default.symlink_to(CA_FILE)
 
 
 def lay_accounts(folder: Path) -> None:

@@ -43,7 +43,7 @@ CONTEXT: Final = (
 _PACKAGES: Final = "python3-venv,ca-certificates"
 _SUITE: Final = "bookworm"
 _EPOCH: Final = 1_700_000_000  # modification time of all files in a build
-_CERTIFICATES: Final = Path("/etc/ssl/certs")  # the host's CA certificates, for pip
+_CERTIFICATES: Final = Path("/etc/ssl/certs/ca-certificates.crt")  # the host's CA certificates, for pip
 _KEPT: Final = 12  # number of earlier images to keep
 
 
@@ -137,14 +137,14 @@ def _digest(folder: Path, base_tag: str) -> str:
 def build_options(folder: Path) -> list[str]:
     """Return the options of `podman build` for the substitute base. They refer to a file that this writes to `folder`.
 
-    pip needs the host's network and CA certificates. The certificates end up in no layer.
+    pip needs the host's network and CA certificates. These are mounted beside the base's own, which the image copies.
     """
     settings = folder / "pip.conf"
-    settings.write_text("[global]\ncert = /etc/ssl/certs/ca-certificates.crt\ndisable-pip-version-check = true\n")
+    settings.write_text("[global]\ncert = /etc/pip.crt\ndisable-pip-version-check = true\n")
     return [
         *("--pull=never", "--layers", "--network", "host", "--build-arg", f"PYTHON={PYTHON}"),
         *("--ulimit", "nofile=20000:20000", "--ulimit", "nproc=20000:20000"),
-        *("--volume", f"{_CERTIFICATES}:{_CERTIFICATES}:ro", "--volume", f"{settings}:/etc/pip.conf:ro"),
+        *("--volume", f"{_CERTIFICATES}:/etc/pip.crt:ro", "--volume", f"{settings}:/etc/pip.conf:ro"),
     ]
 
 

@@ -19,7 +19,7 @@ from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
 from tests.support.wampclient import EVENT, SUBSCRIBE, ConnectionEndedError
 from wampha import __version__
 
-COMPRESSED_BYTES_MAX: Final = 32_000_000  # currently 29.6 million; the Debian packages change weekly
+COMPRESSED_BYTES_MAX: Final = 35_000_000  # currently 32.5 million; the Debian packages change weekly
 UNCHECKED: Final = 0b01  # .pyc header flags: hash-based, never checked against the source
 NAMES: Final = ("node-0", "node-1", "node-2")
 GRACE_S: Final = 30
@@ -71,7 +71,7 @@ def test_only_root_can_modify_the_image(root: Path) -> None:
 
 
 def test_every_module_is_precompiled(root: Path) -> None:
-    sources = list(root.rglob("*.py"))
+    sources = list(root.glob("**/lib/**/*.py"))
     assert len(sources) > 1000
     for source in sources:
         compiled = source.parent / "__pycache__" / f"{source.stem}.cpython-311.pyc"

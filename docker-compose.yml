@@ -13,17 +13,18 @@ name: wampha
 
 x-node: &node
   image: wampha:${WAMPHA_VERSION:-local}
-  build: .
+  pull_policy: never  # node-0 builds the image
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  tmpfs: ["/run/wampha:mode=1777"]
+  tmpfs: ["/run/wampha:mode=1777", "/tmp:mode=1777,size=256m"]
   stop_grace_period: 30s
   restart: unless-stopped
 
 services:
   node-0:
     <<: *node
+    build: .  # in one service only, because parallel builds of one tag collide
     hostname: node-0
     environment: &environment
       NODE: node-0

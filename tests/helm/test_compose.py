@@ -58,6 +58,17 @@ def test_each_node_has_its_own_volume_for_its_data() -> None:
     assert mounts == [f"{volume}:{data_dir}" for volume in COMPOSE["volumes"]]
 
 
+def test_one_service_builds_the_image_of_all_nodes() -> None:
+    """Parallel builds of one tag fail with Docker's containerd image store."""
+    assert [name for name, service in COMPOSE["services"].items() if "build" in service] == ["node-0"]
+    assert len({service["image"] for service in NODES.values()}) == 1
+    assert {service["pull_policy"] for service in NODES.values()} == {"never"}
+
+
+def test_each_node_has_a_temporary_directory() -> None:
+    assert all("/tmp" in [each.split(":")[0] for each in service["tmpfs"]] for service in NODES.values())
+
+
 def test_alerts_are_those_of_the_chart() -> None:
     assert (FOLDER / "alerts.yaml").read_text() == generate.compose_alerts_text(), "run: make chart"
 
@@ -111,7 +122,8 @@ def nodes(image: str, network: Network) -> Iterator[dict[str, Container]]:
             # Docker mounts no tmpfs of its own on a read-only file system; podman does, over /run.
             *(name, image, "--read-only", "--read-only-tmpfs=false"),
             *("--cap-drop=all", "--security-opt=no-new-privileges"),
-            *("--tmpfs", service["tmpfs"][0], "--volume", mount, *variables),
+            *(f"--tmpfs={each}" for each in service["tmpfs"]),
+            *("--volume", mount, *variables),
             *("--tmpfs", service["volumes"][1].split(":")[1]),  # a volume would outlive the test
         )
     yield running

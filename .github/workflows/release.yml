@@ -12,13 +12,13 @@ jobs:
   release:
     runs-on: ubuntu-24.04 # includes Python 3.12 and podman
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: make release
         env:
           RELEASE_TAG: ${{ github.ref_name }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: wampha-${{ github.ref_name }}
           path: dist/release/

@@ -127,7 +127,7 @@ peerTls:
   existingSecret: ""
   # The Secret holds one pair per node instead: `NAME-0.crt`, `NAME-0.key`, ...
   perNode: false
-  # Lifetime of the chart's generated certificates, in days
+  # Lifetime of the chart's generated node certificates, in days. Their CA lasts 100 years
   validityDays: 3650
   certManager:
     # Get the certificate from cert-manager

@@ -109,6 +109,14 @@ def test_every_alert_has_a_section_that_says_what_to_do(rules: dict[str, Any]) -
         assert rule["labels"]["team"] == "messaging"
 
 
+def test_every_alert_has_the_namespace_unless_the_values_name_another(rules: dict[str, Any]) -> None:
+    """The Prometheus operator routes alerts by this label."""
+    assert {rule["labels"]["namespace"] for rule in alerts(rules).values()} == {NAMESPACE}
+    values = {"monitoring": {"rules": {"enabled": True, "alertLabels": {"namespace": "other"}}}}
+    (other,) = of_kind(render(values), "PrometheusRule")
+    assert {rule["labels"]["namespace"] for rule in alerts(other["spec"]).values()} == {"other"}
+
+
 def test_alerts_match_only_their_own_release(rules: dict[str, Any]) -> None:
     for name, rule in alerts(rules).items():
         selectors = re.findall(r"\w\{([^}]*)\}", rule["expr"])

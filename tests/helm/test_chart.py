@@ -105,6 +105,34 @@ def test_kubernetes_accepts_every_object(objects: list[Object]) -> None:
         accept(json.dumps(each))
 
 
+def test_names_that_look_like_numbers_or_booleans_stay_strings() -> None:
+    number, word = "2026", "on"
+    variables = {"NO": {"secret": number, "key": number}}
+    listener = {"port": 8090, "appProtocol": word, "auth": {"anonymous": {"role": "anonymous"}}}
+    route = {"enabled": True, "listener": word, "path": "/a,b #c"}
+    values = {
+        "nameOverride": word,
+        "fullnameOverride": word,
+        "priorityClassName": number,
+        "serviceAccount": {"name": number},
+        "clusterSecret": {"existingSecret": number, "key": number, "oldKey": "2025"},
+        "secrets": {"env": variables, "files": {"app": number}},
+        "tls": {"enabled": True, "existingSecret": number},
+        "peerTls": {"existingSecret": number},
+        "listeners": {word: listener},
+        "service": {"type": "LoadBalancer", "loadBalancerClass": number},
+        "ingress": {**route, "className": number},
+        "httpRoute": {**route, "parentRefs": [{"name": "gateway"}], "backendTls": CHECKED},
+        "monitoring": {name: {"enabled": True} for name in ("podMonitor", "serviceMonitor", "rules")},
+        "test": {"env": variables, "certificateSecret": number},
+    }
+    objects = render(values)
+    test_kubernetes_accepts_every_object(objects)
+    assert not re.search(rf": {number}\b|\"(name|port|targetPort|app[\w./]+)\": true", json.dumps(objects))
+    assert json.dumps(objects).count(route["path"]) == 3  # Ingress, its annotation, and HTTPRoute
+    assert configuration(objects)["cluster"]["name"] == word
+
+
 def test_every_object_has_the_release_labels_and_a_unique_name(objects: list[Object]) -> None:
     named = [(each["kind"], each["metadata"]["name"]) for each in objects]
     assert len(named) == len(set(named))
@@ -277,12 +305,22 @@ def test_nodes_can_reach_dns_on_ports_53_and_5353() -> None:
 
 
 def test_the_run_directory_survives_a_container_restart(objects: list[Object]) -> None:
-    """The lock file's directory lives as long as the pod, and is the only place that a node writes to."""
+    """The lock file's directory lives as long as the pod."""
     assert configuration(objects)["node"]["run_dir"] == "/run/wampha"
     for _, template in nodes(objects):
         writable = [mount for mount in router(template)["volumeMounts"] if not mount.get("readOnly")]
         assert writable[0] == {"name": "run", "mountPath": "/run/wampha"}
         assert find_volume(template, "run")["emptyDir"]["medium"] == "Memory"
+
+
+@pytest.mark.parametrize(("own", "volume"), [("/extra", "wampha-tmp"), ("/tmp", "tmp"), ("/tmp/", "tmp")])
+def test_a_pod_has_one_temporary_directory(own: str, volume: str) -> None:
+    mount = {"name": "tmp", "mountPath": own}
+    values = {"extraVolumes": [{"name": "tmp", "emptyDir": {}}], "extraVolumeMounts": [mount]}
+    for _, template in nodes(render({**values, "observers": {"replicas": 1}})):
+        mounts = router(template)["volumeMounts"]
+        assert [each["name"] for each in mounts if Path(each["mountPath"]) == Path("/tmp")] == [volume]
+        assert {each["name"] for each in template["spec"]["volumes"]} == {each["name"] for each in mounts}
 
 
 def find_volume(template: Object, name: str) -> Object:

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import base64
+import datetime
 from typing import Any, Final
 
 import pytest
 import yaml
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from tests.helm.charts import NAMESPACE, RELEASE, Refused, render
 from tests.helm.lookups import OLDEST, cluster
 from tests.helm.pods import Object, configuration, find, of_kind
+from wampha.certs import Authority
 
 ACCOUNT: Final[Object] = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
 
@@ -101,6 +104,51 @@ def test_deleted_certificates_are_reissued_by_the_same_ca() -> None:
     assert old["ca.crt"] == new["ca.crt"] and old["router-wampha-0.crt"] != new["router-wampha-0.crt"]
 
 
+def certificate(secret: Object, key: str) -> x509.Certificate:
+    return x509.load_pem_x509_certificate(base64.b64decode(secret["data"][key]))
+
+
+def days_left(secret: Object, key: str) -> int:
+    return (certificate(secret, key).not_valid_after_utc - datetime.datetime.now(datetime.UTC)).days
+
+
+def test_the_lifetime_of_the_ca_is_independent_of_the_certificates() -> None:
+    before = find(render({"peerTls": {"validityDays": 10}}), "Secret", "router-wampha-peer-ca")
+    after = upgrade({"peerTls": {"validityDays": 365}}, [before])
+    assert find(after, "Secret", "router-wampha-peer-ca")["data"] == before["data"]
+    issued = find(after, "Secret", "router-wampha-peer-tls")
+    assert days_left(issued, "router-wampha-0.crt") == 364 and days_left(issued, "ca.crt") > 36000
+
+
+def short_lived() -> list[Object]:
+    """Return the Secrets of a CA that ends in 10 days, as earlier charts made it, and of its certificates."""
+    authority = Authority.new(10, "router-wampha-peer-ca")
+    key = authority.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    files = {"tls.crt": authority.certificate.public_bytes(Encoding.PEM), "tls.key": key}
+    own = find(render({}), "Secret", "router-wampha-peer-ca")
+    own["data"] = {name: base64.b64encode(content).decode() for name, content in files.items()}
+    return [own, find(upgrade({"peerTls": {"validityDays": 5}}, [own]), "Secret", "router-wampha-peer-tls")]
+
+
+def test_an_upgrade_keeps_a_short_lived_ca_and_no_new_certificate_outlives_it() -> None:
+    own, old = before = short_lived()
+    after = upgrade({"observers": {"replicas": 1}}, before)
+    new = find(after, "Secret", "router-wampha-peer-tls")
+    assert find(after, "Secret", "router-wampha-peer-ca")["data"] == own["data"]
+    assert old["data"].items() <= new["data"].items()
+    added, authority = certificate(new, "router-wampha-observer-0.crt"), certificate(new, "ca.crt")
+    assert datetime.timedelta(0) <= authority.not_valid_after_utc - added.not_valid_after_utc <= datetime.timedelta(2)
+
+
+def test_a_renewal_extends_a_short_lived_ca_and_keeps_its_name_and_key() -> None:
+    own, old = short_lived()
+    new = find(upgrade({"peerTls": {"validityDays": 365}}, [own]), "Secret", "router-wampha-peer-tls")
+    assert days_left(new, "router-wampha-0.crt") == 364 and days_left(new, "ca.crt") > 36000
+    first, second = certificate(old, "ca.crt"), certificate(new, "ca.crt")
+    assert (first.subject, first.public_key()) == (second.subject, second.public_key())
+    certificate(new, "router-wampha-0.crt").verify_directly_issued_by(second)
+
+
 def test_certificates_from_another_ca_are_replaced() -> None:
     stale = find(render({}), "Secret", "router-wampha-peer-tls")
     new = find(upgrade({}, [stale]), "Secret", "router-wampha-peer-tls")["data"]
@@ -114,12 +162,44 @@ def test_the_secret_of_the_cluster_is_kept() -> None:
     assert new == old and len(base64.b64decode(old["secret"])) == 48
 
 
-def test_an_upgrade_keeps_the_autoscaled_observer_count() -> None:
-    values = {"observers": {"autoscaling": {"enabled": True}}}
-    first = find(render(values), "StatefulSet", "router-wampha-observer")
-    assert "replicas" not in first["spec"]
-    first["spec"]["replicas"] = 4
-    assert find(upgrade(values, [first]), "StatefulSet", "router-wampha-observer")["spec"]["replicas"] == 4
+AUTOSCALED: Final[dict[str, Any]] = {"observers": {"autoscaling": {"enabled": True}}}
+OBSERVERS: Final = ("StatefulSet", "router-wampha-observer")
+
+
+def owner(operation: str, *fields: str) -> Object:
+    """Return an entry of `managedFields`. Helm 4 applies, while Helm 3 and the autoscaler update."""
+    return {"operation": operation, "fieldsV1": {"f:spec": {f"f:{name}": {} for name in fields}}}
+
+
+def test_no_revision_stores_the_autoscaled_observer_count() -> None:
+    """A rollback would restore it."""
+    objects = render(AUTOSCALED)
+    for _ in range(2):
+        live = find(objects, *OBSERVERS)
+        assert "replicas" not in live["spec"]
+        live["spec"]["replicas"] = 4
+        live["metadata"]["managedFields"] = [owner("Update", "selector"), owner("Update", "replicas")]
+        objects = upgrade(AUTOSCALED, [live, *of_kind(objects, "HorizontalPodAutoscaler")])
+    assert "replicas" not in find(objects, *OBSERVERS)["spec"]
+
+
+@pytest.mark.parametrize(
+    ("count", "owners", "has_autoscaler", "stored"),
+    [
+        (3, [owner("Apply", "selector", "replicas")], False, 3),  # this upgrade turns autoscaling on
+        (3, [owner("Apply", "selector", "replicas")], True, 3),  # the autoscaler has changed nothing yet
+        (3, [owner("Apply", "selector", "replicas"), owner("Update", "replicas")], True, None),
+        (3, [owner("Update", "selector"), owner("Update", "replicas")], True, 3),  # Helm 3 would delete the field
+        (1, [owner("Update", "selector", "replicas")], True, None),  # 1 is the default
+    ],
+)
+def test_a_stored_observer_count_is_dropped_only_if_no_observer_stops(
+    count: int, owners: list[Object], has_autoscaler: bool, stored: int | None
+) -> None:
+    live = find(render({"observers": {"replicas": count}}), *OBSERVERS)
+    live["metadata"]["managedFields"] = owners
+    autoscalers = of_kind(render(AUTOSCALED), "HorizontalPodAutoscaler") if has_autoscaler else []
+    assert find(upgrade(AUTOSCALED, [live, *autoscalers]), *OBSERVERS)["spec"].get("replicas") == stored
 
 
 MISSING: Final[list[tuple[dict[str, Any], str, str]]] = [

@@ -30,7 +30,7 @@
 {{- define "wampha.cluster" -}}
 {{- $full := include "wampha.fullname" . -}}
 {{- $port := include "wampha.peersPort" . -}}
-name: {{ $full }}
+name: {{ $full | quote }}
 listen: {{ include "wampha.endpoint" (dict "root" . "port" $port) | squote }}
 advertise: {env: WAMPHA_ADVERTISE}
 voters:

@@ -12,8 +12,8 @@
 {{- end -}}
 
 {{- define "wampha.selector" -}}
-app.kubernetes.io/name: {{ .Values.nameOverride | default "wampha" }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ .Values.nameOverride | default "wampha" | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "wampha.labels" -}}
@@ -146,6 +146,14 @@ $(POD_NAME)
 {{- end -}}
 {{- end -}}
 
+{{/* Whole days until a PEM certificate expires. Helm cannot parse one, so this finds the second timestamp in its bytes. */}}
+{{- define "wampha.daysLeft" -}}
+{{- $bytes := regexReplaceAll `-----[^-]+-----|\s` . "" | b64dec -}}
+{{- $end := index (regexFindAll `\x17\x0d[0-9]{12}Z|\x18\x0f[0-9]{14}Z` $bytes 2) 1 | substr 2 -1 -}}
+{{- $end = eq (len $end) 13 | ternary (print "20" $end) $end -}}
+{{ div (sub (mustToDate "20060102150405Z0700" $end | unixEpoch) (now | unixEpoch)) 86400 }}
+{{- end -}}
+
 {{/* OpenShift assigns user and group IDs per namespace, and rejects the image's defaults. */}}
 {{- define "wampha.podSecurityContext" -}}
 {{- $context := .Values.podSecurityContext | default dict -}}
@@ -169,6 +177,35 @@ $(POD_NAME)
 {{- else -}}
 {{ int .Values.observers.replicas }}
 {{- end -}}
+{{- end -}}
+
+{{/*
+The observers' `replicas`, or nothing to leave that field to the autoscaler: a rollback would restore a stored count.
+But Kubernetes resets the count to 1 if Helm removes the field. So the chart repeats the live count until that is harmless.
+*/}}
+{{- define "wampha.observerReplicas" -}}
+{{- $name := printf "%s-observer" (include "wampha.fullname" .) -}}
+{{- if not .Values.observers.autoscaling.enabled -}}
+{{ int .Values.observers.replicas }}
+{{- else if $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $count := int (dig "spec" "replicas" 1 $live) -}}
+{{- $omitted := dig "metadata" "annotations" "wampha/replicas" "" $live -}}
+{{- $autoscaler := lookup "autoscaling/v2" "HorizontalPodAutoscaler" .Release.Namespace $name -}}
+{{- if and (ne $count 1) (not $omitted) (or (not $autoscaler) (include "wampha.wouldResetReplicas" $live)) }}{{ $count }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* "true" if removing `replicas` would reset it in this live object. Only server-side apply keeps it, for another owner. */}}
+{{- define "wampha.wouldResetReplicas" -}}
+{{- $serverSide := false -}}
+{{- $shared := false -}}
+{{- range .metadata.managedFields -}}
+{{- $fields := dig "fieldsV1" "f:spec" (dict) . -}}
+{{- if and (eq .operation "Apply") (hasKey $fields "f:selector") }}{{ $serverSide = true }}
+{{- else if hasKey $fields "f:replicas" }}{{ $shared = true }}
+{{- end -}}
+{{- end -}}
+{{- if and .metadata.managedFields (not (and $serverSide $shared)) }}true{{ end -}}
 {{- end -}}
 
 {{/* Minimum number of nodes. */}}

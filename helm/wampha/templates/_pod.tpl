@@ -20,7 +20,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  serviceAccountName: {{ include "wampha.serviceAccount" . }}
+  serviceAccountName: {{ include "wampha.serviceAccount" . | quote }}
   automountServiceAccountToken: false
   enableServiceLinks: false
   terminationGracePeriodSeconds: {{ include "wampha.graceSeconds" . }}
@@ -31,12 +31,12 @@ spec:
   imagePullSecrets: {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- with .Values.priorityClassName }}
-  priorityClassName: {{ . }}
+  priorityClassName: {{ . | quote }}
   {{- end }}
   {{- include "wampha.places" $ | nindent 2 }}
   containers:
     - name: wampha
-      image: {{ include "wampha.image" . }}
+      image: {{ include "wampha.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       args: [-c, /etc/wampha/config.yaml]
       env: {{- include "wampha.environment" . | nindent 8 }}
@@ -45,7 +45,7 @@ spec:
         - {name: monitoring, containerPort: {{ include "wampha.monitoringPort" . }}}
         {{- range $name, $listener := .Values.listeners }}
         {{- if include "wampha.isThere" (dict "root" $root "listener" $listener) }}
-        - {name: {{ $name }}, containerPort: {{ int $listener.port }}}
+        - {name: {{ $name | quote }}, containerPort: {{ int $listener.port }}}
         {{- end }}
         {{- end }}
       startupProbe:
@@ -99,10 +99,10 @@ spec:
 {{- end }}
 {{- if include "wampha.hasClusterSecret" . }}
 - name: WAMPHA_CLUSTER_SECRET
-  valueFrom: {secretKeyRef: {name: {{ include "wampha.clusterSecret" . }}, key: {{ .Values.clusterSecret.key }}}}
+  valueFrom: {secretKeyRef: {name: {{ include "wampha.clusterSecret" . | quote }}, key: {{ .Values.clusterSecret.key | quote }}}}
 {{- with .Values.clusterSecret.oldKey }}
 - name: WAMPHA_CLUSTER_SECRET_OLD
-  valueFrom: {secretKeyRef: {name: {{ include "wampha.clusterSecret" $ }}, key: {{ . | quote }}}}
+  valueFrom: {secretKeyRef: {name: {{ include "wampha.clusterSecret" $ | quote }}, key: {{ . | quote }}}}
 {{- end }}
 {{- end }}
 {{- include "wampha.secretEnvironment" .Values.secrets.env }}
@@ -113,8 +113,8 @@ spec:
 
 {{- define "wampha.secretEnvironment" -}}
 {{- range $name, $from := . }}
-- name: {{ $name }}
-  valueFrom: {secretKeyRef: {name: {{ $from.secret }}, key: {{ $from.key }}}}
+- name: {{ $name | quote }}
+  valueFrom: {secretKeyRef: {name: {{ $from.secret | quote }}, key: {{ $from.key | quote }}}}
 {{- end }}
 {{- end -}}
 
@@ -127,9 +127,19 @@ spec:
 {{- end -}}
 {{- end -}}
 
+{{/* "true" if the chart provides /tmp, because `extraVolumeMounts` does not. */}}
+{{- define "wampha.providesTmp" -}}
+{{- $paths := list -}}
+{{- range .Values.extraVolumeMounts }}{{ $paths = append $paths (clean (toString .mountPath)) }}{{ end -}}
+{{- if not (has "/tmp" $paths) }}true{{ end -}}
+{{- end -}}
+
 {{- define "wampha.mounts" -}}
 - {name: config, mountPath: /etc/wampha, readOnly: true}
 - {name: run, mountPath: /run/wampha}
+{{- if include "wampha.providesTmp" . }}
+- {name: wampha-tmp, mountPath: /tmp}
+{{- end }}
 {{- if include "wampha.storage" . }}
 - {name: wampha-data, mountPath: /var/lib/wampha}
 {{- end }}
@@ -154,17 +164,22 @@ spec:
 # A restarted container proves by a file here that its former process is dead; the admin socket is here too.
 - name: run
   emptyDir: {medium: Memory, sizeLimit: 1Mi}
+{{- if include "wampha.providesTmp" . }}
+{{- /* In memory, a full volume only fails the write. On disk, Kubernetes would evict the pod. */}}
+- name: wampha-tmp
+  emptyDir: {medium: Memory, sizeLimit: 256Mi}
+{{- end }}
 {{- if .Values.peerTls.enabled }}
 - name: peer-tls
-  secret: {secretName: {{ include "wampha.peerTlsSecret" . }}, defaultMode: {{ $mode }}}
+  secret: {secretName: {{ include "wampha.peerTlsSecret" . | quote }}, defaultMode: {{ $mode }}}
 {{- end }}
 {{- if include "wampha.anyEncrypted" . }}
 - name: tls
-  secret: {secretName: {{ include "wampha.tlsSecret" . }}, defaultMode: {{ $mode }}}
+  secret: {secretName: {{ include "wampha.tlsSecret" . | quote }}, defaultMode: {{ $mode }}}
 {{- end }}
 {{- range $name, $secret := .Values.secrets.files }}
 - name: secret-{{ $name }}
-  secret: {secretName: {{ $secret }}, defaultMode: {{ $mode }}}
+  secret: {secretName: {{ $secret | quote }}, defaultMode: {{ $mode }}}
 {{- end }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}

@@ -5,16 +5,16 @@
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: {{ include "wampha.peerTlsSecret" $ }}
+  name: {{ include "wampha.peerTlsSecret" $ | quote }}
   labels: {{- include "wampha.labels" $ | nindent 4 }}
 spec:
-  secretName: {{ include "wampha.peerTlsSecret" $ }}
+  secretName: {{ include "wampha.peerTlsSecret" $ | quote }}
   issuerRef: {{- toYaml .issuerRef | nindent 4 }}
   duration: {{ .duration }}
   renewBefore: {{ .renewBefore }}
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   usages: [digital signature, server auth, client auth]
-  commonName: {{ $full }}
+  commonName: {{ $full | quote }}
   dnsNames: {{- splitList " " (include "wampha.nodeNames" $) | toYaml | nindent 4 }}
 {{- end }}
 {{- end }}
@@ -24,10 +24,10 @@ spec:
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: {{ include "wampha.tlsSecret" $ }}
+  name: {{ include "wampha.tlsSecret" $ | quote }}
   labels: {{- include "wampha.labels" $ | nindent 4 }}
 spec:
-  secretName: {{ include "wampha.tlsSecret" $ }}
+  secretName: {{ include "wampha.tlsSecret" $ | quote }}
   issuerRef: {{- toYaml .issuerRef | nindent 4 }}
   duration: {{ .duration }}
   renewBefore: {{ .renewBefore }}
@@ -35,7 +35,7 @@ spec:
   usages: [digital signature, server auth]
   dnsNames:
     {{- if or (not (hasKey . "serviceNames")) .serviceNames }}
-    - {{ $full }}
+    - {{ $full | quote }}
     - {{ $full }}.{{ $.Release.Namespace }}
     - {{ $full }}.{{ $.Release.Namespace }}.svc
     - {{ $full }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}

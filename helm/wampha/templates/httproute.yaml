@@ -3,7 +3,7 @@
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
-  name: {{ include "wampha.fullname" $ }}
+  name: {{ include "wampha.fullname" $ | quote }}
   labels: {{- include "wampha.labels" $ | nindent 4 }}
   {{- with .annotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -15,12 +15,12 @@ spec:
   {{- end }}
   rules:
     - matches:
-        - path: {type: {{ .pathType | default "Exact" }}, value: {{ .path }}}
+        - path: {type: {{ .pathType | default "Exact" }}, value: {{ .path | quote }}}
       {{- with hasKey . "timeout" | ternary .timeout "0s" }}
       timeouts: {request: {{ . }}, backendRequest: {{ . }}}
       {{- end }}
       backendRefs:
-        - name: {{ include "wampha.fullname" $ }}
+        - name: {{ include "wampha.fullname" $ | quote }}
           port: {{ include "wampha.servicePort" (get $.Values.listeners .listener) }}
 {{- if .backendTls }}
 ---
@@ -28,10 +28,10 @@ spec:
 apiVersion: gateway.networking.k8s.io/v1
 kind: BackendTLSPolicy
 metadata:
-  name: {{ include "wampha.fullname" $ }}
+  name: {{ include "wampha.fullname" $ | quote }}
   labels: {{- include "wampha.labels" $ | nindent 4 }}
 spec:
-  targetRefs: [{group: "", kind: Service, name: {{ include "wampha.fullname" $ }}, sectionName: {{ .listener }}}]
+  targetRefs: [{group: "", kind: Service, name: {{ include "wampha.fullname" $ | quote }}, sectionName: {{ .listener | quote }}}]
   validation:
     {{- toYaml (omit .backendTls "caCertificateRefs") | nindent 4 }}
     {{- with .backendTls.caCertificateRefs }}

@@ -3,7 +3,7 @@
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  name: {{ include "wampha.fullname" $ }}
+  name: {{ include "wampha.fullname" $ | quote }}
   labels: {{- include "wampha.labels" $ | nindent 4 }}
   annotations:
     # Contour allows WebSocket only on annotated routes.
@@ -14,7 +14,7 @@ metadata:
     {{- toYaml $annotations | nindent 4 }}
 spec:
   {{- with .className }}
-  ingressClassName: {{ . }}
+  ingressClassName: {{ . | quote }}
   {{- end }}
   {{- with .tls }}
   tls: {{- toYaml . | nindent 4 }}
@@ -24,12 +24,12 @@ spec:
     - host: {{ $host | quote }}
       http:
         paths:
-          - path: {{ $.Values.ingress.path }}
+          - path: {{ $.Values.ingress.path | quote }}
             pathType: {{ $.Values.ingress.pathType | default "Exact" }}
             backend:
               service:
-                name: {{ include "wampha.fullname" $ }}
-                port: {name: {{ $.Values.ingress.listener }}}
+                name: {{ include "wampha.fullname" $ | quote }}
+                port: {name: {{ $.Values.ingress.listener | quote }}}
     {{- end }}
 {{- end }}
 {{- end }}

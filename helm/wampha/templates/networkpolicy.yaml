@@ -2,7 +2,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "wampha.fullname" . }}
+  name: {{ include "wampha.fullname" . | quote }}
   labels: {{- include "wampha.labels" . | nindent 4 }}
 spec:
   podSelector:
@@ -18,7 +18,7 @@ spec:
     - ports:
         {{- range $name, $listener := .Values.listeners }}
         {{- if include "wampha.isThere" (dict "root" $ "listener" $listener) }}
-        - {port: {{ $name }}, protocol: TCP}
+        - {port: {{ $name | quote }}, protocol: TCP}
         {{- end }}
         {{- end }}
       {{- with .Values.networkPolicy.clients }}

@@ -1,17 +1,19 @@
 {{- if or .Values.observers.autoscaling.enabled (gt (int .Values.observers.replicas) 0) }}
 {{- $name := printf "%s-observer" (include "wampha.fullname" .) -}}
+{{- $replicas := include "wampha.observerReplicas" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "wampha.labels" . | nindent 4 }}
     app.kubernetes.io/component: observer
+  {{- if not $replicas }}
+  annotations:
+    wampha/replicas: autoscaled
+  {{- end }}
 spec:
-  {{- if not .Values.observers.autoscaling.enabled }}
-  replicas: {{ int .Values.observers.replicas }}
-  {{- else if $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-  # Keep the current count, which the HorizontalPodAutoscaler controls.
-  replicas: {{ int $live.spec.replicas }}
+  {{- with $replicas }}
+  replicas: {{ . }}
   {{- end }}
   serviceName: {{ include "wampha.fullname" . }}-peers
   podManagementPolicy: Parallel

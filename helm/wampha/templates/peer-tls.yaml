@@ -4,12 +4,23 @@
 {{- $days := int .Values.peerTls.validityDays -}}
 {{- $name := printf "%s-peer-ca" $full -}}
 {{- $old := lookup "v1" "Secret" .Release.Namespace $name | default dict -}}
+{{- $authorityDays := 36500 -}}
 {{- $authority := dict -}}
+{{- $kept := dict -}}
 {{- if hasKey ($old.data | default dict) "tls.key" -}}
 {{- $authority = buildCustomCert (get $old.data "tls.crt") (get $old.data "tls.key") -}}
-{{- else -}}
-{{- $authority = genCAWithKey $name $days (genPrivateKey "ecdsa") -}}
+{{- $issued := (lookup "v1" "Secret" .Release.Namespace (include "wampha.peerTlsSecret" .) | default dict).data | default dict -}}
+{{- if eq (get $issued "ca.crt") ($authority.Cert | b64enc) -}}
+{{- $kept = omit $issued "ca.crt" -}}
+{{- else if lt (int (include "wampha.daysLeft" $authority.Cert)) $days -}}
+{{- /* A renewal extends a CA that would end first. Its name and key stay, so it still verifies the old certificates. */ -}}
+{{- $authority = genCAWithKey $name $authorityDays $authority.Key -}}
 {{- end -}}
+{{- else -}}
+{{- $authority = genCAWithKey $name $authorityDays (genPrivateKey "ecdsa") -}}
+{{- end -}}
+{{- /* No certificate outlives the CA. */ -}}
+{{- $days = int (max 1 (min $days (int (include "wampha.daysLeft" $authority.Cert)))) -}}
 # The CA for node certificates. No pod mounts it. Upgrades keep the CA and existing certificates.
 apiVersion: v1
 kind: Secret
@@ -24,17 +35,11 @@ data:
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ include "wampha.peerTlsSecret" . }}
+  name: {{ include "wampha.peerTlsSecret" . | quote }}
   labels: {{- include "wampha.labels" . | nindent 4 }}
 type: Opaque
 data:
   ca.crt: {{ $authority.Cert | b64enc }}
-  {{- $kept := dict }}
-  {{- with lookup "v1" "Secret" .Release.Namespace (include "wampha.peerTlsSecret" .) }}
-  {{- if eq (get (.data | default dict) "ca.crt") ($authority.Cert | b64enc) }}
-  {{- $kept = omit .data "ca.crt" }}
-  {{- end }}
-  {{- end }}
   {{- range $node := splitList " " (include "wampha.nodeNames" .) }}
   {{- if not (hasKey $kept (printf "%s.key" $node)) }}
   {{- $names := list $node (printf "%s.%s" $node (include "wampha.peersDomain" $)) }}
@@ -51,7 +56,7 @@ data:
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ include "wampha.clusterSecret" . }}
+  name: {{ include "wampha.clusterSecret" . | quote }}
   labels: {{- include "wampha.labels" . | nindent 4 }}
 type: Opaque
 data:

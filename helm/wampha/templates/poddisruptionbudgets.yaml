@@ -6,7 +6,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $full }}
+  name: {{ $full | quote }}
   labels: {{- include "wampha.labels" . | nindent 4 }}
     app.kubernetes.io/component: voter
 spec:

@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "wampha.serviceAccount" . }}
+  name: {{ include "wampha.serviceAccount" . | quote }}
   labels: {{- include "wampha.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
   annotations: {{- toYaml . | nindent 4 }}

@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $full }}
+  name: {{ $full | quote }}
   labels: {{- include "wampha.labels" . | nindent 4 }}
     app.kubernetes.io/component: clients
   {{- with .Values.service.annotations }}
@@ -19,7 +19,7 @@ spec:
   {{- end }}
   {{- if eq .Values.service.type "LoadBalancer" }}
   {{- with .Values.service.loadBalancerClass }}
-  loadBalancerClass: {{ . }}
+  loadBalancerClass: {{ . | quote }}
   {{- end }}
   {{- with .Values.service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
@@ -29,11 +29,11 @@ spec:
   ports:
     {{- range $name, $listener := .Values.listeners }}
     {{- if include "wampha.isThere" (dict "root" $ "listener" $listener) }}
-    - name: {{ $name }}
+    - name: {{ $name | quote }}
       port: {{ include "wampha.servicePort" $listener }}
-      targetPort: {{ $name }}
+      targetPort: {{ $name | quote }}
       {{- with $listener.appProtocol }}
-      appProtocol: {{ . }}
+      appProtocol: {{ . | quote }}
       {{- end }}
       {{- if and $listener.nodePort (ne $.Values.service.type "ClusterIP") }}
       nodePort: {{ int $listener.nodePort }}

@@ -2,7 +2,7 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "wampha.fullname" . }}
+  name: {{ include "wampha.fullname" . | quote }}
   labels: {{- include "wampha.labels" . | nindent 4 }}
     app.kubernetes.io/component: voter
   annotations:

@@ -16,7 +16,7 @@ metadata:
 spec:
   restartPolicy: Never
   activeDeadlineSeconds: 180
-  serviceAccountName: {{ include "wampha.serviceAccount" . }}
+  serviceAccountName: {{ include "wampha.serviceAccount" . | quote }}
   automountServiceAccountToken: false
   enableServiceLinks: false
   {{- with include "wampha.podSecurityContext" . }}
@@ -33,7 +33,7 @@ spec:
   {{- end }}
   containers:
     - name: test
-      image: {{ include "wampha.image" . }}
+      image: {{ include "wampha.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       command:
         - /opt/wampha/bin/python3
@@ -74,10 +74,10 @@ spec:
   volumes:
     {{- if $encrypted }}
     - name: server
-      secret: {secretName: {{ include "wampha.tlsSecret" . }}, items: [{key: tls.crt, path: tls.crt}]}
+      secret: {secretName: {{ include "wampha.tlsSecret" . | quote }}, items: [{key: tls.crt, path: tls.crt}]}
     {{- end }}
     {{- if .Values.test.certificateSecret }}
     - name: certificate
-      secret: {secretName: {{ .Values.test.certificateSecret }}, defaultMode: {{ include "wampha.secretMode" . }}}
+      secret: {secretName: {{ .Values.test.certificateSecret | quote }}, defaultMode: {{ include "wampha.secretMode" . }}}
     {{- end }}
   {{- end }}

@@ -57,6 +57,9 @@ class VoterRecord(msgspec.Struct, frozen=True):
 
     `generation` is the highest cluster number that this voter has stored data for or promised to join. The number rises
     each time the voters create a new cluster.
+
+    The file has no format number, so these keys must keep their names, types and meaning. A new key needs a default:
+    earlier releases ignore it, and drop it when they write the file. Any other change needs a second file.
     """
 
     cluster: str

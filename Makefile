@@ -63,6 +63,7 @@ lint: $(READY) ## check style and types
 	$(BIN)/mypy
 
 reference: $(READY) chart ## generate the reference pages and schemas from the code
+	@$(BIN)/python -m tests.released
 	@$(BIN)/python -m docs.reference
 	@$(BIN)/python -m docs.commands
 	@$(BIN)/python -m docs.metrics

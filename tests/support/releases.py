@@ -33,5 +33,21 @@ def unpacked(commit: str, folder: Path) -> Path:
     return folder
 
 
+def file_at(commit: str, path: str) -> bytes | None:
+    """Return a file's content in a commit, or None if the commit lacks the file."""
+    found = _git("show", f"{commit}:{path}")
+    return None if found.returncode else found.stdout
+
+
+def commits_of(path: str, *options: str) -> list[str]:
+    """Return the commits that changed a file or directory, newest first. `options` are those of `git log`."""
+    return _git("log", "--format=%h", *options, "--", path).stdout.decode().split()
+
+
+def short_id(revision: str) -> str | None:
+    """Return the abbreviated id of the commit that `revision` names, or None if it names none."""
+    return _git("rev-parse", "--verify", "--short=8", f"{revision}^{{commit}}").stdout.decode().strip() or None
+
+
 def _git(*arguments: str) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(["git", "-C", str(ROOT), *arguments], capture_output=True, check=False)

@@ -1,0 +1,72 @@
+"""Today's code reads the files that each release stored, and the last release reads today's files."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+import pytest
+
+from tests.released import record
+from tests.released.checkout import Checkout
+from tests.released.stored import HISTORY_FILE, SAMPLES, STANDALONE, VOTER, check_sample, write_sample
+from tests.support.releases import ROOT, commits_of
+from wampha.ledger.journal import VoterRecord
+from wampha.ledger.journal_file import HEADS
+from wampha.observe.history_file import HistoryFile
+
+LAST: Final = record.parse(record.FILE.read_text())[-1].commit
+
+
+@pytest.fixture(scope="module")
+def last_release(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
+    return Checkout.of(LAST, tmp_path_factory.mktemp("release") / "code")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("sample", sorted(each.name for each in SAMPLES.iterdir()))
+def test_cookies_events_and_decoys_of_a_release_survive_an_upgrade(sample: str, tmp_path: Path) -> None:
+    check_sample(sample.partition("-")[2], Checkout(), tmp_path, SAMPLES / sample)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("kind", "file"), [(STANDALONE, "decoy.key"), (VOTER, "voter.json")])
+def test_todays_files_survive_a_rollback(kind: str, file: str, last_release: Checkout, tmp_path: Path) -> None:
+    write_sample(kind, Checkout(), tmp_path / "today", tmp_path / "sample", quick=True)
+    assert (tmp_path / "sample" / file).exists()
+    check_sample(kind, last_release, tmp_path / "release", tmp_path / "sample")
+
+
+@pytest.mark.parametrize("sample", sorted(each.parent.name for each in SAMPLES.glob(f"*/{HISTORY_FILE}")))
+def test_the_status_history_is_read_whole(sample: str) -> None:
+    """A node would drop this data, which is older than a day."""
+    stored = msgspec.msgpack.decode((SAMPLES / sample / HISTORY_FILE).read_bytes().partition(b"\n")[2])
+    assert stored["nodes"]["a"]["samples"]
+    assert _contains(msgspec.to_builtins(HistoryFile(SAMPLES / sample).read()), stored)
+
+
+def test_a_voter_reads_its_released_record_whole() -> None:
+    """A lost `generation` would show only when two clusters get the same number."""
+    for file in SAMPLES.glob("*/voter.json"):
+        read = msgspec.json.decode(file.read_bytes(), type=VoterRecord)
+        assert _contains(msgspec.to_builtins(read), msgspec.json.decode(file.read_bytes()))
+
+
+def test_the_samples_cover_both_journal_formats_and_the_last_release() -> None:
+    assert {file.read_bytes()[: len(HEADS[1])] for file in SAMPLES.glob("*/journal")} >= {HEADS[1], HEADS[2]}
+    assert (SAMPLES / f"{LAST}-{STANDALONE}" / "decoy.key").exists()
+    assert (SAMPLES / f"{LAST}-{VOTER}" / "voter.json").exists()
+
+
+def test_no_sample_was_changed_or_removed() -> None:
+    assert not commits_of(str(SAMPLES.relative_to(ROOT)), "--diff-filter=MD", "--no-renames")
+
+
+def _contains(read: Any, stored: Any) -> bool:
+    """Return True if `read` has all of `stored`. It may have more keys, and more fields at the end of an array."""
+    if isinstance(stored, dict):
+        return all(name in read and _contains(read[name], each) for name, each in stored.items())
+    if isinstance(stored, list):
+        return len(read) >= len(stored) and all(map(_contains, read, stored))
+    return read == stored

@@ -23,6 +23,7 @@ MONITORING_PORTS: Final = {"node1": 9181, "node2": 9182, "node3": 9183}
 PEER_PORTS: Final = {"node1": 8071, "node2": 8072, "node3": 8073}
 REALM: Final = "realm1"
 OPERATOR, PASSWORD = "admin", "demo"  # for the dashboard, which listens only on loopback
+OPERATOR_ROLE: Final = "operator"  # every realm has it, but no listener gives it to a client
 CHAT: Final = Path(__file__).resolve().parent / "chat"
 START_S: Final = 60.0  # timeout; a start takes a second on an idle machine
 POLL_S: Final = 0.05
@@ -125,7 +126,6 @@ class Nodes:
 
 def settings(name: str, secret: str, directory: Path) -> dict[str, Any]:
     """Return one node's configuration: a voter among three, where anonymous clients have all permissions."""
-    everything = {"call": True, "register": True, "publish": True, "subscribe": True}
     run_dir = str(directory / f"{name}.run")
     return {
         "node": {"name": name, "run_dir": run_dir if len(run_dir) <= _RUN_DIR_MAX else None},
@@ -136,9 +136,7 @@ def settings(name: str, secret: str, directory: Path) -> dict[str, Any]:
             "secret": secret,
             "voters": [{"name": voter, "address": f"127.0.0.1:{port}"} for voter, port in PEER_PORTS.items()],
         },
-        "realms": [
-            {"name": REALM, "roles": [{"name": "anonymous", "permissions": [{"uri": "*", "allow": everything}]}]}
-        ],
+        "realms": [{"name": REALM, "roles": [_role("anonymous"), _role(OPERATOR_ROLE)]}],
         "listeners": [
             {
                 "endpoint": f"tcp:{CLIENT_PORTS[name]}:interface=127.0.0.1",
@@ -148,18 +146,24 @@ def settings(name: str, secret: str, directory: Path) -> dict[str, Any]:
         "monitoring": {
             "endpoint": f"tcp:{MONITORING_PORTS[name]}:interface=127.0.0.1",
             "auth": {
-                "operators": {OPERATOR: {"ticket": PASSWORD, "access": "act", "role": "anonymous"}},
+                "operators": {OPERATOR: {"ticket": PASSWORD, "access": "act", "role": OPERATOR_ROLE}},
                 "public_overview": True,
             },
         },
     }
 
 
+def _role(name: str) -> dict[str, Any]:
+    """Return a role that may do everything. The operator's calls disclose the caller, as the chat's backend needs."""
+    allow = {"call": True, "register": True, "publish": True, "subscribe": True}
+    return {"name": name, "permissions": [{"uri": "*", "allow": allow, "disclose": {"caller": name == OPERATOR_ROLE}}]}
+
+
 def add_chat(config: dict[str, Any], name: str) -> None:
     """Add the chat's realm and backend to a node's configuration. Its page and its logins stay below /chat."""
     chat = yaml.safe_load((CHAT / "config.yaml").read_text())
     others = [f"ws://127.0.0.1:{port}/chat/ws" for other, port in CLIENT_PORTS.items() if other != name]
-    config["realms"] += chat["realms"]
+    config["realms"] += [{**realm, "roles": [*realm["roles"], _role(OPERATOR_ROLE)]} for realm in chat["realms"]]
     config["components"] = [{**component, "directory": str(CHAT)} for component in chat["components"]]
     config["listeners"][0]["paths"] = [
         {"path": "/", "type": "websocket"},

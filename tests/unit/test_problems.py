@@ -42,3 +42,15 @@ def test_a_reported_problem_reaches_the_status_command_and_the_metrics() -> None
     assert printed({**status, "problems": cluster_problems(status)}) == ["b: the disk is full"]
     assert entry["reasons"] == ["the disk is full"], "older releases read only this field"
     assert value(text(reading(problems=[reported], reasons=entry["reasons"])), "wampha_problems", kind="disk_full") == 1
+
+
+def test_a_dead_node_is_one_problem_that_keeps_an_unusual_dial_error() -> None:
+    def messages(error: str, *, b_is_linked: bool = False) -> list[str]:
+        link = {"up": False, "fault": f"has no link to c: {error}"}
+        nodes = [{"name": "a", "links": {"c": link}}, {"name": "b", "links": {"c": {"up": b_is_linked}}}]
+        return [each["message"] for each in cluster_problems({"node": "a", "voters": list("abc"), "nodes": nodes})]
+
+    (refused,) = messages("Connection was refused by other side: 111: Connection refused.")
+    assert "down or unreachable" in refused and "111" not in refused
+    assert messages("DNS lookup failed") == [f"{refused} (from a: DNS lookup failed)"]
+    assert messages("timeout", b_is_linked=True)[1:] == ["has no link to c: timeout"], "c runs, so the link is at fault"

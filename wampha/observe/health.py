@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from wampha.observe.quorum import absent_nodes, joining_nodes, no_quorum_reason
+from wampha.observe.quorum import absent_nodes, joining_nodes, no_quorum_reason, unreachable_nodes
 from wampha.problems import NOTES, Problem
 from wampha.stages import Stage
 
@@ -140,14 +140,21 @@ def cluster_problems(status: Status) -> list[dict[str, Any]]:
     """
     nodes = status["nodes"]
     found: list[tuple[str | None, Problem]] = [
-        (name, Problem("node_absent", _absence(name, status))) for name in absent_nodes(status)
+        (name, Problem("node_absent", _absence(name, status) + _dial_error(name, status)))
+        for name in absent_nodes(status)
     ]
     if message := no_quorum_reason(status):
         found.append((None, Problem("no_quorum", message)))
     if len(versions := sorted({node["version"] for node in nodes if "version" in node})) > 1:
         found.append((None, Problem("versions_differ", f"nodes have different versions: {', '.join(versions)}")))
     found += [(None, problem) for problem in _config_differences(nodes)]
-    found += [(node["name"], problem) for node in nodes for problem in node_problems(node)]
+    down = unreachable_nodes(status)  # each is one problem, however many links to it are down
+    found += [
+        (node["name"], problem)
+        for node in nodes
+        for problem in node_problems(node)
+        if not (problem.kind == "link_down" and problem.subject in down)
+    ]
     return [{"node": name, **problem._asdict()} for name, problem in found if problem.kind not in NOTES]
 
 
@@ -168,6 +175,18 @@ def _absence(name: str, status: Status) -> str:
     if any(node.get("links", {}).get(name, {}).get("refusal") for node in status["nodes"]):
         return "is running, but is missing from the cluster because its link was refused; see its log"
     return "this voter is down or unreachable; start it, or check all logs for a refused link"
+
+
+def _dial_error(name: str, status: Status) -> str:
+    """Return one node's error in connecting to the absent node `name`, such as a failed DNS lookup, as a suffix.
+
+    Return an empty string for a refused connection, which only confirms that the node is down.
+    """
+    for node in status["nodes"] if name in unreachable_nodes(status) else ():
+        error = (node.get("links", {}).get(name, {}).get("fault") or "").partition(f"has no link to {name}: ")[2]
+        if error and "Connection refused" not in error:
+            return f" (from {node['name']}: {error})"
+    return ""
 
 
 def _config_differences(nodes: Iterable[Status]) -> Iterable[Problem]:

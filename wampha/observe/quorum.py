@@ -17,6 +17,11 @@ def _linked(status: Mapping[str, Any]) -> set[str]:
     return {peer for node in status["nodes"] for peer, link in node.get("links", {}).items() if link.get("up")}
 
 
+def unreachable_nodes(status: Mapping[str, Any]) -> set[str]:
+    """Return the absent nodes to which no node in the status has a link."""
+    return set(absent_nodes(status)) - _linked(status)
+
+
 def joining_nodes(status: Mapping[str, Any]) -> set[str]:
     """Return the voters that another node has a link to, but that are not members yet, and so were not queried."""
     return _linked(status).intersection(absent_nodes(status)).difference(status.get("missing", ()))
@@ -25,7 +30,7 @@ def joining_nodes(status: Mapping[str, Any]) -> set[str]:
 def no_quorum_reason(status: Mapping[str, Any]) -> str | None:
     """Return a message if the status shows too many voters down for a quorum, or no leader. Otherwise None."""
     voters = status.get("voters", ())
-    down = set(absent_nodes(status)) - _linked(status)
+    down = unreachable_nodes(status)
     missing = [voter for voter in voters if voter in down]
     if voters and len(missing) >= len(voters) - len(voters) // 2:
         return f"{len(missing)} of {len(voters)} voters are missing: the cluster has no quorum until a majority is back"

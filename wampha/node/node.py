@@ -49,8 +49,10 @@ from wampha.node.reload import (
     ReloadResult,
     prepare_realms,
 )
+from wampha.node.shown_settings import shown_settings
 from wampha.node.shutdown import Shutdown
 from wampha.observe.drains import Drains, DrainState
+from wampha.observe.failure_list import RefusalRecorder
 from wampha.observe.live import Live
 from wampha.observe.logs import Audit, Logs
 from wampha.observe.monitor import Controls, Monitor
@@ -61,6 +63,7 @@ from wampha.observe.reactor_lag import ReactorLag
 from wampha.observe.recent_events import RecentEvents
 from wampha.observe.status import StatusReport, process_usage, table_sizes
 from wampha.routing.access.decoy_exchange import DecoyExchange
+from wampha.routing.failures import RecentFailures
 from wampha.routing.ports import Clock, Differing, Ports
 from wampha.routing.realm_rules import rules_of
 from wampha.routing.router import Router
@@ -121,6 +124,8 @@ class Node:
         self._recent_events: Final = RecentEvents(self._clock)
         self._rng: Final = rng or random.SystemRandom()
         self._audit: Final = Audit(self._clock)
+        self._failures: Final = RecentFailures(self._clock.wall_ms)
+        self._client_audit: Final = RefusalRecorder(self._audit, self._failures)
 
         self._threads: Final = Threads(reactor=reactor, counters=self.counters)
         self.cluster: Final = ClusterLayer(
@@ -355,7 +360,8 @@ class Node:
                 ids=Ids(self._rng, random.Random(self._rng.getrandbits(256))),
                 limits=self._limits,
                 counters=self.counters,
-                audit=self._audit,
+                audit=self._client_audit,
+                failures=self._failures,
                 node=self,
                 standalone=self.links is None,
             ),
@@ -378,7 +384,7 @@ class Node:
             rng=self._rng,
             limits=self._limits,
             counters=self.counters,
-            audit=self._audit,
+            audit=self._client_audit,
             reactor=self._reactor,
             new_connections=self.new_connections,
             opened=lambda: self.components.on_serving(),  # noqa: PLW0108 - `components` is created later
@@ -451,6 +457,7 @@ class Node:
             page=page_address(self.settings),
             data_dir=self.settings.node.data_dir,
             show_clients=self.settings.monitoring is not None and self.settings.monitoring.show_clients,
+            settings=lambda private: shown_settings(self.settings, private),
             controls=self.controls,
             router=self.router,
             ledger=self.ledger,

@@ -5,6 +5,7 @@
 /status                                         cluster_status.py, JSON
 /history /problems                              history.py, JSON
 /sessions /topics /procedures                   lists.py, JSON; with `monitoring.show_clients` or a login
+/failures /settings                             failure_list.py, settings_view.py, JSON; like the lists
 /login, and the routes that act                 operators.py; only with `monitoring.auth`
 /                                               page/
 """
@@ -27,6 +28,7 @@ from wampha.errors import StartError
 from wampha.metrics import Counters, Distribution
 from wampha.observe.cluster_status import ClusterStatus
 from wampha.observe.drains import Drains
+from wampha.observe.failure_list import FailureList
 from wampha.observe.health import Check, checks, cluster_notes, cluster_problems, storage_notes, with_problems
 from wampha.observe.history import History
 from wampha.observe.history_file import HistoryFile
@@ -38,6 +40,8 @@ from wampha.observe.prometheus import Exposition, Reading, SessionCounts
 from wampha.observe.quorum import no_quorum_reason
 from wampha.observe.reactor_lag import ReactorLag
 from wampha.observe.recent_events import RecentEvents
+from wampha.observe.row_actions import with_row_actions
+from wampha.observe.settings_view import DescribeSettings, SettingsView
 from wampha.observe.shared_answers import SharedAnswers
 from wampha.observe.status import StatusSource
 from wampha.routing.ports import Clock, Ledger
@@ -122,6 +126,7 @@ class Monitor:
         page: str | None,
         show_clients: bool,
         data_dir: str | None = None,
+        settings: DescribeSettings = lambda private: {},
         controls: Controls,
         router: Router,
         ledger: Ledger,
@@ -155,6 +160,8 @@ class Monitor:
         self._lists: Final = Lists(
             ledger=ledger, router=router, shared_answers=shared_answers, clock=clock, known_nodes=self._known_nodes
         )
+        self._failures: Final = FailureList(router.failures, router.cluster_queries, shared_answers)
+        self._settings: Final = SettingsView(settings, ledger, router.cluster_queries, shared_answers)
         self._history: Final = History(
             ledger=ledger,
             cluster_status=self._cluster_status,
@@ -229,10 +236,15 @@ class Monitor:
     def _overview_routes(self) -> Routes:
         return {"/status": {"GET": self._on_status}, **self._history.routes()}
 
+    def _list_routes(self, *, private: bool) -> Routes:
+        """Return the routes that name clients. They are `private` behind a login and on the admin socket."""
+        lists = with_row_actions(self._lists.routes(), self._router)
+        return {**lists, **self._failures.routes(private=private), **self._settings.routes(private=private)}
+
     def _private_routes(self) -> Routes:
         """Return the HTTP routes that name clients or change something. `Operators` checks and audits each POST."""
-        drains = self._controls.drains
-        return {**self._lists.routes(), **self._kill.routes(), **self._history.admin_routes(), **drains.routes()}
+        lists, drains = self._list_routes(private=True), self._controls.drains
+        return {**lists, **self._kill.routes(), **self._history.admin_routes(), **drains.routes()}
 
     def socket_routes(self) -> Routes:
         """Return the HTTP routes for `Admin`, which audits them. They omit watching, publishing and calling."""
@@ -241,7 +253,7 @@ class Monitor:
     def port_routes(self) -> Routes:
         """Return the HTTP routes of the monitoring port, with the login checks that `monitoring.auth` requires."""
         operators = self._controls.operators
-        lists = self._lists.routes() if self._show_clients and not operators.has_login else {}
+        lists = self._list_routes(private=False) if self._show_clients and not operators.has_login else {}
         return operators.port_routes(
             public=self._public_routes(),
             overview={**self._overview_routes(), **lists},

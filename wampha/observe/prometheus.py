@@ -238,6 +238,13 @@ COUNTERS: Final[tuple[Family, ...]] = (
         ("type",),
     ),
     Family(
+        "wampha_call_outcomes_total",
+        "calls of this node's sessions, by outcome: success, error (from the callee), no_such_procedure, timeout, "
+        "denied, unavailable, invalid or canceled",
+        lambda reading: [((outcome,), count) for outcome, count in reading.figures.get("outcomes", {}).items()],
+        ("outcome",),
+    ),
+    Family(
         "wampha_events_dropped_total",
         "EVENTs not delivered to a subscriber, by reason",
         _from_counters(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
 from wampha.auth.steps import BrowserCookie, Certificate
@@ -12,6 +12,7 @@ from wampha.messages.headers import Unwanted
 from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
 from wampha.names.uri import Ids
+from wampha.routing.failures import RecentFailures
 from wampha.state.commands import Command, Outcome, Owner
 from wampha.state.tables import Tables
 
@@ -297,5 +298,6 @@ class Ports:
     limits: Limits
     counters: Counters
     audit: Audit = NO_AUDIT
+    failures: RecentFailures = field(default_factory=RecentFailures)
     node: LocalNode = NO_NODE
     standalone: bool = False  # the ledger is local, and applies each command at once

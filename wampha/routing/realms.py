@@ -125,6 +125,14 @@ class Realms:
         template = self._template(name)
         return self._open(template.named(name)) if template is not None and self._exists_in_cluster(name) else None
 
+    def rules_of(self, name: str) -> RealmRules | None:
+        """Return the rules of the named realm or of its template, without opening the realm. None if it has neither."""
+        realm = self.by_name.get(name)
+        if realm is not None and realm.open:
+            return realm.rules
+        template = self._template(name)
+        return None if template is None else template.rules
+
     def dynamic(self) -> int:
         return len(self._recount())
 

@@ -1,11 +1,13 @@
 """Measures the rates of publications and calls by session, subscription and registration, but only on demand.
 
-While an operator asks for rates, the realms use counting handlers for PUBLISH and CALL. At other times the hot path
-contains no code of this module. A node counts what its own clients send.
+While an operator asks for rates, the realms use counting handlers for PUBLISH and CALL, and `Calls` reports the
+duration and failure of each call. At other times the hot path contains no code of this module. A node counts what its
+own clients send.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -14,16 +16,24 @@ from typing import Any, Final
 
 import attrs
 
+from wampha.metrics import MEASURES
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.realm import Realm
-from wampha.routing.sessions.session import Session
+from wampha.routing.rpc.calls import Calls
+from wampha.routing.sessions.session import PendingCall, Session
 
 # The kinds of rates. The first two are by session id, the others by subscription and registration id.
 PUBLICATIONS: Final = "publications"
 CALLS: Final = "calls"
 TOPICS: Final = "topics"
 PROCEDURES: Final = "procedures"
+# More kinds by registration id: the calls that ended, those that failed, and the sum of their durations.
+ENDED: Final = "ended"
+FAILED: Final = "failed"
+MICROSECONDS: Final = "microseconds"
+DURATIONS_S: Final = MEASURES["call_duration_seconds"].bounds
+BUCKETS: Final = (*(f"within {bound:g} s" for bound in DURATIONS_S), "longer")  # the calls that ended, by duration
 
 WINDOW_S: Final = 1.0
 _WINDOWS: Final = 10  # a rate is the average of this many windows
@@ -43,12 +53,15 @@ class TrafficMeter:
     """Measures how often this node's clients publish and call, averaged over the last ten seconds."""
 
     _realms: Mapping[str, Realm]
+    _calls: Calls
     _ledger: Ledger
     _clock: Clock
     _asked_at: float | None = attrs.field(default=None, init=False)  # None while it does not measure
     _began: float = attrs.field(default=0.0, init=False)  # the start of the current window
     # (kind, realm) -> (session id, URI) -> messages that are not in `_current` yet
     _unresolved: dict[tuple[str, str], dict[tuple[int, str], int]] = attrs.field(factory=dict, init=False)
+    # (realm, procedure) -> kind -> figures of ended calls that are not in `_current` yet
+    _ended: dict[tuple[str, str], Counter[str]] = attrs.field(factory=lambda: defaultdict(Counter), init=False)
     _current: _Counts = attrs.field(factory=_no_counts, init=False)
     _windows: deque[tuple[float, _Counts]] = attrs.field(factory=deque, init=False)  # (start, counts), oldest first
     _totals: _Counts = attrs.field(factory=_no_counts, init=False)  # the sum of `_windows`
@@ -80,7 +93,37 @@ class TrafficMeter:
         """Return the `limit` busiest sessions, subscriptions or registrations, as id -> messages per second."""
         return {row_id: self.rate(kind, row_id) for row_id, _ in self._totals[kind].most_common(limit)}
 
+    def call_figures(self, limit: int) -> dict[str, dict[int, float]]:
+        """Return the failures and durations of the `limit` busiest procedures, as kind -> registration id -> rate."""
+        busiest = [row_id for row_id, _ in self._totals[ENDED].most_common(limit)]
+        seconds = self._began - self._windows[0][0]
+        return {
+            kind: {row_id: count / seconds for row_id in busiest if (count := self._totals[kind].get(row_id))}
+            for kind in (ENDED, FAILED, MICROSECONDS, *BUCKETS)
+        }
+
+    def call_ended(self, pending: PendingCall, duration_s: float) -> None:
+        if len(self._ended) >= _UNRESOLVED_MAX:
+            self._resolve_ended()
+        figures = self._ended[pending.caller.realm, pending.call.procedure]
+        figures[BUCKETS[bisect_left(DURATIONS_S, duration_s)]] += 1
+        figures[MICROSECONDS] += int(duration_s * 1e6)
+
+    def call_failed(self, pending: PendingCall) -> None:
+        """Count a failure of the call that `call_ended` has just counted."""
+        self._ended[pending.caller.realm, pending.call.procedure][FAILED] += 1
+
+    def _resolve_ended(self) -> None:
+        """Add the figures of the ended calls to the registrations that they match."""
+        for (realm, procedure), figures in self._ended.items():
+            figures[ENDED] = figures.total() - figures[FAILED] - figures[MICROSECONDS]
+            for row in self._rows(CALLS, realm, procedure):
+                for kind, count in figures.items():
+                    self._current[kind][row.id] += count
+        self._ended.clear()
+
     def _start_window(self) -> None:
+        self._calls.watcher = self
         self._began = self._clock.now()
         self._unresolved.clear()
         for realm in self._realms.values():
@@ -129,6 +172,7 @@ class TrafficMeter:
             return
         for kind, realm in self._unresolved:
             self._resolve(kind, realm)
+        self._resolve_ended()
         self._windows.append((self._began, self._current))
         for kind, counts in self._current.items():
             self._totals[kind].update(counts)
@@ -141,6 +185,6 @@ class TrafficMeter:
     def _stop(self) -> None:
         for realm in self._realms.values():
             realm.handle_traffic_with(realm.broker.publish, realm.dealer.call)
-        self._asked_at = None
-        for table in (self._unresolved, self._current, self._windows, self._totals):
+        self._asked_at = self._calls.watcher = None
+        for table in (self._unresolved, self._ended, self._current, self._windows, self._totals):
             table.clear()

@@ -406,6 +406,38 @@ def test_rates_are_measured_only_on_request_and_summed_over_the_nodes(watch: Wat
     assert realm._handlers == plain
 
 
+def test_a_procedures_failures_and_durations_are_measured_on_request(watch: Watch) -> None:
+    callee, callers = watch.join("c"), {name: watch.join(name) for name in "ab"}
+    callee.register("shop.", match="prefix")
+    callee.register("unused")
+    watch.cluster.commit()
+    assert watch.found("/procedures", rates="1")["procedures"][0]["mean_s"] is None
+    for invocation, (name, duration_s) in enumerate([("a", 0.004)] * 19 + [("b", 0.4)], 1):
+        callers[name].call(f"shop.{invocation}")
+        watch.cluster.settle()
+        watch.cluster[name].counters.turn_began += duration_s
+        callee.error(invocation, "shop.error") if invocation % 4 == 0 else callee.result(invocation)
+        watch.cluster.settle()
+    for node in watch.cluster.nodes.values():
+        node.clock.advance(traffic_meter.WINDOW_S)
+    found = watch.found("/procedures", rates="1")
+    figures = [[row[key] for key in ("failed_per_s", "failed_share", "mean_s", "p95_s")] for row in found["procedures"]]
+    assert figures == [[5, 0.25, pytest.approx(0.0238, abs=1e-5), 0.005], [0, None, None, None]]
+    assert "unmeasured" not in found
+    watch.cluster["a"].clock.advance(traffic_meter.IDLE_S + 2)
+    assert watch.cluster["a"].router._calls.watcher is None
+
+
+def test_the_procedure_list_names_the_nodes_that_measure_no_durations(
+    watch: Watch, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(traffic_meter.TrafficMeter, "call_figures", lambda *_: {})  # as in an older release
+    watch.found("/procedures", rates="1")
+    for node in watch.cluster.nodes.values():
+        node.clock.advance(traffic_meter.WINDOW_S)
+    assert watch.found("/procedures", rates="1")["unmeasured"] == ["a", "b", "c"]
+
+
 def test_a_rate_beyond_the_busiest_is_unknown(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rates, "_RATES_MAX", 1)
     peer = watch.join("a")

@@ -18,6 +18,7 @@ from wampha.messages.payload import Payload
 from wampha.messages.relayed import CallEnd, CancelInvoke, Reply
 from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import CALL, error_payload, refusal
+from wampha.routing.rpc.outcomes import CallOutcomes, CallWatcher
 from wampha.routing.rpc.queued_calls import QueuedCalls
 from wampha.routing.rpc.timeouts import Timeouts
 from wampha.routing.sessions.session import BaseCall, IncomingCall, PendingCall, Session
@@ -47,6 +48,8 @@ class Calls:
         self._loads: Final[dict[int, int]] = {}  # index of a remote callee -> pending calls from this node
         self._incoming: Final[dict[Owner, dict[int, IncomingCall]]] = {}  # caller's node -> number -> call
         self.queued: Final = QueuedCalls(ports)
+        self.outcomes: Final = CallOutcomes(ports)
+        self.watcher: CallWatcher | None = None  # set only while an operator looks at the procedures
         self._number = 0  # number of the last forwarded call; never reused
         self._opened = 0  # number of calls so far
 
@@ -113,13 +116,29 @@ class Calls:
 
     def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
         """End the call and send the callee's ERROR to the caller."""
-        self._end(pending)
+        self._fail(pending, error, None)
         pending.caller.client.send(Error(CALL, pending.call.request, details, error, payload))
 
     def refuse(self, pending: PendingCall, error: WampError) -> None:
         """End the call and send the router's own ERROR to the caller."""
-        self._end(pending)
+        self._fail(pending, error.uri, error)
         pending.caller.client.send(refusal(CALL, pending.call.request, error))
+
+    def _fail(self, pending: PendingCall, uri: str, error: WampError | None) -> None:
+        """End a call with the error `uri`, and count it as a failure, unless it only confirms the caller's CANCEL."""
+        if pending.interrupted and uri == Canceled.uri:
+            self._end_canceled(pending)
+            return
+        self._end(pending)
+        if self.outcomes.add_failed(pending, uri, error) and self.watcher is not None:
+            self.watcher.call_failed(pending)
+
+    def _end_canceled(self, pending: PendingCall, error: WampError | None = None) -> None:
+        """End a call that its caller has canceled or left. Send `error` to the caller, if there is one."""
+        self._end(pending)
+        self.outcomes.add_canceled()
+        if error is not None:
+            pending.caller.client.send(refusal(CALL, pending.call.request, error))
 
     def _end(self, pending: PendingCall) -> None:
         assert not pending.ended, "a CALL ends exactly once"
@@ -138,6 +157,8 @@ class Calls:
         duration_s, durations = self._counters.turn_began - pending.began, self._durations
         durations.counts[bisect_left(durations.bounds, duration_s)] += 1  # `add`, inlined for speed
         durations.sum += duration_s
+        if self.watcher is not None:
+            self.watcher.call_ended(pending, duration_s)
 
     def drop_later_parts(self, caller: Session, request: int) -> None:
         """Remember to ignore further CALL messages of a progressive call invocation that ended before its last part.
@@ -222,10 +243,8 @@ class Calls:
         self._counters.add("calls_canceled")
         if mode != KILL or not self._kill(pending):
             self.abandon(pending, mode, Canceled.uri)
-            if mode != KILL and pending.caller.features.caller_forgets:
-                self._end(pending)
-            else:
-                self.refuse(pending, canceled_by_caller())
+            is_silent = mode != KILL and pending.caller.features.caller_forgets
+            self._end_canceled(pending, None if is_silent else canceled_by_caller())
 
     def _kill(self, pending: PendingCall) -> bool:
         """Ask the callee to stop the call. Return True if the caller should wait for the callee's answer."""
@@ -244,13 +263,13 @@ class Calls:
         """
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
-            self.refuse(pending, _dismissed())
+            self._end_canceled(pending, _dismissed())
 
     def caller_left(self, session: Session) -> None:
         """End the calls that a closed session made, without ERROR ("Caller Leaving During an RPC Invocation")."""
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
-            self._end(pending)
+            self._end_canceled(pending)
 
     def _timed_out(self, pending: PendingCall) -> None:
         assert pending.timeout is not None, "only a call with a timeout can time out"
@@ -401,7 +420,7 @@ class Calls:
             for pending in list(caller.calls.values()):
                 if pending.callee is not None or pending.queued_in is not None:
                     self._stop(pending, SKIP, Canceled.uri)
-                self._end(pending)
+                self._end_canceled(pending)
         return answers
 
 

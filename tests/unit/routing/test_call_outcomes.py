@@ -1,0 +1,117 @@
+"""Each call has exactly one outcome, and the node remembers the recent failures in limited tables."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+from msgspec.structs import astuple
+
+from tests.support.core import Cluster, Node, Peer
+from wampha.auth.steps import CallProcedure
+from wampha.messages.payload import Payload
+from wampha.routing.access.permissions import Permission
+from wampha.routing.failures import CALLS, FAILURES_MAX, REQUESTS, UNREGISTERED, FailureKey, RecentFailures
+
+PERMISSIONS = [Permission("shop.", "prefix", frozenset(("call", "register")))]
+Ending = Callable[[Peer, Peer, int], object]
+
+
+def outcomes(node: Node) -> dict[str, int]:
+    return {name: count for name, count in node.router.message_counts()["outcomes"].items() if count}
+
+
+@pytest.mark.parametrize("callee_node", ["a", "b"])
+@pytest.mark.parametrize(
+    ("outcome", "end"),
+    [
+        ("success", lambda caller, callee, request: callee.result(1)),
+        ("error", lambda caller, callee, request: callee.error(1, "shop.error.sold_out")),
+        ("error", lambda caller, callee, request: callee.error(1, "wamp.error.no_such_procedure")),
+        ("timeout", lambda caller, callee, request: None),
+        ("unavailable", lambda caller, callee, request: callee.client_leaves()),
+        ("canceled", lambda caller, callee, request: caller.cancel(request)),
+        ("canceled", lambda caller, callee, request: caller.client_leaves()),
+    ],
+)
+def test_a_call_counts_once_on_its_callers_node(callee_node: str, outcome: str, end: Ending) -> None:
+    cluster = Cluster("a", "b")
+    caller, callee = cluster["a"].join(), cluster[callee_node].join()
+    callee.register("shop.buy")
+    cluster.commit()
+    request = caller.call("shop.buy", timeout=500)
+    cluster.settle()
+    assert outcomes(cluster["a"]) == {}, "a pending call has no outcome yet"
+    end(caller, callee, request)
+    cluster.settle()
+    cluster["a"].run(1.0)
+    assert (outcomes(cluster["a"]), outcomes(cluster["b"])) == ({outcome: 1}, {})
+    is_failure = outcome not in ("success", "canceled")
+    assert cluster["a"].counters["calls_failed"] == len(list(cluster["a"].router.failures.of(CALLS))) == is_failure
+
+
+def test_a_callee_that_confirms_a_cancel_has_not_failed() -> None:
+    node = Node()
+    caller, callee = node.join(), node.join(features={"callee": ["call_canceling"]})
+    callee.register("shop.buy")
+    node.ledger.commit()
+    caller.cancel(caller.call("shop.buy"), mode="kill")
+    assert outcomes(node) == {}
+    callee.error(1, "wamp.error.canceled")
+    assert outcomes(node) == {"canceled": 1}
+
+
+def test_calls_that_reach_no_callee_are_counted_and_named() -> None:
+    node = Node(permissions=PERMISSIONS)
+    caller = node.join()
+    for procedure in ("shop.absent", "shop.absent", "secret.plans", "not a uri"):
+        caller.call(procedure, Payload.of(["a payload"]))
+    assert outcomes(node) == {"no_such_procedure": 2, "denied": 1, "invalid": 1}
+    assert node.counters["calls_failed"] == 4
+    (absent,) = node.router.failures.of(UNREGISTERED)
+    assert (absent.key.subject, absent.count, absent.authid) == ("shop.absent", 2, caller.authid)
+    denied, _ = node.router.failures.of(REQUESTS)
+    assert "may not call 'secret.plans'" in denied.cause
+
+
+def test_a_refused_registration_and_a_silently_refused_publication_are_named() -> None:
+    cluster = Cluster("a", "b", permissions=PERMISSIONS)
+    for name in "ab":
+        cluster[name].join().register("shop.buy")
+        cluster.commit()
+        cluster.settle()
+    cluster["b"].join().publish("shop.news")
+    assert [astuple(each.key)[1:4] for each in cluster["b"].router.failures.of(REQUESTS)] == [
+        ("register", "shop.buy", "wamp.error.procedure_already_exists"),
+        ("publish", "shop.news", "wamp.error.not_authorized"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("error", "outcome"), [("shop.wrong_ticket", "success"), ("wamp.error.runtime_error", "error")]
+)
+def test_an_authenticator_fails_only_if_it_crashes(error: str, outcome: str) -> None:
+    node = Node()
+    callee = node.join()
+    callee.register("shop.login")
+    node.ledger.commit()
+    node.router._internal_sessions.ask(CallProcedure("realm1", "shop.login", ()), lambda _: None)
+    callee.error(1, error)
+    assert outcomes(node) == {outcome: 1}
+
+
+def test_invented_names_displace_only_the_oldest_failures_of_their_group() -> None:
+    now_ms = [0]
+    failures = RecentFailures(lambda: now_ms[0])
+    failures.add(CALLS, FailureKey("realm1", "call", "rare", "error"), "")
+    for number in range(3 * FAILURES_MAX):
+        for name in (f"{number}\ud800" + "x" * 5000, "frequent" * 100):
+            failures.add(UNREGISTERED, FailureKey(name, "call", name, name, name), name, authid=name, peer=name)
+    *invented, frequent = failures.of(UNREGISTERED)
+    assert (len(invented), frequent.count) == (FAILURES_MAX - 1, 3 * FAILURES_MAX)
+    assert all(
+        len("".join((*astuple(each.key), each.cause, each.authid, each.peer)).encode()) < 2000 for each in invented
+    )
+    assert len(list(failures.of(CALLS))) == 1
+    now_ms[0] = 25 * 3600 * 1000
+    assert not failures.of(CALLS)

@@ -1,0 +1,90 @@
+"""Count calls by outcome. Only failures are counted; the successes are the remaining calls, and cost nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Protocol
+
+from wampha.auth.principals import ROUTER_AUTHID
+from wampha.errors import (
+    AuthorizationFailed,
+    Canceled,
+    ConcurrencyReached,
+    NoAvailableCallee,
+    NoSuchProcedure,
+    NotAuthorized,
+    TimedOut,
+    Unavailable,
+    WampError,
+)
+from wampha.routing.failures import CALLS, UNREGISTERED, FailureKey
+from wampha.routing.ports import Ports
+from wampha.routing.sessions.session import PendingCall
+
+SUCCESS: Final = "success"
+CANCELED: Final = "canceled"  # by the caller, or because its session ended; this is no failure
+ERROR: Final = "error"  # the callee answered with ERROR
+INVALID: Final = "invalid"  # the router's errors that `_BY_URI` does not list
+_BY_URI: Final[Mapping[str, str]] = {
+    NoSuchProcedure.uri: "no_such_procedure",
+    TimedOut.uri: "timeout",
+    NotAuthorized.uri: "denied",
+    **dict.fromkeys(  # the router sends `canceled` on its own if the callee was lost
+        (Unavailable.uri, NoAvailableCallee.uri, ConcurrencyReached.uri, AuthorizationFailed.uri, Canceled.uri),
+        "unavailable",
+    ),
+}
+_CRASH: Final = "wamp.error.runtime_error"  # client libraries send this for an uncaught exception
+OUTCOMES: Final = (SUCCESS, ERROR, *dict.fromkeys(_BY_URI.values()), INVALID, CANCELED)
+
+
+class CallWatcher(Protocol):
+    """An object that measures the calls of each procedure for a while (`TrafficMeter`)."""
+
+    def call_ended(self, pending: PendingCall, duration_s: float) -> None: ...
+
+    def call_failed(self, pending: PendingCall) -> None: ...
+
+
+class CallOutcomes:
+    """The outcomes of the calls that this node's sessions made."""
+
+    def __init__(self, ports: Ports) -> None:
+        self._counts: Final = dict.fromkeys(OUTCOMES, 0)  # outcome -> calls, except for the successes
+        self._counters: Final = ports.counters
+        self._failures: Final = ports.failures
+        self._unopened = 0  # refused calls, which `calls_ended` does not include
+
+    def add_canceled(self) -> None:
+        self._counts[CANCELED] += 1
+
+    def add_refused(self, error: WampError) -> None:
+        """Count a CALL that the router refused before it became a pending call."""
+        self._unopened += 1
+        self._count(_BY_URI.get(error.uri, INVALID))
+
+    def add_failed(self, pending: PendingCall, uri: str, error: WampError | None) -> bool:
+        """Count a pending call that ended with the error `uri`. `error` is None if the callee sent it.
+
+        Return False, and count no failure, if an authenticator or authorizer has used the error to refuse a client.
+        """
+        caller = pending.caller
+        if error is None and caller.authid == ROUTER_AUTHID and uri != _CRASH:
+            return False
+        self._count(ERROR if error is None else _BY_URI.get(uri, INVALID))
+        self._failures.add(
+            UNREGISTERED if isinstance(error, NoSuchProcedure) else CALLS,
+            FailureKey(caller.realm, "call", pending.call.procedure, uri),
+            "The callee answered with this error." if error is None else error.message,
+            authid=caller.authid,
+        )
+        return True
+
+    def _count(self, outcome: str) -> None:
+        self._counts[outcome] += 1
+        self._counters.add("calls_failed")
+
+    def counts(self) -> dict[str, int]:
+        """Return the number of calls for each of the `OUTCOMES`."""
+        calls = self._counters["calls_ended"] + self._unopened
+        return {**self._counts, SUCCESS: calls - sum(self._counts.values())}

@@ -74,12 +74,23 @@ ROWS: Final[dict[str, tuple[Plot, ...]]] = {
         ),
         Plot("calls", "ops", {"{{instance}}": _rate("wampha_calls_total")}),
         Plot(
+            "calls by outcome",
+            "ops",
+            {"{{outcome}}": _rate("wampha_call_outcomes_total", "outcome")},
+            text="The Failures view of a node's own dashboard names the procedures and errors.",
+        ),
+        Plot(
             "call duration",
             "s",
             {
                 "median": _quantile("wampha_call_duration_seconds", 0.5),
                 "p99": _quantile("wampha_call_duration_seconds", 0.99),
             },
+        ),
+        Plot(
+            "share of calls that fail",
+            "percentunit",
+            {"failed": f"{_rate('wampha_calls_failed_total', 'job')} / {_rate('wampha_call_outcomes_total', 'job')}"},
         ),
         Plot(
             "subscribers per publication",

@@ -132,6 +132,10 @@ def series(name: str, values: str, **labels: str) -> dict[str, str]:
     return {"series": f"{name}{{{shown}}}", "values": values}
 
 
+def calls(**per_sample: int) -> list[dict[str, str]]:
+    return [series("wampha_call_outcomes_total", f"0+{step}x60", outcome=name) for name, step in per_sample.items()]
+
+
 # Per alert: series that must fire it within ten minutes, and series that must not. Samples are 15 s apart.
 CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
     "WamphaAbsent": ([], [series("wampha_build_info", "1x60")]),
@@ -220,6 +224,7 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_auth_failures_total", "0+300x60", method="ticket")],
         [series("wampha_auth_failures_total", "0+15x60", method="ticket")],
     ),
+    "WamphaCallsFailing": (calls(success=200, no_such_procedure=100), calls(success=200, error=5, canceled=100)),
     "WamphaProblem": (
         [series("wampha_problems", "1x60", kind="link_refused")],
         [
@@ -262,6 +267,12 @@ def test_alerts_fire_for_their_cause_and_not_below_the_threshold(rules: dict[str
         causes, harmless = CAUSES[name]
         fired = {"exp_labels": _labels(rule, causes)}
         check_alerts(_only(rules, name), [_test(causes, {name: [fired]}), _test(harmless, {name: []})], tmp_path)
+
+
+@pytest.mark.promtool
+def test_a_few_failed_calls_on_an_idle_cluster_fire_no_alert(rules: dict[str, Any], tmp_path: Path) -> None:
+    rare = [series("wampha_call_outcomes_total", "0x10 1x10 2x10 3x10 4x10 5x10", outcome="timeout")]
+    check_alerts(_only(rules, "WamphaCallsFailing"), [_test(rare, {"WamphaCallsFailing": []})], tmp_path)
 
 
 @pytest.mark.promtool

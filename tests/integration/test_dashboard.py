@@ -20,7 +20,7 @@ from tests.support.browser import HOW, Page, browser, program
 from tests.support.commands import commands
 from tests.support.nodes import Cluster, NodeProcess, client_settings, eventually, free_ports, serves
 from tests.support.ports import holder
-from tests.support.wampclient import EVENT, GOODBYE, PUBLISH, Session
+from tests.support.wampclient import CALL, ERROR, EVENT, GOODBYE, INVOCATION, PUBLISH, Session
 from tests.support.watched import Watched
 from tests.support.web import ask
 from wampha.auth.ticket import hashed
@@ -140,6 +140,7 @@ def forced(page: Page, path: str) -> int:
 def test_the_login_refuses_a_wrong_password_and_the_logout_clears_the_page(nodes: Watched, bob: Page) -> None:
     for path, status in (("/readyz", 200), ("/metrics", 200), ("/status", 401), ("/sessions", 401), ("/history", 401)):
         assert nodes.get("a", path).status == status, path
+    assert nodes.get("a", "/failures").status == nodes.get("a", "/settings").status == 401
     shows(bob, "#operator", "read only")
     activate(bob, "#log-out")
     bob.wait_for("document.body.classList.contains('locked')")
@@ -261,6 +262,61 @@ def test_the_page_leaves_authorization_to_a_proxy_and_aborts_a_replaced_search(b
     assert bob.value(script) == [["Wampha-Token"], ["rejected", "fulfilled"]]
 
 
+def test_failed_calls_and_refusals_are_shown_with_their_causes(nodes: Watched, bob: Page) -> None:
+    with nodes.cluster["b"].session() as callee, nodes.cluster["c"].session() as caller:
+        callee.register("shop.buy")
+        go(bob, "procedures?search=shop.buy")
+        rounds = 0
+
+        def is_noticed() -> bool:
+            nonlocal rounds
+            rounds += 1
+            for procedure in ("shop.<img/src=x>", "shop.buy"):
+                caller.start(CALL, {}, procedure)
+            callee.connection.send([ERROR, INVOCATION, callee.next(INVOCATION)[1], {}, "shop.sold_out", ["private"]])
+            assert [caller.next(ERROR)[4] for _ in range(2)] == ["wamp.error.no_such_procedure", "shop.sold_out"]
+            return bool(bob.value(f"{ROWS}[0]?.[6] === '100 %' && /calls fail/.test(window.verdict.innerText)"))
+
+        eventually(is_noticed, 30, "the failing procedure and a warning")
+        assert bob.value(f"{ROWS}[0][7]").endswith("s"), "its mean duration"
+    assert f'wampha_call_outcomes_total{{outcome="error"}} {rounds}.0' in nodes.metrics("c")
+    with pytest.raises(Exception, match="no_such_realm"):
+        Session(nodes.cluster["c"].port, realm="misspelled")
+    activate(bob, "#list a.warn")
+    assert "private" not in shows(bob, "#failures-calls", "shop.sold_out")
+    go(bob, "failures")
+    assert " on c" in shows(bob, "#failures-unregistered", "shop.<img/src=x>").replace("\n", " ")
+    shows(bob, "#failures-logins", "There is no realm 'misspelled' here.")
+    assert bob.value("document.querySelectorAll('main img').length") == 0
+
+
+def test_the_settings_of_another_node_are_shown_without_secrets(nodes: Watched, bob: Page) -> None:
+    go(bob, "settings?node=c")
+    text = shows(bob, "#list-cards", f"tcp:{nodes.cluster['c'].port}")
+    assert "history.*" in text and "1 user" in text and "bob" not in text
+
+
+def test_the_live_view_offers_and_shows_only_what_works(nodes: Watched, bob: Page) -> None:
+    with nodes.cluster["b"].session() as client:
+        for topic in ("shop.offer", "secret.offer"):
+            client.subscribe(topic)
+        go(bob, "topics?search=.offer")
+        bob.wait_for(f"{ROWS}.map(row => row[0] + row[5]).join() === 'secret.offer,shop.offerWatch'")
+        go(bob, "live?realm=realm1&match=exact")
+        for topic in ("shop.one", "shop.*"):
+            fill(bob, watch_topic=topic)
+            press(bob, "Enter")
+            shows(bob, "#watch-state", "Watching")
+        shows(bob, "#watch-hint", "choose “prefix” and enter shop.")
+        bob.value("history.back()")
+        bob.wait_for("document.querySelector('#watch-topic').value === 'shop.one'")
+        shows(bob, "#watch-state", "Watching")
+        client.publish("shop.one", ["first"])
+        shows(bob, "#feed", "first")
+        go(bob, "live?realm=realm1&match=exact&topic=shop.other")  # a URL alone starts no watch
+        shows(bob, "#watch-state", "Enter a topic")
+
+
 def test_a_node_with_workers_is_drained_and_taken_back(nodes: Watched, alice: Page, bob: Page) -> None:
     node = nodes.cluster["c"]
     worker = int(node.wait_for_log("worker 2 was started, pid").rpartition(" ")[2])
@@ -329,6 +385,8 @@ def test_every_view_is_readable_on_a_phone(nodes: Watched, alice: Page, dark: bo
         for view, selector, text in (
             ("topics", "#list", "longlong"),
             ("live", "#live", "Watch a topic"),
+            ("failures", "#list-cards", "Refused requests"),
+            ("settings", "#list-cards", "shop.*"),
             (f"clients?session={client.id}", "#session", "longlong"),
         ):
             go(alice, view)

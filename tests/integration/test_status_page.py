@@ -193,15 +193,27 @@ def test_the_lists_are_shown_only_with_show_clients(watched: Watched, page: Page
         page.wait_for(f"{ROWS}.length === 1 && {ROWS}[0].length === 5")
         assert page.value(ROWS)[0][0] == "com.example.\u0639\u0631\u0628\u064a"
         page.value("location.hash = '#/procedures?search=com.example'")
-        page.wait_for(f"{ROWS}.length === 1 && {ROWS}[0].length === 6")
+        page.wait_for(f"{ROWS}.length === 1 && {ROWS}[0].length === 9")
         assert page.value(ROWS)[0][0] == "com.example.<script>"
         assert page.value(CONTRAST) == []
+    for path in ("/failures", "/settings"):
+        assert [watched.get(name, path).status for name in "ab"] == [200, 404], path
     links = page.value("[...document.querySelectorAll('.node h3 a')].map(link => link.href)")
     assert links == [url(watched, "b"), url(watched, "c")]
     assert page.value("document.querySelectorAll('.node button').length") == 0, "it is read-only without a login"
     page.show(f"{links[0]}#/clients")
     page.wait_for("document.querySelector('#lists-hidden').checkVisibility()")
     assert page.value("document.querySelector('#lists-shown').hidden")
+
+
+SPY_ON_PLOTS = """
+    window.plotted = new Map();
+    const original = uPlot;
+    uPlot = function (options, data, container) {
+        plotted.set(container.id, data);
+        return new original(options, data, container);
+    };
+"""
 
 
 def test_plots_include_data_from_before_the_page_was_opened(watched: Watched, page: Page) -> None:
@@ -212,7 +224,11 @@ def test_plots_include_data_from_before_the_page_was_opened(watched: Watched, pa
     page.show(url(watched))
     since = f"plotted since ${{new Date({began_ms}).toLocaleTimeString('en-GB')}}"
     page.wait_for(f"[...document.querySelectorAll('.plot')].every(plot => plot.ariaLabel.endsWith(`{since}`))")
-    page.wait_for(f"{EVENTS} !== '\u2013'")  # the plot continues from there
+    page.wait_for(f"parseFloat({EVENTS}) >= 0")  # the plot continues from there
+    page.value(SPY_ON_PLOTS)
+    page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "dark"}])  # redraws
+    gaps = page.wait_for("window.plotted.get('plot-messages')[1].slice(1).map(value => value === null)")
+    assert not any(gaps), "the line has no gap where the page was opened"
     assert watched.get("a", "/history").json["nodes"].keys() == set("abc")
 
 
@@ -276,7 +292,7 @@ def test_names_and_reasons_are_never_rendered_as_markup(watched: Watched, page: 
             "voters": [HOSTILE],
             "missing": [HOSTILE],
             "undecided": HOSTILE,
-            "problems": [{"node": HOSTILE, "message": HOSTILE}],
+            "problems": [{"node": HOSTILE, "message": f"{HOSTILE} `{HOSTILE}`"}],
             "dead": [{"name": HOSTILE, "died_ms": 1}],
             "nodes": nodes,
         }
@@ -286,6 +302,7 @@ def test_names_and_reasons_are_never_rendered_as_markup(watched: Watched, page: 
     page.wait_for("document.querySelectorAll('.node').length >= 3")
     page.wait_for("document.querySelector('#slow table') !== null")
     assert page.value("document.querySelectorAll('main img, main script, .banner img, .node a').length") == 0
+    assert page.value("document.querySelector('#problems code').innerText") == HOSTILE, "backticks mark code"
     assert "owned" not in page.value("document.title.replace(/<.*>/, '')")
     assert "onerror" in page.value("document.querySelector('#nodes').innerText"), "it is shown as it is"
 

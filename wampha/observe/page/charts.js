@@ -150,6 +150,7 @@ const reload = () => loadHistory().catch((error) => console.warn("no history:", 
 export function renderCharts(nodes, atMs) {
   const time = atMs / 1000;
   const figures = nodes.map(({ name, sessions, lag, barrier_lag, rates }) => ({ name, sessions, behind: lag + barrier_lag, rates }));
+  if (!live.some(([, before]) => before.some((node) => node.rates))) live = []; // the first status has no rates, and would leave a gap
   live = [...live.filter(([at]) => at > time - LIVE_MINUTES * 60 && at < time), [time, figures]];
   if (loadedAt === null || (minutes() !== LIVE_MINUTES && time - loadedAt > RELOAD_S)) {
     loadedAt = time;

@@ -1,12 +1,12 @@
 // Asks the operator to confirm an action, and reports its result.
-import { $, element } from "./format.js";
+import { $, element, prose } from "./format.js";
 
 const NOTICE_MS = 6000;
 let noticeTimer = null;
 
 export function notify(message, kind = "good") {
   clearTimeout(noticeTimer);
-  $("notice").replaceChildren(element("p", { class: kind }, message));
+  $("notice").replaceChildren(element("p", { class: kind }, ...prose(message)));
   noticeTimer = setTimeout(() => $("notice").replaceChildren(), NOTICE_MS);
 }
 
@@ -29,7 +29,7 @@ export function confirmAction({ title, lines, button, field = "", run }) {
       $("confirm").close();
       dispatchEvent(new Event("cluster-changed"));
     } catch (error) {
-      $("confirm-error").textContent = error.message;
+      $("confirm-error").replaceChildren(...prose(error.message));
     }
     running = false;
   };

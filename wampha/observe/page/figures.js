@@ -1,9 +1,10 @@
 // Shows the cluster's totals: the tiles, the losses, the slow clients and the recent elections.
-import { $, bytes, count, element, rate, sum, timeOfDay } from "./format.js";
+import { $, bytes, count, element, patch, rate, sum, timeOfDay } from "./format.js";
 import { rateOfAll } from "./rates.js";
 
 const EVENTS_SHOWN = 60;
 const LOSSES = [
+  ["calls_failed", "failed calls"],
   ["events_dropped_newest", "new events dropped for slow clients"],
   ["events_dropped_oldest", "queued events dropped for slow clients"],
   ["resumable_events_dropped", "events dropped for detached sessions"],
@@ -35,12 +36,15 @@ function tile(name, value, unit) {
 
 function renderTiles(nodes, absent) {
   const dropped = nodes.some((node) => node.rates) ? sum(DROPPED.map((name) => rateOfAll(nodes, name))) : null;
-  $("tiles").replaceChildren(
+  const failed = rateOfAll(nodes, "calls_failed");
+  patch(
+    $("tiles"),
     tile("Nodes ready", nodes.filter((node) => node.ready).length, `of ${nodes.length + absent.length}`),
     tile("Sessions", count(sum(nodes.map((node) => node.sessions)))),
     tile("Events", rate(rateOfAll(nodes, "events_delivered")), "/ s"),
     tile("Publications", rate(rateOfAll(nodes, "publications")), "/ s"),
     tile("Calls", rate(rateOfAll(nodes, "calls")), "/ s"),
+    tile("Failed calls", failed ? element("a", { class: "warn", href: "#/failures" }, rate(failed)) : rate(failed), "/ s"),
     tile("Dropped events", rate(dropped), "/ s"),
     tile("Slow clients", count(sum(nodes.map((node) => node.slow.clients)))),
   );

@@ -50,8 +50,8 @@ export const timeOfDay = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 export const sum = (values) => values.reduce((total, value) => total + (value || 0), 0);
 export const joinNames = (names) => names.join(names.length === 2 ? " and " : ", ");
 
-export function fact(name, value) {
-  return element("div", {}, element("dt", {}, name), element("dd", {}, value));
+export function fact(name, value, hint) {
+  return element("div", { title: hint }, element("dt", {}, name), element("dd", {}, value));
 }
 
 export function badge(text, kind) {
@@ -60,6 +60,9 @@ export function badge(text, kind) {
 
 // Isolate a client's text, so that a right-to-left name cannot reorder the text around it.
 export const isolated = (text) => element("bdi", {}, text);
+// Split a node's message into text and <code> elements, for the parts between backticks.
+export const prose = (text) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? element("code", {}, part) : part));
+export const percent = (share) => (share > 0 && share < 0.01 ? "< 1 %" : `${Math.round(share * 100)} %`);
 export const plural = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 // Strip the prefix from an address like tcp4:192.0.2.1:50000.
 export const address = (peer) => peer.replace(/^tcp[46]:/, "") || "detached";

@@ -1,7 +1,9 @@
-// The lists of clients, topics, procedures and stored events. Only the visible list is fetched, with at most 100 rows.
+// The lists of clients, topics, procedures, stored events, failures and settings. Only the visible list is fetched.
 import { get, repeat } from "./api.js";
-import { $, address, age, badge, bytes, count, element, isolated, patch, rate, setText } from "./format.js";
-import { login, mayAct } from "./login.js";
+import { FAILURES } from "./failures.js";
+import { $, address, age, badge, bytes, count, element, isolated, joinNames, patch, percent, rate, setText } from "./format.js";
+import { SETTINGS } from "./settings.js";
+import { table } from "./table.js";
 import { changeView, currentView, linkTo } from "./views.js";
 
 const REFRESH_MS = 3000;
@@ -19,11 +21,21 @@ function names(sessions, all) {
   return [...shown, all > NAMES_SHOWN ? element("small", {}, ` and ${count(all - NAMES_SHOWN)} more`) : null];
 }
 
-function liveLink(text, row, parameters) {
-  return login.operator?.role ? link(linkTo("live", { realm: row.realm, ...parameters }), text, { class: "button", "aria-label": `${text} ${row.uri}` }) : null;
+const latency = (seconds) => (seconds >= 1 ? `${Number(seconds.toFixed(1))} s` : seconds >= 0.001 ? `${Number((seconds * 1000).toPrecision(2))} ms` : "< 1 ms");
+const p95 = ({ p95_s: bound, mean_s: mean }) => (mean === null ? "–" : bound === null ? "> 5 min" : bound < 0.001 ? latency(bound) : `≤ ${latency(bound)}`);
+
+function failed(row) {
+  if (!row.failed_share) return row.failed_share === 0 ? percent(0) : "–";
+  const search = row.match === "wildcard" ? "" : row.uri;
+  return link(linkTo("failures", { search, realm: row.realm }), percent(row.failed_share), { class: "warn", title: `${rate(row.failed_per_s)} per second; show the errors` });
 }
 
-// A column has a name, a function that returns its content, and optionally its `sort` order and a `number` flag.
+// Return a button that leads to the live view. The node marks the rows that the operator's role may use.
+function liveLink(text, row, parameters) {
+  return row.usable ? link(linkTo("live", { realm: row.realm, ...parameters }), text, { class: "button", "aria-label": `${text} ${row.uri}` }) : null;
+}
+
+// A list has either `columns` for one table (table.js), or a function that returns its `cards`.
 const LISTS = {
   clients: {
     title: "Clients",
@@ -67,8 +79,11 @@ const LISTS = {
       { name: "Clients", value: (row) => names(row.callees, row.count) },
       { name: "Callees", sort: "callees", number: true, value: holders },
       { name: "Calls / s", sort: "rate", number: true, value: (row) => rate(row.per_s) },
+      { name: "Failed", number: true, hint: "The share of the calls that ended with an error", value: failed },
+      { name: "Mean time", number: true, hint: "The average time until the caller's node has the answer", value: (row) => (row.mean_s === null ? "–" : latency(row.mean_s)) },
+      { name: "95 % within", number: true, hint: "95 % of the calls ended within this time", value: p95 },
     ],
-    action: (row) => (mayAct() ? liveLink("Call", row, { procedure: row.uri }) : null),
+    action: (row) => liveLink("Call", row, { procedure: row.uri }),
     sorts: { uri: "By name", rate: "Busiest first", callees: "Most callees first", created: "Newest first" },
   },
   stored: {
@@ -86,6 +101,8 @@ const LISTS = {
     action: (row) => liveLink("Show", row, { topic: row.uri, match: row.match, stored: 1 }),
     sorts: { uri: "By name", size: "Largest first", last: "Newest first" },
   },
+  failures: FAILURES,
+  settings: SETTINGS,
 };
 
 const realms = new Set(); // the realms seen in any list so far; they fill the realm filter
@@ -101,32 +118,14 @@ function setOptions(select, labels, value) {
 function renderFilters(list, { realm = "", node = "", sort }) {
   const choices = (all, values) => ({ "": all, ...Object.fromEntries(values.filter(Boolean).sort().map((each) => [each, each])) });
   setOptions($("list-realm"), choices("All realms", [...realms, realm]), realm);
-  setOptions($("list-node"), choices("All nodes", [...nodeNames, node]), node);
-  setOptions($("list-sort"), list.sorts, sort);
-}
-
-function table(list, rows, sort) {
-  const numeric = (column) => (column.number ? "number" : undefined);
-  const head = list.columns.map((column) =>
-    element(
-      "th",
-      { scope: "col", class: numeric(column), "aria-sort": column.sort === sort ? (column.number && sort !== "since" ? "descending" : "ascending") : undefined },
-      column.sort ? element("button", { type: "button", "data-sort": column.sort }, column.name) : column.name,
-    ),
-  );
-  const cell = (row, column, index) =>
-    element(index ? "td" : "th", index ? { "data-name": column.name, class: numeric(column) } : { scope: "row" }, ...[column.value(row)].flat());
-  const actions = list.action && rows.some(list.action);
-  const lines = rows.map((row) =>
-    element("tr", {}, ...list.columns.map((column, index) => cell(row, column, index)), actions ? element("td", { class: "action" }, list.action(row)) : null),
-  );
-  const last = actions ? element("th", { scope: "col" }, element("span", { class: "visually-hidden" }, "Action")) : null;
-  return element("table", { class: "rows" }, element("thead", {}, element("tr", {}, ...head, last)), element("tbody", {}, ...lines));
+  setOptions($("list-node"), choices(list.ofOneNode ? "This node" : "All nodes", [...nodeNames, node]), node);
+  setOptions($("list-sort"), list.sorts ?? {}, sort ?? "");
 }
 
 function summary(found, shown) {
   let text = `${count(found.count)} in total${found.count > shown ? `; showing ${count(shown)}, use the search to find others` : ""}`;
   if (found.missing.length) text += `; incomplete, because ${found.missing.join(", ")} did not answer`;
+  if (found.unmeasured) text += `; failures and times omit the callers on ${joinNames(found.unmeasured)}, which runs an older release`;
   return found.apart ? `${text}; possibly outdated, because this node has no contact with the cluster` : text;
 }
 
@@ -134,11 +133,12 @@ async function refresh(list, filters, isStopped) {
   try {
     const found = await get(list.path, { ...filters, rates: 1 });
     if (isStopped()) return;
-    const rows = found[list.path];
+    const rows = list.cards ? list.rows(found) : found[list.path];
     for (const row of rows) if (realms.size < 200) realms.add(row.realm);
     renderFilters(list, filters);
-    patch($("list"), rows.length ? table(list, rows, filters.sort) : element("p", { class: "empty" }, `No ${list.title.toLowerCase()} found.`));
-    setText($("list-more"), summary(found, rows.length));
+    if (list.cards) patch($("list-cards"), ...list.cards(found));
+    else patch($("list"), rows.length ? table(list, rows, filters.sort) : element("p", { class: "empty" }, `No ${list.title.toLowerCase()} found.`));
+    setText($("list-more"), (list.summary ?? summary)(found, rows.length));
   } catch (error) {
     if (!isStopped()) setText($("list-more"), `Refresh failed, list outdated: ${error.message}`);
   }
@@ -149,16 +149,19 @@ export function showList({ name, parameters }, allowed) {
   stop();
   const list = LISTS[name];
   if (!list) return;
-  if ($("lists-title").textContent !== list.title) for (const id of ["list", "list-more"]) $(id).replaceChildren();
+  if ($("lists-title").textContent !== list.title) for (const id of ["list", "list-cards", "list-more"]) $(id).replaceChildren();
   setText($("lists-title"), list.title);
   $("lists-hidden").hidden = allowed;
   $("lists-shown").hidden = !allowed;
   if (!allowed) return;
   const { search = "", realm, node, holding, of, sort } = parameters;
-  const filters = { search, realm, node, holding, sort: Object.hasOwn(list.sorts, sort) ? sort : Object.keys(list.sorts)[0] };
+  const { sorts = {} } = list;
+  const filters = { search, realm, node, holding, sort: Object.hasOwn(sorts, sort) ? sort : Object.keys(sorts)[0] };
   if (!typing) $("list-search").value = search;
-  $("list-search").placeholder = list.hint;
-  $("list-node").hidden = name !== "clients";
+  $("list-search").placeholder = list.hint ?? "";
+  $("list-search").hidden = $("list-realm").hidden = Boolean(list.ofOneNode);
+  $("list-node").hidden = name !== "clients" && !list.ofOneNode;
+  $("list-sort").hidden = !list.sorts;
   patch($("list-scope"), holding && element("span", {}, "Only the clients of ", element("code", {}, isolated(of ?? "")), " · ", link(linkTo(name), "Show all")));
   renderFilters(list, filters);
   stop = repeat((isStopped) => refresh(list, filters, isStopped), REFRESH_MS);

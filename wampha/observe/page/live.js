@@ -1,13 +1,19 @@
 // Watches a topic, publishes a test event and calls a procedure, with the permissions of the operator's WAMP role.
 import { get, post, repeat } from "./api.js";
-import { $, badge, count, element, isolated, plural, setText, timeOfDay } from "./format.js";
+import { $, badge, count, element, isolated, plural, prose, timeOfDay } from "./format.js";
 import { login, mayAct } from "./login.js";
 import { payload } from "./payload.js";
+import { linkTo } from "./views.js";
 
 const POLL_MS = 1000;
 const EVENTS_SHOWN = 200;
 const SAMPLED_MS = 5000; // the note about sampling stays this long after an event was skipped
 
+const WILDCARDS = ["*", ">", "#", "+"]; // of other message brokers
+const NOT_WATCHING = $("watch-state").textContent;
+
+const watchedLinks = new Set(); // the URLs of this tab's watches; Back and Forward start them again
+let shownLink = null; // the URL of the watch whose events are shown
 let watch = null; // the running watch: { id, stop, shown, skipped, skippedAt }
 let starts = 0; // incremented on each start and stop, so that a late answer to an earlier start is ignored
 
@@ -24,9 +30,23 @@ function addEvents(events) {
 }
 
 function setState(text, kind) {
-  setText($("watch-state"), text);
+  if ($("watch-state").textContent !== text.replaceAll("`", "")) $("watch-state").replaceChildren(...prose(text));
   $("watch-state").className = kind;
 }
+
+// Explain that a topic such as com.shop.* is no pattern, and suggest one. Return no elements for any other topic.
+function patternHint(topic) {
+  const parts = topic.replaceAll("/", ".").split(".");
+  const first = parts.findIndex((part) => WILDCARDS.includes(part));
+  if (first < 0) return [];
+  const isPrefix = first === parts.length - 1 && parts[first] !== "+";
+  const pattern = parts.map((part) => (WILDCARDS.includes(part) ? "" : part)).join(".");
+  const code = (text) => element("code", {}, isolated(text));
+  return [code(topic), ` is used literally, because WAMP has no wildcard characters. For a pattern, choose “${isPrefix ? "prefix" : "wildcard"}” and `, ...(pattern ? ["enter ", code(pattern)] : ["leave the topic empty."])];
+}
+
+const watchParameters = () => ({ realm: $("live-realm").value, topic: $("watch-topic").value, match: $("watch-match").value, stored: $("watch-stored").checked && 1 });
+const watchLink = () => linkTo("live", watchParameters());
 
 async function poll(current, isStopped) {
   try {
@@ -55,13 +75,21 @@ function stopWatching(text = "Stopped.", kind = "none") {
   setState(text, kind);
 }
 
-async function startWatching() {
+function clearWatch() {
   stopWatching();
+  shownLink = null;
+  for (const id of ["feed", "watch-count", "watch-hint"]) $(id).replaceChildren();
+  setState(NOT_WATCHING, "none");
+}
+
+async function startWatching() {
+  clearWatch();
   const number = starts;
-  for (const id of ["feed", "watch-count"]) $(id).replaceChildren();
+  shownLink = watchLink();
+  watchedLinks.add(shownLink);
+  $("watch-hint").append(...patternHint($("watch-topic").value));
   try {
-    const parameters = { realm: $("live-realm").value, topic: $("watch-topic").value, match: $("watch-match").value, stored: $("watch-stored").checked && 1 };
-    const { watch: id, history = [], note } = await post("watch", parameters);
+    const { watch: id, history = [], note } = await post("watch", watchParameters());
     if (number !== starts) return await post("unwatch", { watch: id });
     addEvents(history);
     const current = { id, shown: history.length, skipped: 0, skippedAt: -Infinity, note: note ? `No event history: ${note}` : "" };
@@ -98,7 +126,7 @@ function sendOnSubmit(name, parameters, describe) {
       const answer = await post(name, { realm: $("live-realm").value, ...parameters() }, kwargs === "{}" ? `[${args}]` : `[${args},${kwargs}]`);
       result.replaceChildren(...describe(answer, Math.round(performance.now() - began)));
     } catch (error) {
-      result.replaceChildren(element("p", { class: "bad" }, error.message));
+      result.replaceChildren(element("p", { class: "bad" }, ...prose(error.message)));
     }
     result.scrollIntoView({ block: "nearest" });
   });
@@ -125,15 +153,20 @@ export function showLive({ name, parameters }) {
     $("watch-stored").checked = Boolean(parameters.stored);
     if (parameters.match === "exact") $("publish-topic").value = parameters.topic ?? "";
     $("watch-start").focus();
-    if (followedLink) startWatching();
+    if (followedLink || watchedLinks.has(watchLink())) startWatching();
+  } else if (shownLink) {
+    $("watch-topic").value = "";
+    clearWatch();
   }
+  if (shownLink !== watchLink()) clearWatch(); // the events must belong to the topic in the form
   followedLink = false;
 }
 
-let followedLink = false; // only a click in the lists starts a watch, never a URL that another page has opened
+let followedLink = false; // only a click in the lists starts a new watch, never a URL that another page has opened
 $("list").addEventListener("click", ({ target }) => (followedLink = Boolean(target.closest("a.button"))));
 $("watch-form").addEventListener("submit", (event) => {
   event.preventDefault();
+  if (location.hash !== watchLink()) history.pushState(null, "", watchLink());
   startWatching();
 });
 $("watch-stop").addEventListener("click", () => stopWatching());

@@ -35,7 +35,7 @@ function takeBack(node) {
 function forget(node) {
   confirmAction({
     title: `Remove the dead node ${node}?`,
-    lines: ["It disappears from the list and the charts, on all nodes. A voter stays listed as long as cluster.voters names it."],
+    lines: ["It disappears from the list and the charts, on all nodes."],
     button: "Remove",
     run: () => post("forget", { node }).then((message) => (removeFromCharts(node), message)),
   });

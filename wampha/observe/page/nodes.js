@@ -1,6 +1,6 @@
 // Shows a card for each node, and the links between the nodes.
 import { colourOf } from "./charts.js";
-import { $, badge, bytes, count, duration, element, fact, milliseconds, patch, rate, timeOfDay } from "./format.js";
+import { $, badge, bytes, count, duration, element, fact, milliseconds, patch, percent, prose, rate, timeOfDay } from "./format.js";
 import { actionButton, setReadyNodes } from "./node-actions.js";
 import { rateOf } from "./rates.js";
 
@@ -12,6 +12,12 @@ function components(node) {
     return about.length ? `${name} (${about.join(", ")})` : name;
   });
   return text.length ? [fact("Components", text.join(", "))] : [];
+}
+
+function replication(node) {
+  const behind = node.lag + node.barrier_lag;
+  const hint = `Changes to subscriptions, registrations and sessions that not all nodes have applied yet. Raft term ${node.term}, log entry ${node.applied}.`;
+  return fact("Replication", !node.serving ? "–" : behind ? `${count(behind)} pending` : "up to date", hint);
 }
 
 // Return the URL of another node's dashboard. A loopback URL is usable only if this page is on loopback too.
@@ -33,6 +39,7 @@ function card(node, overview) {
   const leads = node.name === overview.leader && node.serving;
   const stage = node.drained && node.stage === "serving" ? "drained" : node.stage;
   const page = dashboardUrl(node, overview);
+  const canDrain = "drained" in node && !["draining", "leaving"].includes(node.stage); // not an older release, and not stopping
   const article = element(
     "article",
     { class: "node", "data-node": node.name },
@@ -40,21 +47,21 @@ function card(node, overview) {
       "div",
       { class: "head" },
       element("h3", {}, page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(stage, kind), badge(node.role, "")),
-      "drained" in node ? actionButton(node.drained ? "Take back" : "Drain", node.name) : null, // an older release cannot drain
+      canDrain ? actionButton(node.drained ? "Take back" : "Drain", node.name) : null,
     ),
-    node.reasons.length ? element("p", { class: `reason ${node.ready ? "warn" : kind}` }, node.reasons.join("; ")) : null,
+    node.reasons.length ? element("p", { class: `reason ${node.ready ? "warn" : kind}` }, ...prose(node.reasons.join("; "))) : null,
     element(
       "dl",
       { class: "facts" },
       fact("Sessions", count(node.sessions)),
       fact("Events / s", rate(rateOf(node, "events_delivered"))),
       fact("Calls / s", rate(rateOf(node, "calls"))),
-      fact("Term", count(node.term)),
-      fact("Applied", count(node.applied)),
-      fact("Lag", count(node.lag + node.barrier_lag)),
+      fact("Load", node.rates ? percent(Math.max(0, Math.min(1, node.rates.busy))) : "–", "The share of time in which the event loop is busy"),
       fact("Memory", bytes(node.resident_bytes)),
+      fact("Open files", node.file_descriptors && node.descriptors_max ? percent(node.file_descriptors / node.descriptors_max) : "–", `${count(node.file_descriptors)} of at most ${count(node.descriptors_max)}; each client needs one`),
       fact("Uptime", duration(node.uptime_s)),
       fact("Version", node.version),
+      ...(overview.cluster ? [replication(node)] : []),
       ...(node.workers ? [fact("Workers", node.workers)] : []),
       ...components(node),
     ),
@@ -71,7 +78,7 @@ function absentCard(name, overview) {
   return element(
     "article",
     { class: "node", "data-node": name },
-    element("div", { class: "head" }, element("h3", {}, name, badge(state, "bad")), dead ? actionButton("Remove", name) : null),
+    element("div", { class: "head" }, element("h3", {}, name, badge(state, "bad")), dead && !overview.voters.includes(name) ? actionButton("Remove", name) : null), // a voter stays listed
     element("p", { class: "reason bad" }, text),
   );
 }

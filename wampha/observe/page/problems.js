@@ -1,6 +1,7 @@
 // Shows the cluster's problems: the verdict in the header, the current problems, and those of the last 24 hours.
 import { get } from "./api.js";
-import { $, duration, element, joinNames, timeOfDay } from "./format.js";
+import { $, duration, element, joinNames, percent, prose, timeOfDay } from "./format.js";
+import { failingShare } from "./rates.js";
 
 const RELOAD_MS = 10000; // between two loads of the past problems
 
@@ -10,6 +11,7 @@ function renderSummary(overview, nodes, absent) {
   const voting = ready.filter((node) => votes.includes(node.name));
   const all = nodes.length + absent.length;
   const notReady = [...nodes.filter((node) => !node.ready).map((node) => node.name), ...absent];
+  const failing = failingShare(nodes);
   let kind = "good";
   let text = all === 1 ? "This node is ready" : `All ${all} nodes are ready`;
   if (notReady.length) {
@@ -18,6 +20,9 @@ function renderSummary(overview, nodes, absent) {
   } else if (overview.problems.length) {
     kind = "warn";
     text += `, but there ${overview.problems.length === 1 ? "is 1 problem" : `are ${overview.problems.length} problems`}`;
+  } else if (failing) {
+    kind = "warn";
+    text += `, but ${percent(failing)} of the calls fail`;
   } else if (overview.leader && nodes.length > 1) {
     text += ` · ${overview.leader} is leader in term ${overview.term}`;
   }
@@ -36,7 +41,7 @@ function update(container, children) {
 // List the same problems as `wampha status`.
 function renderCurrent({ problems, undecided }) {
   const container = $("problems");
-  update(container, problems.map(({ node, message }) => element("li", {}, node ? `${node}: ${message}` : message)));
+  update(container, problems.map(({ node, message }) => element("li", {}, ...prose(node ? `${node}: ${message}` : message))));
   container.classList.toggle("warn", !undecided);
   container.hidden = !problems.length;
 }
@@ -44,7 +49,7 @@ function renderCurrent({ problems, undecided }) {
 function pastProblem({ start_ms: start, end_ms: end, message }) {
   const day = new Date(start).toDateString() === new Date().toDateString() ? "" : `${new Date(start).toLocaleDateString("en-GB", { weekday: "short" })} `;
   const period = end === null ? `since ${day}${timeOfDay(start)}` : `${day}${timeOfDay(start)} to ${timeOfDay(end)} (${duration((end - start) / 1000)})`;
-  return element("li", {}, element("time", { datetime: new Date(start).toISOString() }, period), element("span", { class: end === null ? "warn" : undefined }, message));
+  return element("li", {}, element("time", { datetime: new Date(start).toISOString() }, period), element("span", { class: end === null ? "warn" : undefined }, ...prose(message)));
 }
 
 async function renderPast() {

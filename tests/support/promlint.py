@@ -26,6 +26,7 @@ LABELS: Final = frozenset(
         "reason",
         "bound",
         "method",
+        "outcome",
         "stage",
         "version",
         "python",

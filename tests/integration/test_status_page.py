@@ -159,6 +159,8 @@ def test_a_client_that_does_not_read_is_shown(watched: Watched, page: Page) -> N
             "[...document.querySelectorAll('#slow tbody tr > *')].map(cell => cell.innerText)"
         )
         assert (node, clients) == ("c", "1") and "MiB" in waits
+        assert "c: 1 slow client" in page.value("document.querySelector('#notes').innerText")
+        assert page.value(CONTRAST) == []
         assert page.value("document.documentElement.scrollWidth") == 360
         for _ in range(16):  # exceeds the queue limit
             publisher.publish("test.page.slow", ["x" * 2**20])

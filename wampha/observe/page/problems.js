@@ -38,12 +38,13 @@ function update(container, children) {
   if (children.map((child) => child.textContent).join("") !== container.textContent) container.replaceChildren(...children);
 }
 
-// List the same problems as `wampha status`.
-function renderCurrent({ problems, undecided }) {
-  const container = $("problems");
-  update(container, problems.map(({ node, message }) => element("li", {}, ...prose(node ? `${node}: ${message}` : message))));
-  container.classList.toggle("warn", !undecided);
-  container.hidden = !problems.length;
+// List the same problems and notes as `wampha status`. A note is about clients, and leaves the cluster healthy.
+function renderCurrent({ problems, notes = [], undecided }) {
+  for (const [id, entries] of Object.entries({ problems, notes })) {
+    update($(id), entries.map(({ node, message }) => element("li", {}, ...prose(node ? `${node}: ${message}` : message))));
+    $(id).hidden = !entries.length;
+  }
+  $("problems").classList.toggle("warn", !undecided);
 }
 
 function pastProblem({ start_ms: start, end_ms: end, message }) {

@@ -168,6 +168,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize }} failed logins per second with {{ $labels.method }}"
           action: The audit log (wampha.audit) shows the authids and addresses. Look for a client with an old secret, or a password-guessing attack.
+      - alert: WamphaCallsFailing
+        expr: >-
+          sum by (job) (rate(wampha_call_outcomes_total{job="wampha", outcome!~"success|canceled"}[5m]))
+          / sum by (job) (rate(wampha_call_outcomes_total{job="wampha"}[5m])) > 0.05
+          and sum by (job) (increase(wampha_call_outcomes_total{job="wampha", outcome!~"success|canceled"}[5m])) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of all calls fail"
+          action: Open the dashboard's Failures view, which names the procedures and errors. The outcome no_such_procedure usually means that a backend is down.
       - alert: WamphaProblem
         expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_faulty|slow_clients|link_behind|event_too_large|event_too_large_for_link"} > 0
         for: 2m

@@ -241,9 +241,6 @@ class _Channel(HttpChannel):
         self.factory.channels.pop(self, None)
         super().connectionLost(reason)
 
-    def callLater(self, period: float, func: Callable[[], None]) -> Any:  # noqa: N802 - Twisted's name
-        return self.factory.reactor.callLater(period, func)
-
 
 @attrs.define(eq=False, repr=False, slots=False)
 class Server(ServerFactory[Any]):

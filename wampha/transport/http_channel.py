@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Final
 from twisted.web import http
 
 from wampha.transport.forwarded_client import HOST
+from wampha.transport.http_flow import PacedChannel
 from wampha.transport.http_responses import answer
 
 # A request line with an absolute URL. It cannot match a header, because header names contain no spaces.
@@ -26,10 +27,10 @@ def origin_form(line: bytes) -> bytes:
     return _ABSOLUTE.sub(rb"\1/", line, count=1) if _ABSOLUTE.match(line) else line
 
 
-class HttpChannel(http.HTTPChannel):
+class HttpChannel(PacedChannel):
     """A server-side HTTP connection that refuses requests of ambiguous length. Its factory must have `counters`."""
 
-    transport: Any
+    requestFactory: Any  # noqa: N815 - Twisted's name
     requires_host = False  # False allows HTTP/1.1 without a Host header, which some health checks send
     request_line: Sequence[bytes] = ()  # method, target and version of the current request
     target_host: bytes | None = None  # the host in the request line, if that has an absolute URL
@@ -69,9 +70,30 @@ class HttpChannel(http.HTTPChannel):
         return False
 
     def _respondToBadRequestAndDisconnect(self) -> None:  # noqa: N802 - Twisted's name
-        """Answer 400 and drop further input. Twisted would keep parsing the data that TLS still delivers."""
-        self._ignores_input = True
-        super()._respondToBadRequestAndDisconnect()
+        """Refuse the request and drop further input. Twisted would keep parsing the data that TLS still delivers."""
+        if self._receivedHeaderSize > self.totalHeadersSize or self._receivedHeaderCount > self.maxHeaders:
+            self._refuse_long_head()
+        else:
+            self._ignores_input = True
+            super()._respondToBadRequestAndDisconnect()
+
+    def lineLengthExceeded(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
+        self._refuse_long_head()
+
+    def _refuse_long_head(self) -> None:
+        """Answer 414 to an oversized request line, or 431 to oversized headers (RFC 6585, section 5), and close."""
+        if self._ignores_input:
+            return
+        size = self.totalHeadersSize
+        if self.requests:
+            status = HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
+            message = f"The request must not have more than {self.maxHeaders} headers, or {size} bytes of headers."
+        else:
+            status, message = HTTPStatus.REQUEST_URI_TOO_LONG, f"The request line must not exceed {size} bytes."
+        self.factory.counters.add(self.requestFactory.REFUSED_COUNTER)
+        self.transport.write(answer(status, message))
+        self.ignore_input()
+        self.loseConnection()
 
 
 class BaseRequest(http.Request):

@@ -38,7 +38,6 @@ class Channel(HttpChannel):
     tick_group = 0
     requests_answered = 0
     was_reset = False  # True if the connection was lost without a clean close
-    _dataBuffer: list[bytes]  # noqa: N815 - Twisted's name; input that waits for the current answer
     _upgraded: Any = None  # the protocol that took over the transport
     _closing = False  # True if the connection closes after the current request
 
@@ -81,7 +80,7 @@ class Channel(HttpChannel):
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
         if self._ignores_input:
             return
-        if self._stage is Stage.IDLE:
+        if self._stage is Stage.IDLE and not self.between_requests:
             self._enter(Stage.HEAD)
         elif self._stage is Stage.BODY:
             self._enter(Stage.BODY)
@@ -136,12 +135,8 @@ class Channel(HttpChannel):
             protocol.dataReceived(early)
 
     def detach(self) -> Any:
-        """Stop using and timing the transport, and return it, still open, for another protocol."""
         self._service.deadlines.discard(self)
-        self.transport.unregisterProducer()
-        self.transport.resumeProducing()
-        transport, self.transport, self.requests = self.transport, None, []
-        return transport
+        return super().detach()
 
     # ---- deadlines
 
@@ -158,7 +153,8 @@ class Channel(HttpChannel):
         self._write_paused = False
         self._since = self._service.reactor.seconds()
         super().resumeProducing()
-        self._notify_drained()
+        if not self._write_paused:
+            self._notify_drained()
 
     def when_drained(self, callback: Callable[[], None]) -> None:
         """Call `callback` as soon as the write buffer has room or the connection is lost. That may be at once."""

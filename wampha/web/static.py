@@ -103,7 +103,8 @@ class FileSender:
     def start(self) -> None:
         self._request.notifyFinish().addErrback(lambda _: self.stopProducing())
         self._request.registerProducer(self, True)
-        self.resumeProducing()
+        if not self._paused:
+            self.resumeProducing()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
         self._paused = True

@@ -74,6 +74,7 @@ class Served:
 
     def ask(self, request: str, transport: Transport | None = None) -> tuple[int, dict[str, str], bytes]:
         transport = transport or self.connect()
+        self.clock.advance(0)  # a connection's next request starts in a later iteration
         transport.clear()
         transport.protocol.dataReceived(request.replace("\n", "\r\n").encode())
         return parsed(transport.value())

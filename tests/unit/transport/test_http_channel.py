@@ -98,3 +98,21 @@ def test_a_request_names_one_host(head: str, on_paths: bytes, on_monitoring: byt
     browser.send(f"{head}\r\n\r\n".encode())
     probe.protocol.dataReceived(f"{head}\r\n\r\n".encode())
     assert re.findall(rb"HTTP/1.. (\d+)", browser.taken() + probe.value()) == [on_paths, on_monitoring]
+
+
+@pytest.mark.parametrize(
+    ("target", "headers", "status"),
+    [
+        ("/hello", "Cookie: " + "x" * 20_000, b"431"),
+        ("/hello", "\r\n".join(["Cookie: " + "x" * 9000] * 2), b"431"),
+        ("/hello", "\r\n".join(["A: b"] * 501), b"431"),
+        ("/hello?" + "x" * 20_000, "A: b", b"414"),
+    ],
+    ids=["long header", "long headers", "many headers", "long URL"],
+)
+def test_an_oversized_head_gets_a_response_that_names_the_limit(target: str, headers: str, status: bytes) -> None:
+    browser, probe = Website({"path": "/hello", "type": "json", "value": 1}).connect(), Served().connect()
+    request = f"GET {target} HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n".encode()
+    browser.send(request)
+    probe.protocol.dataReceived(request)
+    assert re.findall(rb"(?s)HTTP/1.. (\d+).*?16384 bytes", browser.taken() + probe.value()) == [status, status]

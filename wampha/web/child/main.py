@@ -48,10 +48,9 @@ class OriginalRequest(Request):
             self.requestHeaders.removeHeader(b"Transfer-Encoding")
             self.requestHeaders.setRawHeaders(b"Content-Length", [b"%d" % self.content.seek(0, os.SEEK_END)])
             self.content.seek(0)
-        if self.requestHeaders.hasHeader(b"Upgrade"):
-            # After a 101 the client writes directly to this connection. Accept no further request, whose connection
-            # header the client could forge.
-            self.channel.persistent = False
+        # The node sends one request per connection. After a 101 the client writes directly to this connection, and
+        # could pipeline requests or forge their connection header.
+        self.channel.persistent = False
         super().process()
 
     def render(self, resrc: Any) -> None:

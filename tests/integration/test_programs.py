@@ -8,7 +8,7 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -22,10 +22,18 @@ WITHIN_S = 30.0  # allows for a busy machine
 WSGI = """
 import os, signal
 
+produced = []
+
 def application(environ, start_response):
     path = environ["PATH_INFO"]
     if path == "/die":
         os.kill(os.getpid(), signal.SIGKILL)
+    if path == "/produced":
+        start_response("200 OK", [])
+        return [b"%d" % len(produced)]
+    if path == "/huge":
+        start_response("200 OK", [("Content-Length", str(200 << 20))])
+        return (produced.append(1) or bytes(1 << 20) for _ in range(200))
     if path in ("/long", "/half"):
         start_response("200 OK", [("Content-Length", "5000000")])
         def pieces():
@@ -114,6 +122,22 @@ def ask(node: NodeProcess, path: str, body: bytes | None = None) -> tuple[int, l
             return answer.status, cookies, None
     finally:
         connection.close()
+
+
+def test_a_wsgi_application_waits_for_a_client_that_does_not_read(node: NodeProcess) -> None:
+    counts = [-1]
+
+    def has_paused() -> bool:
+        counts.append(int(ask(node, "/produced")[2] or b""))
+        return len(set(counts[-4:])) == 1 and counts[-1] > 32
+
+    eventually(lambda: ask(node, "/produced")[0] == 200, WITHIN_S, "the application", node.log)
+    with closing(http.client.HTTPConnection("127.0.0.1", node.port, timeout=WITHIN_S)) as client:
+        client.request("GET", "/huge")
+        eventually(has_paused, WITHIN_S, "a pause", node.log)
+        assert counts[-1] < 50
+        response = client.getresponse()
+        assert len(response.read(60 << 20)) == 60 << 20
 
 
 def test_an_application_sees_the_original_request(node: NodeProcess) -> None:

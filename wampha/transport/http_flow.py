@@ -19,7 +19,7 @@ from wampha.limits import KIB
 from wampha.sockets import system_socket
 
 _PIECE_BYTES: Final = 64 * KIB  # per write; the size of Twisted's write buffer
-_EARLY_BYTES_MAX: Final = 16 * KIB  # input behind an unanswered request; above this, reading pauses
+_PIPELINED_BYTES_MAX: Final = 16 * KIB  # input behind an unanswered request; above this, reading pauses
 # Unsent bytes in the kernel, which would take up to 4 MiB per connection. Twisted sends at most this much at once.
 _KERNEL_BYTES_MAX: Final = 128 * KIB
 
@@ -34,6 +34,7 @@ class PacedChannel(http.HTTPChannel):
     transport: Any
     between_requests = False  # True from the end of a response until the next request may start
     _dataBuffer: list[bytes]  # noqa: N815 - Twisted's name; input that waits for the current response
+    _networkProducer: Any  # noqa: N815 - Twisted's name; pauses and resumes reading
     _next_request: Any = None  # the scheduled call of `_start_next_request`
     _closes_when_written = False
 
@@ -82,7 +83,7 @@ class PacedChannel(http.HTTPChannel):
         """Keep input for later requests. During a request, read a little further, to notice a disconnect."""
         early = b"".join([*self._dataBuffer, data])
         self._dataBuffer = [early]
-        if len(early) > (0 if self.between_requests else _EARLY_BYTES_MAX):
+        if len(early) > (0 if self.between_requests else _PIPELINED_BYTES_MAX):
             self._networkProducer.pauseProducing()
 
     def setLineMode(self, extra: bytes = b"") -> None:  # noqa: N802 - Twisted's name

@@ -62,6 +62,7 @@ class Channel(HttpChannel):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
         self._service.deadlines.discard(self)
+        self.site.unsent_bodies.discard(self)
         self.was_reset = isinstance(reason.value, ConnectionLost) and not isinstance(reason.value, ConnectionAborted)
         super().connectionLost(reason)
         self._service.on_closed(self)
@@ -105,6 +106,11 @@ class Channel(HttpChannel):
             return False
         persistent: bool = super().checkPersistence(request, version)
         return persistent
+
+    def write(self, data: bytes) -> None:
+        super().write(data)
+        if self._unwritten:
+            self.site.unsent_bodies.add(self, data)
 
     def requestDone(self, request: Any) -> None:  # noqa: N802 - Twisted's name
         """Mark the connection as idle before Twisted starts on a pipelined request."""
@@ -153,6 +159,8 @@ class Channel(HttpChannel):
         self._write_paused = False
         self._since = self._service.reactor.seconds()
         super().resumeProducing()
+        if not self._unwritten:
+            self.site.unsent_bodies.discard(self)
         if not self._write_paused:
             self._notify_drained()
 

@@ -27,6 +27,7 @@ from wampha.web.path_check import AMBIGUOUS, check_below, check_form
 from wampha.web.refusal import Refused
 from wampha.web.request import Request
 from wampha.web.resources import make_resource
+from wampha.web.unsent_bodies import UnsentBodies
 
 _HEAD: Final = re.compile(rb"GET ([^ ?\r\n]*)[^ \r\n]* HTTP/1\.1\r\n")
 _HEAD_END: Final = b"\r\n\r\n"
@@ -105,6 +106,7 @@ class WebServer(server.Site):
         self.hsts_max_age: Final = hsts_max_age
         self._logs_requests: Final = logs_requests
         self.buffered_bytes = 0  # total for the bodies of unanswered requests
+        self.unsent_bodies: Final = UnsentBodies(service)
         self.protocol: Any = partial(Channel, self, service)
 
     def choose(self, data: bytes) -> Any:

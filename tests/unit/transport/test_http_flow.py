@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests.support.transports import Bench
 from tests.support.website import Connection, Website
-from wampha.limits import KIB
+from wampha.limits import KIB, MIB
 
 GET = b"GET /value HTTP/1.1\r\nHost: a\r\n\r\n"
 
@@ -84,3 +85,17 @@ def test_pipelined_requests_end_with_their_connection() -> None:
     client.lose()
     site.bench.turn()
     assert started(site) == 1
+
+
+def test_unsent_bodies_have_a_total_limit_in_which_a_shared_body_counts_once() -> None:
+    paths = [{"path": f"/{name}", "type": "json", "value": "x" * 400 * KIB} for name in "abc"]
+    site = Website(*paths, bench=Bench(clients_queue_bytes_max=MIB, client_queue_bytes_max=MIB))
+    clients = [SlowConnection(site) for _ in range(5)]
+    for client, name in zip(clients, "abbbc", strict=True):
+        assert not any(each.aborted for each in clients)
+        client.send(GET.replace(b"value", name.encode()))
+    assert [client.aborted for client in clients] == [True, False, False, False, False]
+    while clients[-1].read():
+        pass
+    SlowConnection(site).send(GET.replace(b"value", b"a"))
+    assert site.bench.counters.values["clients_cut_crowded"] == 1

@@ -21,12 +21,12 @@ from twisted.internet.error import CannotListenError
 from twisted.python.threadpool import ThreadPool
 from twisted.web.resource import Resource, getChildForRequest
 from twisted.web.server import Request, Site
-from twisted.web.wsgi import WSGIResource
 
 from wampha.twisted_internals import stop_listening
 from wampha.web.child import VARIABLE
 from wampha.web.child.connection import HEADER, decode_connection
 from wampha.web.child.loading import CannotLoad, load_object
+from wampha.web.child.paced_wsgi import PacedWsgi
 
 _NOT_LOADED: Final = 3  # exit status
 
@@ -89,7 +89,7 @@ def wsgi(settings: Mapping[str, Any]) -> Any:
     threads = ThreadPool(minthreads=0, maxthreads=settings["threads"], name="wsgi")
     threads.start()
     reactor.addSystemEventTrigger("during", "shutdown", threads.stop)
-    return WSGIResource(reactor, threads, application)
+    return PacedWsgi(reactor, threads, application)
 
 
 def resource(settings: Mapping[str, Any]) -> Any:

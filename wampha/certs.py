@@ -6,6 +6,7 @@ All keys are ECDSA P-256. Ed25519 would be smaller, but browsers do not accept i
 from __future__ import annotations
 
 import datetime
+import hashlib
 import ipaddress
 import os
 from collections.abc import Sequence
@@ -16,12 +17,16 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from service_identity import CertificateError
+from service_identity.hazmat import DNSPattern
 
 from wampha.cluster.authorities import CLIENT_CA, NODE_CA, name_of
 
 CA: Final = "ca"  # file name of the CA for clients and listeners, without .pem or .key
 CA_OF_NODES: Final = "node-ca"
 _NODE: Final = x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, "wampha node")  # labels a node's certificate
+CA_DAYS: Final = 7300  # outlasts a certificate of the longest lifetime and its renewal
+_COMMON_NAME_LENGTH: Final = 64  # RFC 5280, appendix A.1
 _BACKDATED: Final = datetime.timedelta(hours=1)  # allows for clock skew
 
 
@@ -30,13 +35,14 @@ class Authority:
         self.key: Final = key
         self.certificate: Final = certificate
         self.for_nodes: Final = name_of(certificate) == NODE_CA
+        self.expires_at: Final = certificate.not_valid_after_utc
 
     @classmethod
     def new(cls, days: int, name: str = CLIENT_CA) -> Authority:
         """Create a self-signed CA."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(name)
-        builder = _builder(subject, subject, key, days)
+        builder = _builder(subject, subject, key, in_days(days))
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         builder = builder.add_extension(_usage(signs=True), critical=True)
         builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -51,11 +57,11 @@ class Authority:
         return cls(key, x509.load_pem_x509_certificate((directory / f"{file}.pem").read_bytes()))
 
     @classmethod
-    def of(cls, directory: Path, days: int, *, nodes: bool) -> Authority:
+    def of(cls, directory: Path, *, nodes: bool) -> Authority:
         """Load the node CA (if `nodes`) or client CA from `directory`, or create it. Raises OSError or ValueError."""
         file, name = (CA_OF_NODES, NODE_CA) if nodes else (CA, CLIENT_CA)
         if not (directory / f"{file}.pem").exists():
-            created = cls.new(days, name)
+            created = cls.new(CA_DAYS, name)
             write(directory, file, created.key, created.certificate)
         authority = cls.load(directory, file)
         if authority.for_nodes != nodes:
@@ -63,17 +69,33 @@ class Authority:
             raise ValueError(f"{directory / file}.pem {wrong}; rename it and its key, or use another directory")
         return authority
 
+    def omits(self, host: str) -> bool:
+        """Return True if certificates must not list `host`, because Twisted's clients would reject them for any host.
+
+        Examples are `1` and `*.org`. Nodes check each other's names themselves, and accept these.
+        """
+        if self.for_nodes or isinstance(_host(host), x509.IPAddress):
+            return False
+        try:
+            DNSPattern.from_bytes(host.encode())
+        except CertificateError:
+            return True
+        return False
+
     def sign(self, name: str, hosts: Sequence[str], days: int) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
-        """Issue a key and a certificate that is valid for `name` and `hosts`, both as a TLS server and as a client."""
+        """Issue a key and a certificate that is valid for `name` and `hosts`, both as a TLS server and as a client.
+
+        It expires after `days`, or with the CA if that is earlier (RFC 5280, section 6.1.3).
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([_NODE, *_name(name)]) if self.for_nodes else _name(name)
-        builder = _builder(subject, self.certificate.subject, key, days)
+        builder = _builder(subject, self.certificate.subject, key, min(in_days(days), self.expires_at))
         builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         builder = builder.add_extension(_usage(signs=False), critical=True)
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         builder = builder.add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
-        alternatives = x509.SubjectAlternativeName([_host(host) for host in dict.fromkeys((name, *hosts))])
-        builder = builder.add_extension(alternatives, critical=False)
+        if alternatives := [_host(host) for host in dict.fromkeys((name, *hosts)) if not self.omits(host)]:
+            builder = builder.add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
         identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
         builder = builder.add_extension(identifier, critical=False)
         return key, builder.sign(self.key, hashes.SHA256())
@@ -108,22 +130,29 @@ def _write(path: Path, flags: int, mode: int, content: bytes) -> None:
         raise OSError(error.errno, error.strerror, str(path)) from None
 
 
+def in_days(days: int) -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
+
+
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, days: int
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, end: datetime.datetime
 ) -> x509.CertificateBuilder:
-    now = datetime.datetime.now(datetime.UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - _BACKDATED)
-        .not_valid_after(now + datetime.timedelta(days=days))
+        .not_valid_before(in_days(0) - _BACKDATED)
+        .not_valid_after(end)
     )
 
 
 def _name(common_name: str) -> x509.Name:
+    """Build a subject. A name that is too long ends with its hash instead, so that different names stay different."""
+    if len(common_name) > _COMMON_NAME_LENGTH:
+        end = f"+{hashlib.sha256(common_name.encode()).hexdigest()[:32]}"
+        common_name = common_name[: _COMMON_NAME_LENGTH - len(end)] + end
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import math
+import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
 from OpenSSL import SSL, crypto
 from twisted.internet import ssl
@@ -92,26 +94,62 @@ class Expiry(NamedTuple):
 
     expires_at: float = math.inf
     overdue_at: float = math.inf
+    ca_of: str = ""  # for a CA: "certificate" if it signed our own certificate, or the setting that trusts it
 
 
 def expires(files: Any) -> Expiry:
-    """Return the earliest expiry among the certificates that a `tls` section presents, including intermediates.
+    """Return the earliest expiry among the certificates that a `tls` section needs.
 
-    For links between nodes, also include the CA certificate in `ca` that expires last. Ignore an unreadable file,
-    because OpenSSL has already loaded the files and they stay in use.
+    Those are the presented certificates, their CA if it is available, and the CAs in `client_ca`. For links between
+    nodes, also include the CA in `ca` that expires last. Ignore an unreadable file, because OpenSSL has already loaded
+    the files and they stay in use.
     """
-    presented = [each for path in (files.certificate, *getattr(files, _CHAIN, ())) for each in _expiries(path)]
-    trusted = [each for path in files_of(getattr(files, "ca", None)) for each in _expiries(path)]
-    return min([*presented, max(trusted, default=Expiry())], default=Expiry())
+    presented = _certificates((files.certificate, *getattr(files, _CHAIN, ())))
+    node_cas, client_cas = (_certificates(files_of(getattr(files, key, None))) for key in ("ca", "client_ca"))
+    # A listener's settings don't name its CA, but `wampha certs` writes it next to the certificate.
+    candidates = node_cas or [*client_cas, *_certificates([Path(files.certificate).with_name("ca.pem")])]
+    issuers = [each for each in candidates if presented and _has_signed(each, presented[-1])]
+    return min(
+        *map(_expiry, presented),
+        max((_expiry(each, "certificate") for each in issuers), default=Expiry()),
+        max((_expiry(each, "ca") for each in node_cas), default=Expiry()),
+        _client_ca_expiry(client_cas),
+    )
 
 
-def _expiries(path: str) -> list[Expiry]:
+def _client_ca_expiry(authorities: Iterable[x509.Certificate]) -> Expiry:
+    """Return the next expiry of a CA without a successor of the same name. Skip expired CAs, unless all are expired."""
+    by_end = sorted(authorities, key=lambda each: each.not_valid_after_utc)
+    latest = {_subject(each): _expiry(each, "client_ca") for each in by_end}.values()
+    return min((each for each in latest if each.expires_at > time.time()), default=max(latest, default=Expiry()))
+
+
+def _subject(certificate: x509.Certificate) -> bytes:
     try:
-        certificates = x509.load_pem_x509_certificates(Path(path).read_bytes())
-    except (OSError, ValueError):
-        return []
-    spans = ((each.not_valid_before_utc.timestamp(), each.not_valid_after_utc.timestamp()) for each in certificates)
-    return [Expiry(end, end - min(_OVERDUE_S, _OVERDUE_FRACTION * (end - begin))) for begin, end in spans]
+        return certificate.subject.public_bytes()
+    except ValueError:  # OpenSSL accepts some malformed names
+        return certificate.signature
+
+
+def _has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return authority != certificate
+
+
+def _certificates(paths: Iterable[str | Path]) -> list[x509.Certificate]:
+    found = []
+    for path in paths:
+        with contextlib.suppress(OSError, ValueError, x509.InvalidVersion):
+            found += x509.load_pem_x509_certificates(Path(path).read_bytes())
+    return found
+
+
+def _expiry(certificate: x509.Certificate, ca_of: str = "") -> Expiry:
+    begin, end = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
+    return Expiry(end, end - min(_OVERDUE_S, _OVERDUE_FRACTION * (end - begin)), ca_of)
 
 
 def out_of_date(path: str, now: float) -> str | None:

@@ -87,7 +87,7 @@ class FeatureCluster(Cluster):
 
     def _write_certificates(self) -> str:
         """Write the certificates of nodes, listeners and clients. Return the fingerprint of the client's."""
-        of_nodes, of_clients = (certs.Authority.of(self.folder, 1, nodes=nodes) for nodes in (True, False))
+        of_nodes, of_clients = (certs.Authority.of(self.folder, nodes=nodes) for nodes in (True, False))
         for name in self.voters:
             certs.write(self.folder, name, *of_nodes.sign(name, ["127.0.0.1"], 1))
         certs.write(self.folder, "listener", *of_clients.sign("localhost", ["127.0.0.1"], 1))

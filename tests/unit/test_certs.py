@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import json
 import resource
 import stat
@@ -10,8 +11,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from cryptography import x509
+from service_identity.cryptography import verify_certificate_hostname, verify_certificate_ip_address
 
-from wampha.certs import Authority, write
+from wampha.certs import Authority, in_days, write
 from wampha.cli import main
 from wampha.cluster.authorities import CLIENT_CA, NODE_CA
 
@@ -105,3 +107,63 @@ def test_a_renamed_ca_does_not_sign_the_other_kind(
     done = CliRunner().invoke(main, ["certs", *options, str(tmp_path), "a"])
     assert done.exit_code == 1 and words in done.stderr
     assert not (tmp_path / "a.pem").exists()
+
+
+def test_a_new_ca_outlasts_renewed_certificates(tmp_path: Path) -> None:
+    for name, days in (("first", "10"), ("renewed", "3650")):
+        done = CliRunner().invoke(main, ["certs", str(tmp_path), name, "--days", days])
+        assert (done.exit_code, done.stderr) == (0, "")
+    assert certificate(tmp_path / "ca.pem").not_valid_after_utc > in_days(3660)
+    assert certificate(tmp_path / "renewed.pem").not_valid_after_utc > in_days(3649)
+
+
+def test_a_certificate_ends_with_its_ca_and_the_command_warns(tmp_path: Path) -> None:
+    old = Authority.new(10)
+    write(tmp_path, "ca", old.key, old.certificate)
+    done = CliRunner().invoke(main, ["certs", str(tmp_path), "a"])
+    assert done.exit_code == 0 and f"expires on {old.expires_at:%Y-%m-%d}" in done.stderr
+    assert certificate(tmp_path / "a.pem").not_valid_after_utc == old.expires_at
+
+
+def test_an_expired_ca_signs_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as past:
+        past.setattr("wampha.certs.in_days", lambda days: in_days(days) - datetime.timedelta(days=20))
+        old = Authority.new(10)
+    write(tmp_path, "ca", old.key, old.certificate)
+    done = CliRunner().invoke(main, ["certs", str(tmp_path), "a"])
+    assert done.exit_code == 1 and "expired on" in done.stderr and not (tmp_path / "a.key").exists()
+
+
+LONG = f"{'a' * 60}.{'b' * 60}.example.org"
+
+
+@pytest.mark.parametrize(
+    ("name", "host"),
+    [("*.example.org", "www.example.org"), (LONG, LONG), ("1", "localhost"), ("a*", "localhost"), ("a@b", "localhost")],
+)
+def test_every_allowed_name_gives_a_certificate_that_twisted_accepts(tmp_path: Path, name: str, host: str) -> None:
+    done = CliRunner().invoke(main, ["certs", str(tmp_path), name])
+    assert done.exit_code == 0 and ("omits it" in done.stderr) == (name in ("1", "a*"))
+    verify_certificate_hostname(certificate(tmp_path / f"{name}.pem"), host)
+
+
+def test_long_names_keep_different_subjects() -> None:
+    authority = Authority.new(1)
+    assert len({authority.sign(LONG + end, [], 1)[1].subject for end in "ab"}) == 2
+
+
+def test_a_node_may_have_a_number_as_its_name(tmp_path: Path) -> None:
+    assert CliRunner().invoke(main, ["certs", "--node", str(tmp_path), "1"]).stderr == ""
+    names = certificate(tmp_path / "1.pem").extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert "1" in names.get_values_for_type(x509.DNSName)
+
+
+def test_an_ipv6_address_may_have_brackets(tmp_path: Path) -> None:
+    assert CliRunner().invoke(main, ["certs", str(tmp_path), "a", "--host", "[::1]"]).exit_code == 0
+    verify_certificate_ip_address(certificate(tmp_path / "a.pem"), "::1")
+
+
+@pytest.mark.parametrize("host", ["example.org:8080", "[::1]:80", "wss://a", "a b", "a,b", "", "m\u00fcnchen.de"])
+def test_an_invalid_host_is_refused_before_any_file_is_written(tmp_path: Path, host: str) -> None:
+    done = CliRunner().invoke(main, ["certs", str(tmp_path), "a", "--host", host])
+    assert done.exit_code == 2 and "--host" in done.stderr and not list(tmp_path.iterdir())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
 import secrets
 from pathlib import Path
@@ -10,10 +11,11 @@ from typing import Final
 import click
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from wampha.certs import Authority, write, write_new
+from wampha.certs import Authority, in_days, write, write_new
 
 _SECRET_BYTES: Final = 32
-_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@*-]*")  # also allows user@host and wildcard domains
+_NAME: Final = re.compile(r"(?:\*\.)?[A-Za-z0-9_][A-Za-z0-9_.@*-]*")  # also allows user@host and wildcard domains
+_NEW_CA: Final = 'Create a new CA in another directory. See docs/guide/tls.md, "Replace a CA"'
 
 
 @click.command()
@@ -72,6 +74,9 @@ def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: in
     ca.pem signs clients and listeners. With --node, node-ca.pem signs instead, so that no client can join
     the cluster. Anyone with ca.key or node-ca.key can issue certificates: keep these files off the nodes.
 
+    A new CA lasts 20 years. If an existing CA expires before --days have passed, the command warns, and the
+    certificates expire with it.
+
     \b
         wampha certs --node nodes/ node-0 node-1 node-2
         wampha certs tls/ router.example.org --host 192.0.2.7
@@ -79,11 +84,15 @@ def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: in
     for name in names:
         if not _NAME.fullmatch(name):
             raise click.UsageError(f'"{name}" is not a valid name; use letters, digits, dots and hyphens')
+    hosts = tuple(map(_checked_host, hosts)) or ("localhost", "127.0.0.1")
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        authority = Authority.of(folder, days, nodes=node)
+        authority = Authority.of(folder, nodes=node)
+        _check_lifetime(authority, folder, days)
+        for host in filter(authority.omits, dict.fromkeys((*names, *hosts))):
+            _warn(f'"{host}" is not a valid host name, so the certificate omits it. For a node name, use --node')
         for name in names:
-            write(folder, name, *authority.sign(name, hosts or ("localhost", "127.0.0.1"), days))
+            write(folder, name, *authority.sign(name, hosts, days))
             click.echo(f"{folder / name}.pem, {folder / name}.key")
     except FileExistsError as error:
         raise click.ClickException(f"{error.filename} already exists; delete it, or choose another name") from None
@@ -91,6 +100,30 @@ def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: in
         raise click.ClickException(f"cannot use {error.filename}: {error.strerror}") from None
     except ValueError as error:
         raise click.ClickException(str(error)) from None
+
+
+def _checked_host(host: str) -> str:
+    """Return the value of a `--host` option, without the brackets of an IPv6 address. Raises click.UsageError."""
+    try:
+        return str(ipaddress.ip_address(host[1:-1] if host[:1] + host[-1:] == "[]" else host))
+    except ValueError:
+        if _NAME.fullmatch(host):
+            return host
+    advice = "omit the scheme, port and path" if host.isascii() else "use its ASCII form, which starts with xn--"
+    raise click.UsageError(f"--host: {host!r} is not a host name or IP address; {advice}")
+
+
+def _check_lifetime(authority: Authority, folder: Path, days: int) -> None:
+    """Warn if the CA expires within `days`. Raises click.ClickException if it has expired."""
+    ca, end = f"the {'node ' if authority.for_nodes else ''}CA in {folder}", f"{authority.expires_at:%Y-%m-%d}"
+    if authority.expires_at <= in_days(0):
+        raise click.ClickException(f"{ca} expired on {end}, so its certificates are rejected. {_NEW_CA}")
+    if authority.expires_at < in_days(days):
+        _warn(f"{ca} expires on {end}, so the new certificates expire then too, not in {days} days. {_NEW_CA}")
+
+
+def _warn(message: str) -> None:
+    click.echo(f"warning: {message}", err=True)
 
 
 COMMANDS: Final = {"keygen": keygen, "certs": certs}

@@ -24,6 +24,7 @@ _TEXTS: Final = {
     "listeners": ("a listener's certificate", "so clients refuse to connect"),
     "links": ("a certificate for links between nodes", "so a broken link cannot reconnect"),
 }
+_CLIENT_CA: Final = ("a CA in a listener's client_ca", "so the listener rejects its clients' certificates")
 _REMEDY: Final = "replace it and reload the configuration"
 
 
@@ -67,17 +68,19 @@ class ExpiryWatch:
             self._timer.cancel()
 
     def warnings(self) -> list[str]:
-        """Return a warning if a listener's certificate expires soon or has expired, and one if a node link's does."""
+        """Return a warning for listeners, and one for links, if a certificate or CA expires soon or has expired."""
         now = self._clock.wall_ms() / 1000
         return [
-            _warning(use, expiry.expires_at, now)
+            _warning(use, expiry, now)
             for use, expiry in self._certificates.expiries().items()
             if expiry and expiry.overdue_at <= now
         ]
 
 
-def _warning(use: str, expires_at: float, now: float) -> str:
-    what, effect = _TEXTS[use]
+def _warning(use: str, expiry: Expiry, now: float) -> str:
+    (what, effect), expires_at = _TEXTS[use], expiry.expires_at
+    if expiry.ca_of:
+        what, effect = _CLIENT_CA if expiry.ca_of == "client_ca" else (f"the CA of {what}", effect)
     when = f"{datetime.fromtimestamp(expires_at, UTC):%Y-%m-%d %H:%M} UTC"
     state = f"expired on {when}, {effect}" if expires_at <= now else f"expires on {when}"
     return f"{what} {state}; {_REMEDY}"

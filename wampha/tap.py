@@ -18,9 +18,10 @@ from twisted.internet import defer
 from twisted.logger import globalLogPublisher
 from twisted.python import usage
 
-from wampha.node import process_one
+from wampha.node import libraries, process_one
 
 process_one.exit_on_sigterm()
+libraries.exit_if_too_old()
 
 from wampha import __version__
 from wampha.clock import ReactorClock
@@ -102,6 +103,7 @@ def makeService(options: Options) -> Service:  # noqa: N802 - the name that twis
     except ConfigError as error:
         sys.stderr.write(f"wampha: the configuration cannot be used:\n{error}\n")
         raise SystemExit(1) from None
+    libraries.exit_if_too_old(serves_paths=any(listener.paths for listener in loaded.settings.listeners))
     if file is None:
         _print_development_banner()
     if loaded.settings.node.workers != 1:
@@ -188,7 +190,10 @@ class NodeService(Service):
         """
         self._worker: Final = worker
         self._settings: Final = loaded.settings
-        self._warnings: Final = loaded.warnings
+        self._warnings: Final = (
+            *(libraries.version_warnings() if not worker or worker.is_first else ()),
+            *loaded.warnings,
+        )
         self._remarks: Final = loaded.remarks
         self._stop_after_s: Final = stop_after_s
         self._config_file: Final = file
@@ -205,6 +210,7 @@ class NodeService(Service):
         self._admin: Admin | None = None
         self._terminal: Terminal | None = None
 
+    @libraries.explain_incompatibility()
     def startService(self) -> None:  # noqa: N802 - Twisted's name
         """Start the node. If it cannot start, log the reason and exit with 1."""
         txaio.use_twisted()  # type: ignore[no-untyped-call]  # must precede the import of Autobahn's serializers

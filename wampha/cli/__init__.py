@@ -10,7 +10,7 @@ from typing import Any, Final
 import click
 
 from wampha import __version__
-from wampha.node import process_one, standard_files
+from wampha.node import libraries, process_one, standard_files
 
 process_one.exit_on_sigterm()  # before the slow imports of a subcommand
 
@@ -123,7 +123,8 @@ class _Commands(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS and not (ctx.info_name == _CROSSBAR and cmd_name in _CROSSBAR_ONLY):
             return None
-        module = import_module(f"wampha.cli.{COMMANDS[cmd_name][0] if cmd_name in COMMANDS else _CROSSBAR}")
+        with libraries.explain_incompatibility():
+            module = import_module(f"wampha.cli.{COMMANDS[cmd_name][0] if cmd_name in COMMANDS else _CROSSBAR}")
         command: click.Command = module.COMMANDS[cmd_name]
         return command
 

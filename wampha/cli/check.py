@@ -20,6 +20,7 @@ from wampha.config.json_schema import json_schema
 from wampha.config.load import examine
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
+from wampha.node.libraries import exit_if_too_old, version_warnings
 from wampha.node.page_address import page_hosts
 from wampha.observe.hosts import ANY_HOST
 
@@ -51,8 +52,10 @@ def check(path: Path | None, cbdir: str | None) -> None:
         click.echo(escape_controls(str(error)))
         click.echo(f"{len(error.problems)} problem{'s' if len(error.problems) > 1 else ''}", err=True)
         raise SystemExit(1) from None
+    exit_if_too_old(serves_paths=any(listener.paths for listener in loaded.settings.listeners))
     host_notes, host_summary = _host_advice(loaded.settings)
     for line in (
+        *(f"warning: {warning}" for warning in version_warnings()),
         *loaded.warnings,
         *loaded.remarks,
         *_growth_advice(loaded.settings),

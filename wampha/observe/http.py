@@ -243,7 +243,7 @@ class _Channel(HttpChannel):
 
 
 @attrs.define(eq=False, repr=False, slots=False)
-class Server(ServerFactory[Any]):
+class Server(ServerFactory):  # without a type argument, which Twisted before 26 rejects
     """The HTTP server (a Twisted protocol factory) for the monitoring port or the admin socket."""
 
     routes: Routes

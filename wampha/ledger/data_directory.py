@@ -14,6 +14,7 @@ from typing import IO, Final, Protocol
 from wampha.logger import Logger
 
 _SLOW_START_S: Final = 15.0  # loading takes about a second for 50 MB
+_UNSUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
 
 
 class Writer(Protocol):
@@ -30,6 +31,7 @@ class DataDirectory:
         self.path: Final = path
         self._lock: IO[bytes] | None = None
         self._thread: Thread | None = None
+        self._syncs_names = True
         self._slow_start: Final = Timer(_SLOW_START_S, self._log_slow_start)  # the event loop does not run yet
         self._slow_start.daemon = True
 
@@ -67,10 +69,21 @@ class DataDirectory:
         os.fdatasync(file.fileno())
 
     def sync_names(self) -> None:
-        """Make new and renamed files survive a power failure."""
+        """Make new and renamed files survive a power failure. Warn once if the file system cannot do that."""
         descriptor = os.open(self.path, os.O_RDONLY)
         try:
             os.fsync(descriptor)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+            if self._syncs_names:
+                self._syncs_names = False
+                self._log.warn(
+                    "node.data_dir: the file system of {path} cannot sync a directory ({why}), so a power failure may "
+                    "lose recent data; use a local disk to prevent that",
+                    path=self.path,
+                    why=error.strerror,
+                )
         finally:
             os.close(descriptor)
 

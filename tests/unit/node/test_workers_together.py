@@ -181,7 +181,7 @@ def test_a_client_known_at_one_worker_passes_the_address_limit_at_all(tables: in
 class Process:
     """A worker with fake metrics."""
 
-    def __init__(self, node: Node, uptime_s: float) -> None:
+    def __init__(self, node: Node, uptime_s: float, *, standalone: bool = False) -> None:
         self.node = node
         self.uptime_s = uptime_s
         self.counters = Counters()
@@ -190,6 +190,7 @@ class Process:
             cluster_queries=node.router.cluster_queries,
             monitor=SimpleNamespace(read=lambda done: done(self.reading())),
             clock=node.clock,
+            standalone=standalone,
         )
 
     def reading(self) -> Reading:
@@ -239,6 +240,17 @@ def test_the_metrics_of_a_node_are_those_of_its_workers_and_never_fall(cluster: 
     cluster.settle()
     third.counters.add("calls", 1)
     assert total(cluster, first).counters["calls"] == 14
+
+
+@pytest.mark.parametrize("standalone", [False, True])
+def test_only_a_standalone_node_with_two_workers_needs_a_third(standalone: bool) -> None:
+    cluster = Cluster(FIRST, SECOND)
+    first, _ = (Process(cluster[name], 5.0, standalone=standalone) for name in (FIRST, SECOND))
+    reading, results = first.reading(), list[Reading]()
+    reading.status.update(workers=2, links={SECOND: {"up": True}})
+    first.metrics.gather(reading, results.append)
+    cluster.settle()
+    assert [problem["kind"] for problem in results[0].status["problems"]] == ["worker_down"] * standalone
 
 
 def test_a_restart_of_the_first_worker_causes_no_jump_in_counters(cluster: Cluster) -> None:

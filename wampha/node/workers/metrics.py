@@ -41,7 +41,10 @@ class WorkerMetrics(msgspec.Struct, frozen=True, array_like=True):
 class NodeMetrics:
     """Answers requests for this worker's metrics, and in the first worker adds up those of all."""
 
-    def __init__(self, *, ledger: Ledger, cluster_queries: ClusterQueries, monitor: Monitor, clock: Clock) -> None:
+    def __init__(
+        self, *, ledger: Ledger, cluster_queries: ClusterQueries, monitor: Monitor, clock: Clock, standalone: bool
+    ) -> None:
+        self._standalone: Final = standalone
         self._clock: Final = clock
         self._started_at: Final = clock.now()
         self._ledger: Final = ledger
@@ -92,11 +95,9 @@ class NodeMetrics:
         sessions = Counter[Kind](reading.sessions)
         for figures in answers.values():
             sessions.update({(realm, transport, form): count for realm, transport, form, count in figures.sessions})
-        alone = reading.status["role"] == "voter" and set(map(node_of, reading.status["links"])) == {
-            reading.status["name"]
-        }
         statuses = [reading.status, *(figures.status for figures in answers.values())]
-        return _reading(reading, node_status(reading.status["name"], statuses, alone=alone), sessions, total)
+        status = node_status(reading.status["name"], statuses, alone=self._standalone)
+        return _reading(reading, status, sessions, total)
 
 
 def _subtract(totals: _Totals, baseline: _Totals) -> _Totals:

@@ -113,7 +113,13 @@ class WorkerProcess:
         """
         monitor, queries, clock = node.monitor, node.router.cluster_queries, ReactorClock(reactor)
         monitor.workers = self.worker.count
-        metrics = NodeMetrics(ledger=node.ledger, cluster_queries=queries, monitor=monitor, clock=clock)
+        metrics = NodeMetrics(
+            ledger=node.ledger,
+            cluster_queries=queries,
+            monitor=monitor,
+            clock=clock,
+            standalone=self.as_node(node.settings).cluster is None,
+        )
         disk = Threads(reactor=reactor, counters=node.counters)
         reload_if_missed(self._read, ledger=node.ledger, reload=reload, clock=clock, disk=disk)
         self.commands = WorkerCommands(ledger=node.ledger, cluster_queries=queries, reload=reload, logs=logs)

@@ -224,11 +224,13 @@ def _run_scenario(
             sender, *receivers = sessions
             for receiver in receivers:
                 await prepare(receiver).addTimeout(timeout_s, reactor)
-            if receivers:  # a user's own procedure may take any time
+            if receivers:
                 watchdog = LoopingCall(benchmark.fail_if_stalled, timeout_s)
                 watchdog.clock = reactor
                 watchdog.start(timeout_s, now=False)
-            await benchmark.run(partial(send, sender))
+                await benchmark.run(partial(send, sender))
+            else:  # a user's own procedure may take any time
+                await sender.while_responsive(defer.Deferred.fromCoroutine(benchmark.run(partial(send, sender))))
         except defer.TimeoutError:
             silent = f"the router did not confirm a subscription or registration within {timeout_s:g} s"
             raise CommandFailed(Exit.TIMEOUT, f"{silent}; check its log, or raise --connect-timeout") from None

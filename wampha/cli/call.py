@@ -44,6 +44,9 @@ def call(
     Errors go to standard error. The exit status is 4 if the call is not allowed, 5 on a timeout, and 1 for any other
     error result.
 
+    Without --timeout, the procedure may take any time, but the command times out if the router stops answering. It
+    never repeats a call at another URL.
+
     \b
         wampha call com.example.add 2 3
         wampha call --timeout 5 com.example.search --kwarg 'query=red shoes'
@@ -55,11 +58,13 @@ def call(
 
     async def work(reactor: Any, session: Session) -> None:
         printer = Printer()
+        if session.url is not target.urls[-1] and timeout_s is None:
+            await session.probe()  # once the call is sent, it is too late to fail over
         called = session.call(procedure, positional, named, (lambda part: show(printer, part)) if progress else None)
         if timeout_s is not None:
             called.addTimeout(timeout_s, reactor)
         try:
-            show(printer, await called)
+            show(printer, await (session.while_responsive(called) if timeout_s is None else called))
         except defer.TimeoutError:
             raise CommandFailed(Exit.TIMEOUT, f"{procedure} did not answer within {timeout_s:g} s") from None
 

@@ -28,6 +28,7 @@ _UPGRADE_FAILED: Final = re.compile(r"upgrade failed \[(\d+)\]")  # Autobahn's e
 _NO_REASON: Final = "the server rejected the connection; its log may say why"
 _REASON_MAX: Final = 300  # characters; a node's messages are shorter
 _NOT_FOUND: Final = "no WebSocket endpoint at this path and port. Nodes use /ws or /; is this a monitoring port?"
+_HEARTBEAT_BYTES: Final = 131  # the largest WebSocket ping or pong
 _DROPPED: Final = "peer dropped"
 _SERIALIZERS: Final[dict[str, Any]] = {"json": JsonSerializer, "msgpack": MsgPackSerializer, "cbor": CBORSerializer}
 
@@ -35,12 +36,17 @@ _SERIALIZERS: Final[dict[str, Any]] = {"json": JsonSerializer, "msgpack": MsgPac
 class _ReportsClose:
     """A mixin that passes `Session.lost` the reason why the connection closed, even during the handshake.
 
-    Autobahn itself does not report a close during the handshake.
+    Autobahn itself does not report a close during the handshake. The mixin also reports progress of long messages.
     """
 
     factory: Any
     wasNotCleanReason: str | None = None  # noqa: N815 - Autobahn's name
     remoteCloseReason: str | None = None  # noqa: N815 - Autobahn's name
+
+    def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
+        if len(data) > _HEARTBEAT_BYTES:
+            self.factory.session.extend_timeouts()
+        super().dataReceived(data)  # type: ignore[misc]  # defined by the protocol class
 
     def connectionLost(self, reason: Any) -> None:  # noqa: N802 - Twisted's name
         super().connectionLost(reason)  # type: ignore[misc]  # defined by the protocol class
@@ -147,7 +153,7 @@ async def _join(reactor: Any, url: Url, target: Target) -> Session:
 
 async def _join_through(reactor: Any, url: Url, target: Target, proxy: ForwardProxy | None) -> Session:
     """Connect and join, directly if `proxy` is None. Raises SessionLost, JoinRefused or ProxyFailed."""
-    session = Session(target)
+    session = Session(target, url, reactor)
     endpoint = _endpoint(reactor, url, target, proxy)
     try:
         await endpoint.connect(_factory(url, target, session)).addTimeout(target.connect_timeout_s, reactor)

@@ -3,27 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
-from wampha.cli.connect import connect
-from wampha.cli.exit_status import CommandFailed, Exit
+from wampha.cli.failover import connect_and_run
 from wampha.cli.reactor import run
-from wampha.cli.session import ErrorReply, Session, SessionLost
+from wampha.cli.session import ErrorReply, Session
 from wampha.cli.target import Target
 
 
 def run_in_session(target: Target, action: Callable[[Any, Session], Awaitable[None]]) -> None:
-    """Open a session, await `action(reactor, session)`, and leave. Raises CommandFailed."""
+    """Open a session, await `action(reactor, session)`, and leave. Raises CommandFailed.
+
+    If the action raises NoReply, it runs again at the next URL.
+    """
 
     async def work(reactor: Any) -> None:
-        session = await connect(reactor, target)
         try:
-            await action(reactor, session)
-        except SessionLost as lost:
-            raise CommandFailed(Exit.UNREACHABLE, f"connection lost: {lost}") from None
+            session = await connect_and_run(reactor, target, partial(action, reactor))
         except ErrorReply as reply:
             raise reply.as_failure() from None
-        finally:
-            await session.leave(reactor)
+        await session.leave(reactor)
 
     run(work)

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-import itertools
 import sys
 from typing import Any, Final
 
+import attrs
 import click
 from twisted.internet import task
 
+from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.lines import Lines
 from wampha.cli.one_shot import run_in_session
 from wampha.cli.patterns import warn_about_wildcards
-from wampha.cli.session import Session, wamp
+from wampha.cli.session import NoReply, Session, wamp
 from wampha.cli.target import Target, router_options
 from wampha.cli.values import Printer, is_terminal, parse_args, parse_argument, parse_kwargs, print_note
 
 AT_ONCE_MAX: Final = 100  # with --lines, let the reactor run after this many events
 UNSURE_MAX: Final = 1000  # unacknowledged events before waiting for a router that may be slow
+_PROGRESS_EVERY: Final = 10  # events per acknowledgement that shows that a throttling router is still working
 
 
 @click.command()
@@ -48,6 +50,9 @@ def pub(
     are strings. Without --acknowledge, the command waits for the router to acknowledge only the first and every 1000th
     event.
 
+    If the router stops answering, the command sends the unacknowledged event to the next URL, so it may arrive twice.
+    Without another URL, or with several unacknowledged events, the exit status is 5.
+
     \b
         wampha pub com.example.hello "hello world"
         wampha pub com.example.reading 21.5 --kwarg unit=celsius --kwarg 'tags=["a", "b"]'
@@ -66,34 +71,62 @@ def pub(
     if args == ("-",) and not lines and not is_terminal(sys.stdin):
         print_note('publishing the string "-"; to publish standard input, use --lines')
 
-    async def publish(session: Session, args: list[Any], *, confirm: bool) -> int | None:
-        """Publish one event. If `confirm` is set, wait for PUBLISHED and return the publication ID."""
-        if not confirm:
-            session.publish(topic, args, named, **options)
+    publisher = _Publisher(topic, positional, named, options, acknowledge, None if lines else count, interval)
+    run_in_session(target, publisher.run)
+
+
+@attrs.define(eq=False, repr=False)
+class _Publisher:
+    """Publishes the events of one command. After NoReply, another `run` continues with the unacknowledged event."""
+
+    _topic: str
+    _args: list[Any]
+    _kwargs: dict[str, Any]
+    _options: dict[str, Any]
+    _acknowledge: bool
+    _count: int | None  # None for one event per line of standard input
+    _interval_s: float
+    _printer: Printer = attrs.field(init=False, factory=Printer)
+    _lines: Lines | None = attrs.field(init=False, default=None)
+    _number: int = attrs.field(init=False, default=0)  # of the current event, from 0
+    _current: list[Any] | None = attrs.field(init=False, default=None)  # that event's arguments
+
+    async def run(self, reactor: Any, session: Session) -> None:
+        if self._current is None:
+            self._lines = Lines(reactor) if self._count is None else None
+            self._current = await self._next_args(reactor)
+        while self._current is not None:
+            await self._publish(session, self._current)
+            self._number += 1
+            self._current = await self._next_args(reactor)
+
+    async def _next_args(self, reactor: Any) -> list[Any] | None:
+        """Wait until the next event is due, and return its arguments. Return None after the last event."""
+        if self._number == self._count:
             return None
-        fields = {"topic": topic, "args": args, "kwargs": named, "acknowledge": True, **options}
-        publication: int = (await session.request(wamp.Publish, **fields)).publication
-        return publication
+        if self._number and (self._interval_s or self._lines is None or self._number % AT_ONCE_MAX == 0):
+            # Let the reactor run even if the interval is 0, so that it handles input and Ctrl-C.
+            await task.deferLater(reactor, self._interval_s)
+        if self._lines is None:
+            return self._args
+        line = await self._lines.next()
+        return None if line is None else [*self._args, parse_argument(line)]
 
-    async def work(reactor: Any, session: Session) -> None:
-        printer, source = Printer(), Lines(reactor) if lines else None
-        for number in itertools.count() if lines else range(count):
-            if number and (interval or not lines or number % AT_ONCE_MAX == 0):
-                # Let the reactor run even if the interval is 0, so that it handles input and Ctrl-C.
-                await task.deferLater(reactor, interval)
-            last = []
-            if source is not None:
-                line = await source.next()
-                if line is None:
-                    return
-                last.append(line)
-            # The first confirmation reveals a missing permission. Later ones provide backpressure.
-            confirm = acknowledge or number % UNSURE_MAX == 0
-            publication = await publish(session, [*positional, *map(parse_argument, last)], confirm=confirm)
-            if acknowledge:
-                printer.record({"topic": topic, "publication": publication}, f"published {publication}")
-
-    run_in_session(target, work)
+    async def _publish(self, session: Session, args: list[Any]) -> None:
+        # The first confirmation reveals a missing permission. Later ones provide backpressure.
+        if not self._acknowledge and self._number % UNSURE_MAX:
+            shows_progress = self._number % _PROGRESS_EVERY == 0
+            session.publish(self._topic, args, self._kwargs, acknowledge=shows_progress or None, **self._options)
+            return
+        fields = {"args": args, "kwargs": self._kwargs, "acknowledge": True, **self._options}
+        try:
+            publication = (await session.request(wamp.Publish, self._topic, **fields)).publication
+        except NoReply as silence:
+            if self._acknowledge or not self._number:
+                raise
+            raise CommandFailed(Exit.TIMEOUT, f"{silence.message}; up to {UNSURE_MAX} events may be lost") from None
+        if self._acknowledge:
+            self._printer.record({"topic": self._topic, "publication": publication}, f"published {publication}")
 
 
 COMMANDS: Final = {"pub": pub}

@@ -9,9 +9,9 @@ from typing import Any, Final
 import attrs
 from twisted.internet import task
 
-from wampha.cli.connect import connect
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.cli.session import Session, SessionLost
+from wampha.cli.failover import connect_and_run
+from wampha.cli.session import Session
 from wampha.cli.target import Target
 from wampha.cli.values import print_note
 
@@ -74,14 +74,11 @@ class ReconnectingSession:
             self._session.goodbye()
 
     async def _connect(self) -> None:
-        self._session = await connect(self._reactor, self._target)
-        try:
-            await self._set_up(self._session)
-        except SessionLost as lost:
-            raise CommandFailed(Exit.UNREACHABLE, f"connection lost: {lost}") from None
-        except BaseException:
-            await self._session.leave(self._reactor)
-            raise
+        async def set_up(session: Session) -> None:
+            self._session = session
+            await self._set_up(session)
+
+        await connect_and_run(self._reactor, self._target, set_up)
 
     async def _retry(self) -> None:
         """Retry until connected, starting each attempt at the next URL. Give up if login or permission is denied."""

@@ -7,6 +7,7 @@ one. `Session` passes the WAMP messages on unchanged.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Any, Final
 
@@ -16,17 +17,19 @@ txaio.use_twisted()  # type: ignore[no-untyped-call]  # must precede the import 
 
 from autobahn.wamp import message as _message  # noqa: E402 - txaio comes first
 from autobahn.wamp import role as _role  # noqa: E402
-from twisted.internet import defer  # noqa: E402
+from twisted.internet import defer, task  # noqa: E402
 
 from wampha.cli.authentication import Login, LoginError  # noqa: E402
 from wampha.cli.escapes import one_line  # noqa: E402
 from wampha.cli.exit_status import CommandFailed, Exit  # noqa: E402
-from wampha.cli.target import Target  # noqa: E402
+from wampha.cli.target import Target, Url  # noqa: E402
 from wampha.cli.values import format_payload  # noqa: E402
 
 wamp: Any = _message  # untyped in Autobahn
 role: Any = _role
 GOODBYE_S: Final = 2.0  # timeout for the router's reply to GOODBYE
+REPLY_S: Final = 20.0  # timeout for other replies, unless --connect-timeout is longer; a node's own are shorter
+PROBE_S: Final = 8.0  # between checks of the router during a call; with REPLY_S, shorter than the WebSocket heartbeat
 
 _PERMISSION_ERRORS: Final = ("wamp.error.not_authorized", "wamp.error.authorization_failed")
 _TIMEOUT_ERRORS: Final = ("wamp.error.timeout",)
@@ -36,6 +39,10 @@ TEMPORARY_REASONS: Final = ("wamp.error.unavailable", "wamp.close.system_shutdow
 
 class SessionLost(Exception):
     """The connection failed or closed. The message says why."""
+
+
+class NoReply(CommandFailed):
+    """The router did not answer a request in time."""
 
 
 class JoinRefused(Exception):
@@ -80,12 +87,16 @@ class Session:
 
     _authid = _session_id = None  # Autobahn's transports read these for their trace logs
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: Target, url: Url, clock: Any) -> None:
+        self.url: Final = url
         self.joined: Final[defer.Deferred[Any]] = defer.Deferred()  # fires with WELCOME
         self.on_event: Callable[[Any], None] | None = None
         self.on_invocation: Callable[[Any], None] | None = None
         self.on_interrupt: Callable[[Any], None] | None = None
         self._target: Final = target
+        self._clock: Final = clock
+        self._reply_s: Final = max(REPLY_S, target.connect_timeout_s)
+        self._timeouts: Final[dict[int, Any]] = {}  # request id -> timer that fails the request
         self._login: Final = Login(target.credentials)
         self._ids: Final = count(1)
         self._pending: Final[dict[int, defer.Deferred[Any]]] = {}  # request id -> Deferred for the reply
@@ -124,12 +135,18 @@ class Session:
 
         If the handler raises CommandFailed, fail all pending requests and `until_ended` with it, and leave the session.
         """
+        self.extend_timeouts()
         handler = self._handlers.get(type(message))
         if handler is not None:
             try:
                 handler(message)
             except CommandFailed as failed:
                 self._fail(failed)
+
+    def extend_timeouts(self) -> None:
+        """Restart the timeouts of pending requests. Called when the router sends something other than a heartbeat."""
+        for timer in self._timeouts.values():
+            timer.reset(self._reply_s)
 
     def onClose(self, was_clean: bool) -> None:  # noqa: N802 - Autobahn's name
         """Do nothing: the transport calls `lost` next, with the reason."""
@@ -181,8 +198,8 @@ class Session:
     def request(self, kind: Any, *args: Any, **options: Any) -> defer.Deferred[Any]:
         """Send a message of class `kind` with a new request id. Return a Deferred for the reply.
 
-        The Deferred fails with ErrorReply on an ERROR, or with SessionLost. If sending fails, raise at once like
-        `send`.
+        The Deferred fails with ErrorReply on an ERROR, with NoReply if the router stays silent, or with SessionLost. If
+        sending fails, raise at once like `send`.
         """
         request_id = next(self._ids)
         reply: defer.Deferred[Any] = defer.Deferred(lambda _: self._forget(request_id))
@@ -192,10 +209,55 @@ class Session:
         except Exception:
             del self._pending[request_id]
             raise
-        return reply
+        self._timeouts[request_id] = self._clock.callLater(self._reply_s, self._time_out, request_id)
+        return reply.addBoth(self._cancel_timeout, request_id)
+
+    def _time_out(self, request_id: int) -> None:
+        del self._timeouts[request_id]
+        message = f"{self.url} did not answer within {self._reply_s:g} s (a longer --connect-timeout extends this)"
+        self._pending.pop(request_id).errback(NoReply(Exit.TIMEOUT, message))
+
+    def _cancel_timeout(self, result: Any, request_id: int) -> Any:
+        if (timer := self._timeouts.pop(request_id, None)) is not None:
+            timer.cancel()
+        return result
+
+    async def probe(self) -> None:
+        """Wait until the router answers a request without effect. The session must have no subscriptions.
+
+        Raises NoReply or SessionLost. A ping would not do: some routers lack RawSocket pings, and a proxy may answer.
+        """
+        with suppress(ErrorReply):
+            await self.request(wamp.Unsubscribe, 1)
+
+    async def while_responsive(self, pending: defer.Deferred[Any]) -> Any:
+        """Await `pending` without a time limit, but cancel it and raise CommandFailed if the router stops answering."""
+        silence: list[NoReply] = []
+
+        async def watch() -> None:
+            try:
+                while True:
+                    await task.deferLater(self._clock, PROBE_S)
+                    await self.probe()
+            except NoReply as failed:
+                silence.append(failed)
+                pending.cancel()
+            except (defer.CancelledError, SessionLost, CommandFailed):
+                pass  # `pending` has ended, or fails with the same error
+
+        watching = defer.Deferred.fromCoroutine(watch())
+        try:
+            return await pending
+        except defer.CancelledError:
+            if silence:  # not NoReply, which would repeat the call at the next URL
+                raise CommandFailed(Exit.TIMEOUT, f"{silence[0].message}; the call may have taken effect") from None
+            raise
+        finally:
+            if not silence:
+                watching.cancel()
 
     def publish(self, topic: str, args: Sequence[Any], kwargs: Mapping[str, Any], **options: Any) -> None:
-        """Publish without asking for an acknowledgement."""
+        """Publish without waiting for an acknowledgement."""
         self.send(wamp.Publish(next(self._ids), topic, args=list(args), kwargs=dict(kwargs), **options))
 
     def call(

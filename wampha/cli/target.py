@@ -172,7 +172,8 @@ _OPTIONS: Final[list[Callable[[Any], Any]]] = [
     option_with_variable(
         "--connect-timeout",
         "CONNECT_TIMEOUT",
-        "seconds to wait at each URL for the connection, and again for the login",
+        "seconds to wait at each URL for the connection, and again for the login. Each later reply may take 20 s, or "
+        "this long if that is more",
         name="connect_timeout_s",
         type=click.FloatRange(0.1, 600),
         default=10.0,

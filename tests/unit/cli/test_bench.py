@@ -76,10 +76,10 @@ def test_a_lost_event_aborts_the_benchmark() -> None:
 class SilentRouter:
     """A fake transport to a router that never answers a call or a GOODBYE, and delivers no events."""
 
-    def __init__(self, target: Target, *, confirms: bool) -> None:
-        """With `confirms`, the router answers SUBSCRIBE and REGISTER."""
+    def __init__(self, target: Target, clock: Clock, *, confirms: bool) -> None:
+        """With `confirms`, the router answers SUBSCRIBE, UNSUBSCRIBE and REGISTER."""
         self._confirms = confirms
-        self.session = Session(target)
+        self.session = Session(target, target.urls[0], clock)
         self.session.onOpen(self)
         self.session.onMessage(wamp.Welcome(1, {"broker": role.RoleBrokerFeatures()}))
 
@@ -90,6 +90,8 @@ class SilentRouter:
         reply = {wamp.Subscribe: wamp.Subscribed, wamp.Register: wamp.Registered}.get(type(message))
         if reply and self._confirms:
             self.session.onMessage(reply(message.request, 1))
+        elif isinstance(message, wamp.Unsubscribe) and self._confirms:
+            self.session.onMessage(wamp.Unsubscribed(message.request))
 
     def abort(self) -> None:
         self.session.lost("aborted")
@@ -103,6 +105,7 @@ class SilentRouter:
         ("call --connect-timeout 20", True, "64 of 64 calls did not arrive within 20 s"),
         ("pub --subscribers 100", True, "64 of 64 events did not arrive within 10 s"),
         ("call", False, "did not confirm a subscription or registration within 10 s"),
+        ("call --procedure a", False, "did not answer within 20 s"),
         ("pub", False, "did not confirm a subscription or registration within 10 s"),
     ],
 )
@@ -110,7 +113,7 @@ def test_a_silent_router_ends_the_command(
     monkeypatch: pytest.MonkeyPatch, command: str, confirms: bool, message: str
 ) -> None:
     async def connect(reactor: Any, target: Target) -> Session:
-        return SilentRouter(target, confirms=confirms).session
+        return SilentRouter(target, reactor, confirms=confirms).session
 
     def run(work: Work) -> None:
         clock = Clock()
@@ -130,7 +133,7 @@ def test_a_users_own_procedure_has_no_time_limit(monkeypatch: pytest.MonkeyPatch
     routers: list[SilentRouter] = []
 
     async def connect(reactor: Any, target: Target) -> Session:
-        routers.append(SilentRouter(target, confirms=True))
+        routers.append(SilentRouter(target, reactor, confirms=True))
         return routers[-1].session
 
     def run(work: Work) -> None:

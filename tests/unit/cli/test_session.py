@@ -8,7 +8,7 @@ import pytest
 from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.task import Clock
 
-from wampha.cli import reconnect
+from wampha.cli import failover
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.reconnect import FIRST_DELAY_S, LONGEST_DELAY_S, ReconnectingSession
 from wampha.cli.session import GOODBYE_S, ErrorReply, JoinRefused, Session, SessionLost, role, wamp
@@ -44,7 +44,7 @@ def target(credentials: Credentials = ANYONE) -> Target:
 
 
 def opened(credentials: Credentials = ANYONE) -> tuple[Session, Transport]:
-    session, transport = Session(target(credentials)), Transport()
+    session, transport = Session(target(credentials), target().urls[0], Clock()), Transport()
     session.onOpen(transport)
     return session, transport
 
@@ -216,7 +216,7 @@ class Router:
         self.asked: list[str] = []
         self.failures: list[CommandFailed] = []
         self.sessions: list[Session] = []
-        monkeypatch.setattr(reconnect, "connect", self.connect)
+        monkeypatch.setattr(failover, "connect", self.connect)
 
     async def connect(self, reactor: Any, target: Target) -> Session:
         self.asked.append(target.urls[0].host)

@@ -37,11 +37,12 @@ class Certificate(msgspec.Struct, frozen=True):
     common_name: str  # of the subject; empty if there is none
 
 
-class BrowserCookie(msgspec.Struct, frozen=True, gc=False):
+class BrowserCookie(msgspec.Struct, gc=False):
     """The cookie that a browser sent in its request, or received in the response."""
 
     value: str
     lifetime_s: float  # the cookie's Max-Age
+    is_new: bool = False  # True from the handshake that issued the cookie until that connection's first login
 
 
 def binding_unavailable(cause: str) -> SessionRefused:

@@ -137,7 +137,8 @@ class BrowserCookies:
         fresh = base64.urlsafe_b64encode(self._draw(self._length)).decode()[: self._length]
         secure = self._secure or (self._encrypted if encrypted is None else encrypted)
         attributes = f"{self._attributes}; Secure" if secure else self._attributes
-        return BrowserCookie(fresh, self._lifetime_s), {"Set-Cookie": f"{self._name}={fresh}; {attributes}"}
+        cookie = BrowserCookie(fresh, self._lifetime_s, is_new=True)
+        return cookie, {"Set-Cookie": f"{self._name}={fresh}; {attributes}"}
 
     def _find(self, header: str) -> str | None:
         for pair in header.split(";"):

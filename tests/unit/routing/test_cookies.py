@@ -45,9 +45,13 @@ class Browser:
     ) -> None:
         """Log in with the cookie if possible, or else with the ticket of `authid`."""
         self.client = RecorderClient()
-        self.client.brought = cookie
+        is_new = cookie is not None and not node.router.session_manager.knows_cookie(cookie.value)
+        self.client.brought = cookie and BrowserCookie(cookie.value, cookie.lifetime_s, is_new)
         self.client_handler = node.router.connected(self.client, by)
-        self.client_handler.receive(hello(realm, authmethods=list(methods), authid=authid, **details))
+        self.join(realm, authmethods=list(methods), authid=authid, **details)
+
+    def join(self, realm: str | None, **details: Any) -> None:
+        self.client_handler.receive(hello(realm, **details))
         if self.client.sent and isinstance(self.last, Challenge):
             self.client_handler.receive(autobahn.Authenticate("right"))
 
@@ -323,6 +327,21 @@ def test_cookies_expire_by_the_leaders_clock() -> None:
     for _ in range(20):
         cluster["a"].tick(PERIOD_S)
     assert len(cluster["a"].ledger.proposed) == counted, "without cookies no time is counted"
+
+
+@pytest.mark.parametrize("issued_it", [True, False])
+def test_an_older_connection_cannot_revive_a_cookie_whose_logout_was_evicted(issued_it: bool) -> None:
+    node = Node()
+    windows = [Browser(node, authid="joe"), Browser(node)]
+    older, other = windows if issued_it else reversed(windows)
+    older.client_handler.receive(autobahn.Goodbye())
+    other.log_out()
+    for number in range(33):
+        Browser(node, BrowserCookie(f"{number:024}", 60.0), authid="joe")
+    assert node.ledger.tables.cookies.get(digest_of(FIRST.value)) is None
+    older.join("realm1", authmethods=["ticket"], authid="joe")
+    assert older.method == "ticket"
+    assert isinstance(Browser(node).last, Abort)
 
 
 def test_pending_logouts_are_limited() -> None:

@@ -260,7 +260,7 @@ def test_messages_to_other_nodes_and_the_log_reveal_no_secret(cluster: Cluster) 
 
 @pytest.mark.parametrize("changed", CHANGES.values(), ids=CHANGES)
 def test_a_cookie_session_ends_with_its_principal_and_the_cookie_stops_working(cluster: Cluster, changed: Any) -> None:
-    first = Client(cluster["a"], cookie=COOKIE)
+    first = Client(cluster["a"], cookie=BrowserCookie(COOKIE.value, COOKIE.lifetime_s, is_new=True))
     run(cluster)
     second = Client(cluster["b"], None, cookie=COOKIE)
     assert second.welcome.details["authmethod"] == "cookie"

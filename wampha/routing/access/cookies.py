@@ -6,6 +6,9 @@
 
 A logout is proposed again until it takes effect. A lost RememberCookie is harmless: the user just logs in again.
 
+The table forgets a logout when it evicts the row. So a cookie is stored only once: at the first login on the connection
+that issued it.
+
 Two authenticators may use one name for different people. So a cookie that an authenticator approved gets a second row,
 its *binding*, which names that authenticator. Older releases ignore the binding and still accept the cookie.
 """
@@ -95,13 +98,15 @@ class KnownCookies:
             name = request.authid or grant.authid
             proof = evidence(request.cookie.value, grant.standing)
             identity = Identity(request.realm, name, grant.authmethod, proof)
-            self._on_credentials(session, _cookie_login(request.cookie, identity), listener_auth)
+            is_new, request.cookie.is_new = request.cookie.is_new, False
+            self._on_credentials(session, _cookie_login(request.cookie, identity), listener_auth, is_new)
 
-    def _on_credentials(self, session: Session, login: _CookieLogin, listener_auth: ListenerAuth) -> None:
+    def _on_credentials(self, session: Session, login: _CookieLogin, listener_auth: ListenerAuth, is_new: bool) -> None:
         known, identity = self._ledger.tables.cookies.get(login.digest), login.identity
         if known is None:
             self._link(session, login)
-            self._remember(login, listener_auth.authenticators.get(identity.authmethod))
+            if is_new:
+                self._remember(login, listener_auth.authenticators.get(identity.authmethod))
         elif known.void or known.identity.realm != identity.realm:
             return
         elif known.identity == identity and self._same_authenticator(login.digest, identity, listener_auth):

@@ -113,7 +113,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
         self._inflated_bytes = 0
         super().consume(data)
 
-    def _route_frames(self, data: bytes, at: int = 0, portion: Iterable[None] = PORTION) -> int:
+    def _route_frames(self, data: bytes, at: int = 0, portion: Iterable[int] = PORTION) -> int:
         """Route unfragmented data frames, compressed or not, from offset `at`. Return where the unhandled data starts.
 
         This toggles the COMPRESSED bit in `_first`, the expected first byte, to match the current frame.

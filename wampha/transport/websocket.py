@@ -68,6 +68,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     log = overrides.ErrorsOnlyLogger()
 
     _first = 0  # first byte of an ordinary frame on this connection
+    _frames_left = len(PORTION)  # in this event-loop iteration; up to date only while Autobahn parses
     _named_subprotocol = True
     _framings = websocket_text, websocket_binary
     _close_code = WampWebSocketServerProtocol.CLOSE_STATUS_CODE_NORMAL
@@ -291,12 +292,14 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         at = 0
         if self.phase is OPENING:
             self._limit_request(data)
-        elif self.phase is OPEN and self.current_frame is None and not self.inside_message and not self.data:
+        elif self.phase is not OPEN or self.current_frame is not None or self.inside_message or self.data:
+            self._frames_left = len(PORTION)
+        else:
             at = self._route_frames(data)
         if at < len(data) or (self.data and not data):
             self.data += data[at:] if at else data
             self.consumeData()
-            if not self.flowing:
+            if not self.flowing and not self._held:
                 self.hold_rest(b"")
 
     def consumeData(self) -> None:  # noqa: N802 - Autobahn's name
@@ -310,18 +313,26 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
             self.failed()
 
     def processData(self) -> bool:  # noqa: N802 - Autobahn's name
-        """Let Autobahn handle one frame, unless input is paused. Return True if it should continue."""
-        if not self.flowing and self.phase is Phase.OPEN:
+        """Let Autobahn handle one frame, unless input is paused. Return True if it should continue.
+
+        Between messages, return to the fast path first.
+        """
+        if self.flowing and self.phase is OPEN and self.data and self.current_frame is None and not self.inside_message:
+            data, self.data = self.data, b""
+            self.data = data[self._route_frames(data, 0, range(self._frames_left, 0, -1)) :]
+        if not self.flowing and self.phase is OPEN:
             return False
         more: bool = super().processData()
         return more
 
     def onFrameEnd(self) -> bool | None:  # noqa: N802 - Autobahn's name
-        """Finish a frame that Autobahn has parsed. Count control frames and non-final fragments, to throttle floods."""
+        """Finish a frame that Autobahn has parsed, and count it. Those that complete no message have a lower limit."""
         extra = self.current_frame.opcode & _CONTROL or not self.current_frame.fin
         result: bool | None = super().onFrameEnd()
         if extra:
             self.count_extra_frame()
+        else:
+            self._frames_left -= 1
         return result
 
     def _limit_request(self, data: bytes) -> None:
@@ -332,7 +343,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
                 f"The request header is longer than {limit} bytes.", HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
             )
 
-    def _route_frames(self, data: bytes, at: int = 0, portion: Iterable[None] = PORTION) -> int:
+    def _route_frames(self, data: bytes, at: int = 0, portion: Iterable[int] = PORTION) -> int:  # noqa: PLR0912 - the hot path avoids calls
         """Route the masked, unfragmented data frames from offset `at` on. Return the offset of the first other frame.
 
         An incomplete frame of that kind is kept for later and counts as handled. Each frame takes one item of
@@ -340,7 +351,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         """
         end, first = len(data), self._first
         masked: bytes | memoryview = data
-        for _ in portion:
+        for left in portion:  # noqa: B007 - read after the loop
             if end - at < MASKED_HEADER_MIN or data[at] != first or not self.flowing:
                 break
             length = data[at + 1] - MASKED
@@ -352,7 +363,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
                 elif length > LONG_MESSAGE:
                     masked = memoryview(data)  # copying would take longer than unmasking
             if length < 0:
-                return at
+                break
             after = body + length
             if after > end:
                 self._keep(data[at:], after - end)
@@ -367,9 +378,11 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
                 return at
             self.hold_rest(data[at:])
             return end
-        if at < end and end - at < MASKED_HEADER_MIN and data[at] == first:
-            self._keep(data[at:], 1)
-            return end
+        if at < end:
+            if end - at < MASKED_HEADER_MIN and data[at] == first:
+                self._keep(data[at:], 1)
+                return end
+            self._frames_left = left
         return at
 
     def onMessage(self, payload: bytes, isBinary: bool) -> None:  # noqa: N802, N803 - Autobahn's names

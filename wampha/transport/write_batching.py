@@ -21,7 +21,7 @@ _RECEIVERS_MAX: Final = 20_000  # receivers per chunk before its connection is p
 # Frames per connection and iteration: about 10 ms. One read can hold 6,500. The limit exceeds what a TLS record holds.
 # Otherwise, postponed messages would be lost if the next record closed the connection.
 _FRAMES_MAX: Final = 2000
-PORTION: Final = (None,) * _FRAMES_MAX  # looping over a tuple is the cheapest way to count
+PORTION: Final = tuple(range(_FRAMES_MAX, 0, -1))  # the frames left; looping over a tuple is the cheapest way to count
 _FEW_CLIENTS: Final = 4  # clients with queued output; with more, no connection reads ahead
 _RESUMED_MAX: Final = 8  # paused connections resumed per iteration
 

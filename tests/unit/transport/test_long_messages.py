@@ -75,6 +75,32 @@ def test_a_read_full_of_short_messages_takes_several_iterations(
     assert sender.reading
 
 
+@pytest.mark.parametrize("position", [0, 1500, 2000])
+@pytest.mark.parametrize("kind", ["ping", "fragments", "binary", "split ping"])
+def test_frames_that_autobahn_parses_do_not_lift_the_limit(kind: str, position: int) -> None:
+    bench = Bench()
+    sender = bench.open_websocket()
+    frames = [ws_frame(b"[%d]" % number) for number in range(5000)]
+    body = b"[%d]" % position
+    if kind == "fragments":
+        frames[position] = fragmented(body.ljust(101))
+    elif kind == "binary":
+        frames[position] = ws_frame(body, 0x2)
+    else:
+        frames[position] = ws_frame(b"ping", 0x9) + frames[position]
+    data, cut = b"".join(frames), 3 if (kind, position) == ("split ping", 0) else 0
+    for part in filter(None, (data[:cut], data[cut:])):
+        sender.protocol.dataReceived(part)
+    (conversation,) = bench.router.conversations
+    assert len(conversation.received) == 2000
+    for _ in range(6):
+        before = len(conversation.received)
+        bench.turn()
+        assert len(conversation.received) - before <= 2000
+    assert conversation.received == [[number] for number in range(5000)]
+    assert sender.reading
+
+
 class Stream:
     """A client whose bytes have all arrived. The test makes Twisted's reads, and the connection may read ahead."""
 

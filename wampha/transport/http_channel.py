@@ -31,7 +31,6 @@ class HttpChannel(PacedChannel):
     """A server-side HTTP connection that refuses requests of ambiguous length. Its factory must have `counters`."""
 
     requestFactory: Any  # noqa: N815 - Twisted's name
-    requires_host = False  # False allows HTTP/1.1 without a Host header, which some health checks send
     request_line: Sequence[bytes] = ()  # method, target and version of the current request
     target_host: bytes | None = None  # the host in the request line, if that has an absolute URL
     _version: bytes
@@ -111,12 +110,12 @@ class BaseRequest(http.Request):
         self._check_host()
 
     def _check_host(self) -> None:
-        """Refuse a repeated Host header, or a missing one in HTTP/1.1 if the channel has `requires_host`.
+        """Refuse a repeated Host header. Allow a missing one, also in HTTP/1.1, because some health checks omit it.
 
         A host in the request line replaces the header (RFC 9112, section 3.2).
         """
-        channel, count = self.channel, len(self.requestHeaders.getRawHeaders(b"Host", []))
-        if count > 1 or (count == 0 and channel.requires_host and channel.request_line[-1] == b"HTTP/1.1"):
+        channel = self.channel
+        if len(self.requestHeaders.getRawHeaders(b"Host", [])) > 1:
             self.refuse(HTTPStatus.BAD_REQUEST, "The request must have exactly one Host header.")
         elif channel.target_host is not None:
             if HOST.fullmatch(channel.target_host.decode("latin-1")):

@@ -24,6 +24,7 @@ from wampha.cli.escapes import one_line  # noqa: E402
 from wampha.cli.exit_status import CommandFailed, Exit  # noqa: E402
 from wampha.cli.target import Target, Url  # noqa: E402
 from wampha.cli.values import format_payload  # noqa: E402
+from wampha.names.uri import PROBE_ID  # noqa: E402
 
 wamp: Any = _message  # untyped in Autobahn
 role: Any = _role
@@ -228,7 +229,7 @@ class Session:
         Raises NoReply or SessionLost. A ping would not do: some routers lack RawSocket pings, and a proxy may answer.
         """
         with suppress(ErrorReply):
-            await self.request(wamp.Unsubscribe, 1)
+            await self.request(wamp.Unsubscribe, PROBE_ID)
 
     async def while_responsive(self, pending: defer.Deferred[Any]) -> Any:
         """Await `pending` without a time limit, but cancel it and raise CommandFailed if the router stops answering."""

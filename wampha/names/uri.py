@@ -126,6 +126,7 @@ def check_not_reserved(uri: str) -> None:
 # ---- ids: session and publication ids are random; all others are counters or come from the log
 
 ID_MAX: Final = 2**53  # a double represents every integer up to this one exactly
+PROBE_ID: Final = ID_MAX  # the command line unsubscribes from this unused id to check that a router answers
 _BITS: Final = 53
 _SECRET_BITS: Final = 256
 

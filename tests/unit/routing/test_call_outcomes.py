@@ -10,6 +10,7 @@ from msgspec.structs import astuple
 from tests.support.core import Cluster, Node, Peer
 from wampha.auth.steps import CallProcedure
 from wampha.messages.payload import Payload
+from wampha.names.uri import PROBE_ID
 from wampha.routing.access.permissions import Permission
 from wampha.routing.failures import CALLS, FAILURES_MAX, REQUESTS, UNREGISTERED, FailureKey, RecentFailures
 
@@ -59,6 +60,15 @@ def test_a_callee_that_confirms_a_cancel_has_not_failed() -> None:
     assert outcomes(node) == {}
     callee.error(1, "wamp.error.canceled")
     assert outcomes(node) == {"canceled": 1}
+
+
+@pytest.mark.parametrize(("subscription", "failures"), [(PROBE_ID, 0), (7, 1)])
+def test_the_probe_of_the_command_line_gets_an_answer_but_is_no_failure(subscription: int, failures: int) -> None:
+    node = Node()
+    client = node.join()
+    client.unsubscribe(subscription)
+    assert client.one().error == "wamp.error.no_such_subscription"
+    assert node.counters["requests_refused"] == len(list(node.router.failures.of(REQUESTS))) == failures
 
 
 def test_calls_that_reach_no_callee_are_counted_and_named() -> None:

@@ -72,9 +72,9 @@ class Authority:
     def omits(self, host: str) -> bool:
         """Return True if certificates must not list `host`, because Twisted's clients would reject them for any host.
 
-        Examples are `1` and `*.org`. Nodes check each other's names themselves, and accept these.
+        Examples are `1` and `*.org`. Nodes accept these, so only the client CA omits them. Other CAs may sign nodes.
         """
-        if self.for_nodes or isinstance(_host(host), x509.IPAddress):
+        if name_of(self.certificate) != CLIENT_CA or isinstance(_host(host), x509.IPAddress):
             return False
         try:
             DNSPattern.from_bytes(host.encode())

@@ -167,3 +167,9 @@ def test_an_ipv6_address_may_have_brackets(tmp_path: Path) -> None:
 def test_an_invalid_host_is_refused_before_any_file_is_written(tmp_path: Path, host: str) -> None:
     done = CliRunner().invoke(main, ["certs", str(tmp_path), "a", "--host", host])
     assert done.exit_code == 2 and "--host" in done.stderr and not list(tmp_path.iterdir())
+
+
+def test_the_single_ca_of_earlier_releases_still_renews_a_node_with_a_number_as_its_name() -> None:
+    _, renewed = Authority.new(1, "wampha CA").sign("1", [], 1)
+    names = renewed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert names.get_values_for_type(x509.DNSName) == ["1"]

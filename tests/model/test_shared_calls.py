@@ -102,6 +102,7 @@ class Fire:
         self.delivered: dict[str, list[Callee]] = defaultdict(list)  # token -> who got an INVOCATION, in order
         self.callers: list[Caller] = []
         self.callees: list[Callee] = []
+        self.leaving: list[Peer] = []  # disconnected, but a forced REGISTER must still take effect
         self.gone: list[Peer] = []
 
     def node(self) -> Node:
@@ -157,6 +158,10 @@ class Fire:
     def hear(self) -> None:
         for each in (*self.callers, *self.callees):
             each.hear()
+        for peer in [peer for peer in self.leaving if not peer.client_handler.established]:
+            peer.take()
+            self.leaving.remove(peer)
+            self.gone.append(peer)
 
     def lose(self, who: Caller | Callee) -> None:
         """Drop a client's connection without GOODBYE."""
@@ -168,7 +173,7 @@ class Fire:
             self.callers.remove(who)
         who.peer.take()
         who.peer.client_handler.lost()
-        self.gone.append(who.peer)
+        (self.leaving if who.peer.client_handler.established else self.gone).append(who.peer)
         self.populate()
 
     def kill(self, name: str) -> None:
@@ -229,6 +234,7 @@ class Fire:
         for caller in self.callers:
             assert caller.peer.client_handler.established
             assert not caller.open, "calls that never ended"
+        assert not [peer for peer in self.leaving if peer.node in self.cluster.nodes.values()], "sessions without end"
         for peer in self.gone:
             assert not [each for each in peer.take() if not isinstance(each, Abort | Goodbye)], "said to who is gone"
         for node in self.cluster.nodes.values():

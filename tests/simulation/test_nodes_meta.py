@@ -65,9 +65,9 @@ class Watched(Load):
             watcher.connect(watcher.nodes[0])
 
 
-@pytest.mark.parametrize("seed", [1003, 1028, 1046, 1055])
+@pytest.mark.parametrize("seed", [1006, 1028, 1046, 1055])
 def test_meta_events_stay_in_order_under_faults_and_gaps_are_announced(seed: int) -> None:
-    """With seed 1003, a watcher's node installs a snapshot."""
+    """With seed 1006, a watcher's node installs a snapshot."""
     world = run(seed, load=Watched)
     heard = [client.heard for client in world.clients.values() if isinstance(client, Watcher)]
     assert any(heard)

@@ -24,6 +24,7 @@ from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
 from wampha.routing.sessions.client_handler import ClientHandler
+from wampha.routing.sessions.drain import SessionDrain
 
 Patch = pytest.MonkeyPatch
 CALM = Setting(operated=True, faults=1e-9, seconds=10.0)
@@ -133,6 +134,7 @@ def keeps_its_first_fingerprint(patch: Patch) -> None:
 
 def drops_clients_without_a_word(patch: Patch) -> None:
     patch.setattr(ClientHandler, "send_away", lambda self, ending: self.client.finish())
+    patch.setattr(SessionDrain, "_dismiss", lambda self, connection, session: session.client.finish())
 
 
 def is_ready_while_it_stops(patch: Patch) -> None:

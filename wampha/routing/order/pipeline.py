@@ -152,7 +152,10 @@ class Pipeline:
         """Handle a message now, start it early, or queue it. Raises RetryLater if the transport must keep it."""
         if self._bytes > _PIPELINE_BYTES_MAX:
             self.pause()
-        if self._intake or not self._admit(step):
+        # A shortcut for bursts: an ADD always starts early if all unfinished steps are ADDs.
+        kinds = self._window_kinds
+        is_burst = step.kind is ADD and ADD in kinds and ADD in self._ahead and len(kinds) == len(self._ahead) == 1
+        if self._intake or not (self._start_early(step) if is_burst else self._admit(step)):
             self.queue(step)
 
     def queue(self, step: Step) -> None:
@@ -227,18 +230,26 @@ class Pipeline:
         self._window_kinds[step.kind] = self._window_kinds.get(step.kind, 0) + 1
 
     def _leave_window(self, step: Step) -> None:
-        if count := self._window_kinds.pop(step.kind) - 1:
-            self._window_kinds[step.kind] = count
+        kinds, kind = self._window_kinds, step.kind
+        if kinds[kind] > 1:
+            kinds[kind] -= 1
+        else:
+            del kinds[kind]
 
     def _give_turn(self, step: Step) -> None:
         step.has_turn = True
-        self._ahead.setdefault(step.kind, {})[step] = None
+        if step.kind in self._ahead:
+            self._ahead[step.kind][step] = None
+        else:
+            self._ahead[step.kind] = {step: None}
 
     # ---- started requests
 
     def takes_turn(self, step: Step) -> bool:
         """Give a started request its turn and return True, if nothing is before it."""
-        if step.action is not None or self._window[0] is not step or not self._ahead.keys() <= PASSES[step.kind]:
+        if step.action is not None or self._window[0] is not step:
+            return False
+        if self._ahead and not self._ahead.keys() <= PASSES[step.kind]:
             return False
         self._leave_window(self._window.popleft())
         self._give_turn(step)

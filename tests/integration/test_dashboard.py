@@ -357,7 +357,8 @@ def test_a_dead_node_stays_until_an_operator_removes_it(nodes: Watched, alice: P
     for page in (alice, bob):
         shows(page, "[data-node=d]", "was declared dead at")
     assert ask(nodes.socket("b"), "/drain-clients?node=b", "POST").status == 200
-    shows(alice, "#past", "b: drained by an operator")
+    # The node may record the problem 10 s later, and the page loads the past problems only every 10 to 12 s.
+    alice.wait_for("document.querySelector('#past').innerText.includes('b: drained by an operator')", within_s=40)
     assert ask(nodes.socket("b"), "/take-back?node=b", "POST").status == 200
     alice.value("performance.clearResourceTimings()")
     choose(alice, "range", "1440")

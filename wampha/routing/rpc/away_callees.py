@@ -15,8 +15,9 @@ from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
 from wampha.routing.sessions.session import Session
+from wampha.state.apply_registrations import LAST
 from wampha.state.commands import Owner
-from wampha.state.tables import Callee
+from wampha.state.tables import Callee, Registration
 
 _REPEAT_S: Final = 1.0  # between repetitions of a list, for nodes that missed it or joined later
 _VALID_S: Final = 3 * _REPEAT_S
@@ -49,14 +50,17 @@ class AwayCallees:
         self._repeat_at = 0.0
         cluster_queries.answer(CalleesAway, self._reported, answers=bool)
 
-    def present(self, callees: Sequence[Callee]) -> Sequence[Callee]:
+    def present(self, registration: Registration) -> Sequence[Callee]:
         """Return the callees that should get a call first. Concurrency limits are not considered.
 
         Omit those that are disconnected or being drained, and those that still wait for their REGISTERED.
+        Another node may have sent REGISTERED before this one knows that. So the policy `last` keeps remote callees.
         """
+        callees: Sequence[Callee] = registration.callees
         safe = self._ledger.safe
         if callees[-1].index > safe:
-            callees = [callee for callee in callees if callee.index <= safe]
+            own, is_last = self._ledger.owner, registration.policy == LAST
+            callees = [callee for callee in callees if callee.index <= safe or (is_last and callee.owner != own)]
         if not (self._local or self._remote):
             return callees
         return [callee for callee in callees if not self._is_away(callee)]

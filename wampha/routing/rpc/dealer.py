@@ -249,7 +249,7 @@ class Dealer:
 
         This is the slow path, for several callees, a concurrency limit or a retry.
         """
-        present, full = self._away.present(registration.callees), partial(self._full, registration.id)
+        present, full = self._away.present(registration), partial(self._full, registration.id)
         while pending.attempts < self._limits.call_attempts_max:
             usable = present if pending.refusals is None else pending.refusals.queueable(present)
             callees = present if usable else registration.callees

@@ -263,7 +263,7 @@ class Callees:
             return
         for offer in self._offers.of(session):
             row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
-            if row is not None and self._away.present(row.callees):
+            if row is not None and self._away.present(row):
                 self._return_waiting(offer, NotTaken.SUSPENDED, recall=True)
 
     def _return_waiting(self, offer: Offer, reason: NotTaken, *, recall: bool) -> None:

@@ -255,3 +255,20 @@ def test_a_client_that_returns_at_once_gets_its_procedure_again(cluster: Cluster
     again.register("p")
     cluster.report_sessions()
     assert kinds(again) == [Registered]
+
+
+def test_the_last_callee_gets_calls_from_every_node_once_it_has_its_registered() -> None:
+    cluster = Cluster("a", "b")
+    old, caller, new = cluster["a"].join(), cluster["a"].join(), cluster["b"].join()
+    old.register("p", invoke="last")
+    cluster.commit()
+    old.take()
+    cluster["a"].ledger.claim_at_once = False
+    new.register("p", invoke="last")
+    cluster["b"].ledger.commit()
+    cluster["a"].ledger.apply()
+    cluster["b"].ledger.claim()
+    assert isinstance(new.one(), Registered) and cluster["a"].ledger.safe < cluster["a"].ledger.applied
+    caller.call("p")
+    cluster.settle()
+    assert old.take() == [] and isinstance(new.one(), Invocation)

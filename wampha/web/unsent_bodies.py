@@ -9,7 +9,10 @@ from wampha.transport.listener_context import Service
 
 
 class UnsentBodies:
-    """One listener's partly sent bodies. Above `clients_queue_bytes_max`, it aborts the oldest responses."""
+    """Tracks the response bodies that a listener has not finished sending.
+
+    If they exceed `clients_queue_bytes_max` together, it closes the connections with the oldest responses.
+    """
 
     def __init__(self, service: Service) -> None:
         self._service: Final = service

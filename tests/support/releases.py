@@ -12,6 +12,7 @@ import pytest
 FIRST: Final = "0d2ede2"  # docs/development/decisions.md, 30
 SECOND: Final = "d050e7b5"  # the last one whose `wampha certs` made one CA for clients and nodes
 THIRD: Final = "f442467b"  # the last one in which a session's messages could overtake its pending requests
+FOURTH: Final = "fb88aa5a"  # the last one with fixed voters, and in which stored events travelled over links
 ROOT: Final = Path(__file__).parents[2]
 
 

@@ -2,8 +2,8 @@
 
     python -m tests.unit.wire --rewrite
 
-This rewrites `wire.txt`. It refuses if a change would break an older node and no version number has grown.
-`test_wire.py` checks that the file matches the code.
+This rewrites `wire.txt`. It refuses if a change would break a node of the last release, and no version number has grown
+since. `test_wire.py` checks that the file matches the code.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ import msgspec
 from msgspec import inspect
 
 import wampha
+from tests.released import record
+from tests.support.releases import file_at
 from wampha.cluster import handshake
 from wampha.routing.cluster_queries import Question
 from wampha.state import commands, snapshot
@@ -186,7 +188,8 @@ def main() -> int:
     if sys.argv[1:] != ["--rewrite"]:
         print(__doc__)
         return 2
-    grown, before = read(FILE.read_text()) if FILE.exists() else ({}, {})
+    released = file_at(record.parse(record.FILE.read_text())[-1].commit, "tests/unit/wire.txt")
+    grown, before = read(released.decode() if released else FILE.read_text())
     now = shapes()
     for group, structures in before.items():
         if numbers()[group] <= grown[group] and (broken := breaks(group, structures, now[group])):

@@ -243,7 +243,7 @@ class Outcome(enum.Enum):
 # ---- encoding
 
 
-VERSION: Final = 2  # the newest command version that this release can read
+VERSION: Final = 3  # the newest command version that this release can read
 # The version that introduced each command, if later than 1.
 SINCE: Final[dict[type[Command], int]] = {RememberCookie: 2, ForgetCookie: 2, EndPeriod: 2}
 

@@ -2,7 +2,18 @@
 
 import pytest
 
-from wampha.state.commands import AddRegistration, Command, Lead, Leave, Owner, UnreadableError, Up, decode, encode
+from wampha.state.commands import (
+    VERSION,
+    AddRegistration,
+    Command,
+    Lead,
+    Leave,
+    Owner,
+    UnreadableError,
+    Up,
+    decode,
+    encode,
+)
 
 OWNER = Owner("node1", 2**63 - 1)
 
@@ -33,7 +44,7 @@ def test_a_command_survives_encoding(command: Command) -> None:
     [
         b"",
         b"\x01",
-        b"\x03" + encode(Lead(1, "n"))[1:],
+        bytes([VERSION + 1]) + encode(Lead(1, "n"))[1:],
         b"\x01\xc1",
         b"\x01\x93\x01\x03\xc0",
         b"\x01\x93\x01\x03\xa2\xa6\xff",

@@ -10,7 +10,7 @@ import attrs
 from wampha.names.uri import EXACT
 from wampha.observe.searches import ListQuery, Searches, SearchResult, matches, truncate
 from wampha.routing.ports import Ledger
-from wampha.state.event_table import weight
+from wampha.state.stored_event import weight
 
 
 class _Stored(NamedTuple):

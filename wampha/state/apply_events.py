@@ -11,7 +11,8 @@ from typing import Final
 
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.commands import Clear, Command, Keep, Outcome, Owner
-from wampha.state.event_table import Handled, StoredEvent
+from wampha.state.event_table import Handled
+from wampha.state.stored_event import StoredEvent
 
 
 class EventRules:

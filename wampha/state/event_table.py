@@ -6,7 +6,6 @@ the entry.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Collection, Iterator
 from typing import Final
 
@@ -15,22 +14,12 @@ import msgspec
 from wampha.names.patterns import beginning, matcher
 from wampha.names.sorted_uris import SortedUris
 from wampha.names.uri import EXACT, MATCHES, PREFIX
-from wampha.state.commands import OLDEST_LARGE, KeptEvent, Owner, Ring
+from wampha.state.commands import OLDEST_LARGE, Owner
+from wampha.state.history import History
+from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
 
 RESTRICTED_MAX: Final = 10  # retained events with receiver lists per topic, besides the last unrestricted one
-LARGE_BYTES: Final = 64 * 1024  # larger events are also counted separately, so that they displace no small ones
-_OVERHEAD_BYTES: Final = 300  # the approximate size of an event without its strings and payload
 _DIRECT_SORT_TOPICS: Final = 5000  # a query sorts up to this many topics directly, in about 2 ms
-
-
-class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    index: int  # of the log entry
-    place: int  # position within that entry
-    event: KeptEvent
-
-    @property
-    def order(self) -> tuple[int, int]:
-        return self.index, self.place
 
 
 class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -42,43 +31,6 @@ class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 NOTHING_HANDLED: Final = Handled(0, 0, ())
-
-
-class History:
-    """The most recent events for one configured topic pattern."""
-
-    __slots__ = ("bytes", "events", "large", "large_bytes")
-
-    def __init__(self) -> None:
-        self.events: Final[deque[StoredEvent]] = deque()
-        self.bytes = 0
-        self.large: Final[deque[StoredEvent]] = deque()  # those of `events` above `LARGE_BYTES`
-        self.large_bytes = 0
-
-    def add(self, stored: StoredEvent, ring: Ring) -> None:
-        """Append an event, then drop the oldest events until the history fits the limits in `ring`."""
-        self.restore(stored)
-        while len(self.events) > ring.events_max or self.bytes > ring.bytes_max:
-            if self.large and self.large[0] is self.events[0]:
-                self.drop_oldest_large()
-            else:
-                self.bytes -= weight(self.events.popleft().event)
-
-    def drop_oldest_large(self) -> None:
-        if self.large:
-            oldest = self.large.popleft()
-            self.events.remove(oldest)
-            self.bytes -= weight(oldest.event)
-            self.large_bytes -= weight(oldest.event)
-
-    def restore(self, stored: StoredEvent) -> None:
-        """Append an event without checking the limits."""
-        size = weight(stored.event)
-        self.events.append(stored)
-        self.bytes += size
-        if size > LARGE_BYTES:
-            self.large.append(stored)
-            self.large_bytes += size
 
 
 class Archive:
@@ -210,11 +162,6 @@ class EventTable:
         if archive is None:
             archive = self.archives[realm] = Archive()
         return archive
-
-
-def weight(event: KeptEvent) -> int:
-    """Estimate an event's memory use in bytes. With an ASCII topic, this also exceeds its size in the log."""
-    return _OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)
 
 
 def large_weights(events: tuple[StoredEvent, ...]) -> int:

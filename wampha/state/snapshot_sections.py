@@ -12,9 +12,10 @@ import msgspec
 
 from wampha.state.commands import Identity, Owner
 from wampha.state.cookie_table import Cookie
-from wampha.state.event_table import Handled, StoredEvent, weight
+from wampha.state.event_table import Handled
 from wampha.state.session_table import LostSession, SessionRow
 from wampha.state.session_updates import SCOPES, Evidence, Lock, Testament, Transport
+from wampha.state.stored_event import StoredEvent, weight
 from wampha.state.tables import Callee, Registration, Route, Tables
 
 

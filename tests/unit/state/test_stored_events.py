@@ -7,8 +7,9 @@ import pytest
 from wampha.metrics import Counters
 from wampha.state import event_table, snapshot
 from wampha.state.commands import Down, Entrusted, Keep, KeptEvent, Lead, Outcome, Owner, Ring, Up
-from wampha.state.event_table import RESTRICTED_MAX, Archive, weight
+from wampha.state.event_table import RESTRICTED_MAX, Archive
 from wampha.state.machine import Machine
+from wampha.state.stored_event import weight
 
 A, B = Owner("a", 1), Owner("b", 2)
 RING = Ring("prefix", "com.", 3, 10_000)

@@ -36,7 +36,7 @@ from wampha.routing.pubsub.retention import details_of, lists_of, payload_of
 from wampha.routing.realm import Realm
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Clear
-from wampha.state.event_table import StoredEvent
+from wampha.state.stored_event import StoredEvent
 from wampha.state.tables import Route
 
 LIST: Final = "wampha.retained.list"

@@ -16,7 +16,8 @@ from wampha.routing.log_writer import LogWriter
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.large_events import retained_bytes_max
 from wampha.state.commands import Clear, Command, Entrusted, Keep
-from wampha.state.event_table import Handled, weight
+from wampha.state.event_table import Handled
+from wampha.state.stored_event import weight
 
 _KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
 _PATTERN_BYTES: Final = 40  # size of a deletion, or of each history that an event enters, without the URIs

@@ -11,7 +11,9 @@ from collections.abc import Iterable
 
 from wampha.limits import Limits
 from wampha.state.commands import OLDEST_LARGE, Clear, Entrusted, KeptEvent, Ring
-from wampha.state.event_table import LARGE_BYTES, Archive, EventTable, History, large_weights, weight
+from wampha.state.event_table import Archive, EventTable, large_weights
+from wampha.state.history import History
+from wampha.state.stored_event import LARGE_BYTES, weight
 
 
 def can_retain(limits: Limits, archive: Archive | None, event: KeptEvent) -> bool:

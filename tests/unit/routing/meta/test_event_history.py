@@ -18,7 +18,7 @@ from wampha.routing.meta import events
 from wampha.routing.realm_rules import RealmRules
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Down, Ring
-from wampha.state.event_table import StoredEvent
+from wampha.state.stored_event import StoredEvent
 
 GET_EVENTS = "wamp.subscription.get_events"
 LOG = Ring("prefix", "com.log", 100, 10**6)

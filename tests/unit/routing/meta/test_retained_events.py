@@ -12,7 +12,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Event, Result
 from wampha.messages.payload import Payload
 from wampha.routing.access.permissions import Permission
-from wampha.state.event_table import weight
+from wampha.state.stored_event import weight
 
 MEANT = Permission("wampha.", "prefix", frozenset({"call", "subscribe"}))
 

@@ -83,6 +83,12 @@ class SimulatedDirectory(DataDirectory):
     def exists(self, name: str) -> bool:
         return name in self._disk.files
 
+    def names(self) -> list[str]:
+        return list(self._disk.files)
+
+    def is_copy(self, name: str, other_name: str) -> bool:
+        return self._disk.files[name].data == self._disk.files[other_name].data
+
     def open(self, name: str, mode: str) -> IO[bytes]:
         if mode == "rb":
             return BytesIO(self._disk.files[name].data)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import filecmp
 import os
 import shutil
 import time
@@ -59,6 +60,15 @@ class DataDirectory:
     def exists(self, name: str) -> bool:
         return (self.path / name).exists()
 
+    def names(self) -> list[str]:
+        return [path.name for path in self.path.iterdir()]
+
+    def is_copy(self, name: str, other_name: str) -> bool:
+        """Return True if both files have the same content."""
+        path, other = self.path / name, self.path / other_name
+        filecmp.clear_cache()
+        return path.samefile(other) or filecmp.cmp(path, other, shallow=False)
+
     def open(self, name: str, mode: str) -> IO[bytes]:
         """Open a binary file. If this creates the file, only the current user can access it."""
         return open(self.path / name, mode, opener=lambda path, flags: os.open(path, flags, 0o600))
@@ -107,9 +117,16 @@ class DataDirectory:
         try:
             os.link(self.path / name, self.path / second_name)
         except OSError:  # some file systems have no hard links
+            self._copy(name, second_name)
+
+    def _copy(self, name: str, second_name: str) -> None:
+        try:
             with self.open(name, "rb") as source, self.open(second_name, "wb") as copy:
                 shutil.copyfileobj(source, copy)
                 self.sync(copy)
+        except OSError:
+            self.remove(second_name)
+            raise
 
     def start(self, writer: Writer) -> None:
         """Run the writer in a new thread. Raise RuntimeError if the thread cannot start."""

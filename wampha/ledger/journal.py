@@ -20,6 +20,7 @@ from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.journal_file import COMMAND, END, FILE, HEADS, NAME, NUMBER_BYTES, PIECE, Frame, FrameReader, pack
 from wampha.ledger.journal_replay import REPLAY_OWNER, Replay
 from wampha.ledger.journal_writer import JournalWriter
+from wampha.ledger.kept_journals import keep_damaged
 from wampha.ledger.stored_data import StoredData, next_generation, persistent_part
 from wampha.limits import MIB
 from wampha.logger import Logger
@@ -33,7 +34,6 @@ REWRITE_BYTES: Final = 16 * MIB  # rewrite the file when its commands exceed its
 WAITING_BYTES_MAX: Final = 64 * MIB  # queue limit if the disk hangs; a later rewrite saves the skipped commands
 RETRY_S: Final = 10.0  # minimum time between two rewrites, also after a failure
 HANGING_S: Final = 2.0  # a disk hangs if it finishes no operation in this time (protocol rule 69)
-DAMAGED: Final = f"{FILE}.damaged"
 VOTER_FILE: Final = "voter.json"
 _SNAPSHOT_QUEUE_BYTES: Final = 4 * MIB  # pause a rewrite while more than this is queued for the disk
 _SPEED_UP_BYTES: Final = 4 * MIB  # per this many bytes of new commands, a rewrite adds one piece per tick
@@ -182,13 +182,13 @@ class Journal:
         except UnreadableError as error:
             raise StartError(f"node.data_dir: {self.path} cannot be read: {error} {_ADVICE}") from None
         if data.damaged:
-            self._directory.keep(FILE, DAMAGED)
+            kept = keep_damaged(self._directory)
             loss = "Some stored events may be missing or outdated, and all login cookies are forgotten"
             if self.voter:
                 loss += ", unless another voter has the data"
             self.damage = (
                 f"{self.path} was damaged after byte {frames.offset}, and only its intact records were read. {loss}. "
-                f"Check the disk. The original is saved as {self.path.with_name(DAMAGED)}"
+                f"Check the disk. The original is saved as {self.path.with_name(kept)}"
             )
             self._log.error("node.data_dir: {sentence}", sentence=self.damage)
         elif frames.torn_bytes:

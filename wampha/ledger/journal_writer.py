@@ -10,9 +10,9 @@ from typing import IO, Final
 
 from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.journal_file import FILE
+from wampha.ledger.kept_journals import FORMER
 from wampha.limits import MIB
 
-FORMER: Final = f"{FILE}.former"  # the last file of the previous generation
 _NEW: Final = f"{FILE}.new"
 _SYNC_S: Final = 1.0  # maximum time between a write and its fdatasync
 _SYNC_NEW_BYTES: Final = 8 * MIB  # sync a new file in such steps, because one long sync looks like a hanging disk

@@ -2,6 +2,7 @@
 
 The counts do not depend on machine load, but they exclude C code in libraries and the kernel. `--times` prints each
 operation's lowest CPU time over many rounds instead, and the time of the system calls that one message needs.
+`--stored` counts the work of three nodes for a stored event.
 """
 
 import argparse
@@ -15,6 +16,7 @@ from functools import cache
 from types import FrameType
 from typing import Any
 
+from bench import stored_counts
 from bench.errors import run_program
 from bench.operations import Operation, TurnedNode, operations
 
@@ -135,7 +137,12 @@ def run(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.bytecodes", description="Tell what operations cost a node.")
     parser.add_argument("--times", action="store_true", help="measure CPU time instead of bytecodes")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="rounds for --times (default: %(default)s)")
+    parser.add_argument("--stored", action="store_true", help="count for stored events on three nodes")
+    parser.add_argument("--functions", type=int, default=0, metavar="N", help="with --stored, also list N functions")
     options = parser.parse_args(argv)
+    if options.stored:
+        print(*stored_counts.rows(options.functions), sep="\n")
+        return 0
     meter = Times(options.rounds) if options.times else Bytecodes()
     print(meter.heading)
     if isinstance(meter, Times):

@@ -340,7 +340,7 @@ class NodeService(Service):
             return None
         admin = Admin(
             directory=Path(directory),
-            routes=self._node.monitor.socket_routes(),
+            routes=self._node.socket_routes(),
             guard=self._node.controls.operators,
             node=self,
             level=self._worker.commands if self._worker else self._logs,

@@ -60,6 +60,8 @@ COMMANDS: Final = {
     "topics": ("lists", "List topics and their subscribers."),
     "procedures": ("lists", "List procedures and their callees."),
     "stored": ("lists", "List retained events and event histories."),
+    "backup": ("backup", "Write a backup of the stored events of a running cluster."),
+    "restore": ("restore", "Put a backup into the directory of a stopped node."),
     "kill": ("kill", "End a session on any node."),
     "drain": ("admin", "Disconnect a node's clients gracefully, and stop it or keep it running."),
     "take-back": ("admin", "Let a drained node accept clients again."),

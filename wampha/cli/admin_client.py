@@ -5,8 +5,8 @@ from __future__ import annotations
 import http.client
 import socket
 import ssl
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
@@ -239,17 +239,36 @@ def _request(
     If none arrives, raise CommandFailed. Its message begins with `failure` and, except after a timeout, ends with
     `advice`.
     """
-    try:
+    with closing(connection), _explained(failure, advice, TIMEOUT_S):
         kind = {"Content-Type": "application/json"} if body else {}
         connection.request(method, request, body, {**headers, **kind, PROGRAM_HEADER: "cli"})
         response = connection.getresponse()
         return _Response(response.status, response.headers, response.read(ANSWER_BYTES_MAX))
+
+
+def open_stream(path: Path, request: str, timeout_s: float) -> http.client.HTTPResponse:
+    """Send an action to an admin socket, and return the response before its body is read. Raises CommandFailed.
+
+    `timeout_s` limits each wait for data. Closing the response closes the connection.
+    """
+    connection = _UnixConnection(path)
+    connection.timeout = timeout_s
+    with closing(connection), _explained(f"cannot reach a node at {path}", _SOCKET_ADVICE, timeout_s):
+        connection.request("POST", request, None, {PROGRAM_HEADER: "cli"})
+        response = http.client.HTTPResponse(connection.sock, method="POST")  # `getresponse` would close it too
+        response.begin()
+        return response
+
+
+@contextmanager
+def _explained(failure: str, advice: str, timeout_s: float) -> Iterator[None]:
+    """Turn a failed request in the `with` block into CommandFailed."""
+    try:
+        yield
     except TimeoutError:
-        raise CommandFailed(Exit.TIMEOUT, f"{failure}: no response within {TIMEOUT_S:g} s") from None
+        raise CommandFailed(Exit.TIMEOUT, f"{failure}: no response within {timeout_s:g} s") from None
     except (OSError, UnicodeError) as error:  # UnicodeError means an invalid host name
         cause = getattr(error, "strerror", None) or str(error)
         raise CommandFailed(Exit.UNREACHABLE, f"{failure}: {cause[:1].lower()}{cause[1:]}; {advice}") from None
     except http.client.HTTPException as error:
         raise CommandFailed(Exit.UNREACHABLE, f"{failure}: the response is not HTTP ({error!r}); {advice}") from None
-    finally:
-        connection.close()

@@ -11,6 +11,7 @@ import click
 
 from wampha.cli.admin import SOCKET_NAME
 from wampha.cli.admin_client import fetch_status
+from wampha.cli.check_directory import check_directory
 from wampha.cli.configuration import configuration
 from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed
@@ -20,6 +21,9 @@ from wampha.config.json_schema import json_schema
 from wampha.config.load import examine
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
+from wampha.ledger.journal import VOTER_FILE
+from wampha.ledger.journal_file import FILE, HEADS
+from wampha.ledger.restore import RESTORED
 from wampha.node.libraries import exit_if_too_old, version_warnings
 from wampha.node.page_address import page_hosts
 from wampha.observe.hosts import ANY_HOST
@@ -34,8 +38,9 @@ def check(path: Path | None, cbdir: str | None) -> None:
     Each problem is one line, "file:line:column: key: message", and the exit status is 1. For a valid file, the command
     prints any warnings, then a summary with "OK", and exits with 0.
 
-    The check reads the environment variables and files that the configuration refers to. For a Crossbar.io
-    configuration, it also lists the features that wampha lacks or handles differently.
+    The check reads the environment variables and files that the configuration refers to, and finds out if the node
+    would refuse its node.data_dir. For a Crossbar.io configuration, it also lists the features that wampha lacks or
+    handles differently.
 
     \b
         wampha check config.yaml
@@ -48,6 +53,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         loaded = examine_crossbar(path) if is_node_file(path) else examine(path)
         if loaded.refusals:
             raise ConfigError(loaded.refusals)
+        directory_warnings = check_directory(loaded.settings, path)
     except ConfigError as error:
         click.echo(escape_controls(str(error)))
         click.echo(f"{len(error.problems)} problem{'s' if len(error.problems) > 1 else ''}", err=True)
@@ -57,6 +63,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
     for line in (
         *(f"warning: {warning}" for warning in version_warnings()),
         *loaded.warnings,
+        *directory_warnings,
         *loaded.remarks,
         *_growth_advice(loaded.settings),
         *host_notes,
@@ -119,7 +126,14 @@ def _standalone_name(run_dir: Path) -> str | None:
 
 
 def _has_standalone_journal(data_dir: Path) -> bool:
-    return os.path.exists(data_dir / "journal") and not os.path.exists(data_dir / "voter.json")
+    """Return True if the directory has a journal that neither a voter nor `wampha restore` has written."""
+    if os.path.exists(data_dir / VOTER_FILE) or os.path.exists(data_dir / RESTORED):
+        return False
+    try:
+        with open(data_dir / FILE, "rb") as file:
+            return file.read(len(HEADS[2])) != HEADS[2]
+    except OSError:
+        return os.path.exists(data_dir / FILE)
 
 
 def _is_only_in_node_directory(path: Path) -> bool:

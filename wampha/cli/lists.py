@@ -92,14 +92,25 @@ def procedures(search: str, **options: Any) -> None:
 @click.command()
 @click.argument("search", default="")
 @_options("uri", "size", "last")
-def stored(search: str, **options: Any) -> None:
+@click.option(
+    "--file",
+    type=click.Path(allow_dash=True, readable=False),
+    help="instead, summarize this backup or journal (- for standard input); exit with 1 unless it is whole",
+)
+def stored(search: str, file: str | None, **options: Any) -> None:
     """List the topics that have a retained event, and the event histories, with their sizes.
 
     SEARCH selects topics whose URI contains it. To see a retained event's payload, use `wampha sub --retained`.
 
     \b
         wampha stored --sort size -c config.yaml
+        wampha stored --file monday.backup
     """
+    if file is not None:
+        from wampha.cli.stored_file import show_file  # noqa: PLC0415 - slow
+
+        show_file(file, as_json=options["as_json"])
+        return
     _show("stored", search, ("TOPIC", "MATCH", "REALM", "KIND", "EVENTS", "SIZE", "LAST"), _stored_row, options)
 
 

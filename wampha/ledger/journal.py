@@ -11,11 +11,13 @@ import errno
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from pathlib import Path
 from typing import IO, Final
 
 import msgspec
 
 from wampha.errors import StartError
+from wampha.ledger import backup_file
 from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.journal_file import COMMAND, END, FILE, HEADS, NAME, NUMBER_BYTES, PIECE, Frame, FrameReader, pack
 from wampha.ledger.journal_replay import REPLAY_OWNER, Replay
@@ -50,6 +52,7 @@ _UNWRITABLE: Final = (
     "free some space or repair the disk; the node keeps serving and retrying"
 )
 _ADVICE: Final = "start the release that wrote it, or move the file away to start without its data"
+_log: Final = Logger(namespace="wampha.ledger")
 
 
 class VoterRecord(msgspec.Struct, frozen=True):
@@ -123,11 +126,11 @@ class Journal:
         directory = self._directory
         if self.voter:
             directory.check_writable()
-            self.voter = self._read_voter(self.voter)
+            self.voter = read_voter(directory, self.voter)
         data, whole, snapshot_ends = StoredData(tables=machine.tables), 0, 0
         if directory.exists(FILE):
             with directory.open(FILE, "rb") as file:
-                if file_format := self._read_format(file):
+                if file_format := read_format(file, self.path):
                     replay, frames = Replay(machine, file_format), FrameReader(file)
                     data = self._replay(replay, frames)
                     whole, snapshot_ends = frames.offset, replay.snapshot_ends
@@ -142,39 +145,6 @@ class Journal:
                 directory.sync_names()
         self._writer = JournalWriter(directory, appended, snapshot_ends, self.generation)
         return data
-
-    def _read_voter(self, own: VoterRecord) -> VoterRecord:
-        """Read `voter.json`, which names the directory's node. Return `own` if the file is missing or damaged.
-
-        Raise StartError if it names another node or cluster than `own` does.
-        """
-        if not self._directory.exists(VOTER_FILE):
-            return own
-        path = self._directory.path / VOTER_FILE
-        try:
-            with self._directory.open(VOTER_FILE, "rb") as file:
-                found = msgspec.json.decode(file.read(MIB), type=VoterRecord)
-        except ValueError as error:
-            self._log.warn("{path} is damaged and will be replaced: {error}", path=path, error=str(error))
-            return own
-        if (found.cluster, found.node) != (own.cluster, own.node):
-            raise StartError(
-                f"node.data_dir: {path.parent} belongs to node {found.node!r} of cluster {found.cluster!r}, but this "
-                f"is node {own.node!r} of cluster {own.cluster!r}; give this node its own directory, or delete {path} "
-                "to use that data here"
-            )
-        return found
-
-    def _read_format(self, file: IO[bytes]) -> int | None:
-        """Read the first line, and return the file's format. Return None for an empty file or a torn first write."""
-        head = file.readline(len(HEADS[1]))
-        for file_format, known in HEADS.items():
-            if head == known:
-                return file_format
-        if HEADS[1].startswith(head):
-            return None
-        cause = "a newer release wrote it" if head.startswith(NAME) else "it is not a Wampha journal"
-        raise StartError(f"node.data_dir: {self.path} cannot be read: {cause}; {_ADVICE}")
 
     def _replay(self, replay: Replay, frames: FrameReader) -> StoredData:
         try:
@@ -357,6 +327,44 @@ class Journal:
         elif self.failure and not failure:
             self._log.info("node.data_dir: {path} is writable again", path=self.path)
         self.failure = failure
+
+
+def read_voter(directory: DataDirectory, own: VoterRecord) -> VoterRecord:
+    """Read `voter.json`, which names the directory's node. Return `own` if the file is missing or damaged.
+
+    Raise StartError if it names another node or cluster than `own` does.
+    """
+    if not directory.exists(VOTER_FILE):
+        return own
+    path = directory.path / VOTER_FILE
+    try:
+        with directory.open(VOTER_FILE, "rb") as file:
+            found = msgspec.json.decode(file.read(MIB), type=VoterRecord)
+    except ValueError as error:
+        _log.warn("{path} is damaged and will be replaced: {error}", path=path, error=str(error))
+        return own
+    if (found.cluster, found.node) != (own.cluster, own.node):
+        raise StartError(
+            f"node.data_dir: {path.parent} belongs to node {found.node!r} of cluster {found.cluster!r}, but this "
+            f"is node {own.node!r} of cluster {own.cluster!r}; give this node its own directory, or delete {path} "
+            "to use that data here"
+        )
+    return found
+
+
+def read_format(file: IO[bytes], path: Path) -> int | None:
+    """Read the first line, and return the file's format. Return None for an empty file or a torn first write."""
+    head = file.readline(len(HEADS[1]))
+    for file_format, known in HEADS.items():
+        if head == known:
+            return file_format
+    if HEADS[1].startswith(head):
+        return None
+    if head.startswith(backup_file.NAME):
+        advice = "move it out of the directory, and run `wampha restore FILE -c CONFIG`"
+        raise StartError(f"node.data_dir: {path} is a backup, not a journal; {advice}")
+    cause = "a newer release wrote it" if head.startswith(NAME) else "it is not a Wampha journal"
+    raise StartError(f"node.data_dir: {path} cannot be read: {cause}; {_ADVICE}")
 
 
 def _directory_error(directory: DataDirectory, error: OSError) -> str:

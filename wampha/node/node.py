@@ -51,8 +51,10 @@ from wampha.node.reload import (
 )
 from wampha.node.shown_settings import shown_settings
 from wampha.node.shutdown import Shutdown
+from wampha.observe.backups import Backups, Membership
 from wampha.observe.drains import Drains, DrainState
 from wampha.observe.failure_list import RefusalRecorder
+from wampha.observe.http import Routes
 from wampha.observe.live import Live
 from wampha.observe.logs import Audit, Logs
 from wampha.observe.monitor import Controls, Monitor
@@ -347,6 +349,20 @@ class Node:
             "turns": self.reactor_lag.status(),
             "counters": counters,
         }
+
+    def socket_routes(self) -> Routes:
+        """Return this node's HTTP routes for the admin socket. Call this only once."""
+        backups = Backups(
+            ledger=self.ledger, read_index=self.router.read_index, membership=self._membership, clock=self._clock
+        )
+        return {**self.monitor.socket_routes(), **backups.routes()}
+
+    def _membership(self) -> Membership:
+        settings = self._compared(self.settings)  # the workers of a standalone node form a cluster of their own
+        if settings.cluster is None:
+            return Membership(settings.node.name, None, ())
+        addresses = tuple(voter.address for voter in settings.cluster.voters)
+        return Membership(settings.node.name, settings.cluster.name, addresses)
 
     # ---- parts
 

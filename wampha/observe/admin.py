@@ -3,6 +3,7 @@
 POST /drain                      like SIGTERM: responds at once, then drains the connections and exits
 POST /reload                     like SIGHUP; returns JSON with the changes, those that need a restart, and any errors
 POST /log-level?level=debug      sets the log level until the process exits or a reload changes `log.level`
+POST /backup                     returns a backup of the stored data (`backups.py`)
 
 The socket also serves the routes of the monitoring port, without a login, except those of `live.py` and `operators.py`.
 """

@@ -9,7 +9,7 @@ Twisted limits the request headers to 16 KiB. A connection closes after `IDLE_S`
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from http import HTTPStatus
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -24,6 +24,7 @@ from twisted.python.failure import Failure
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.observe.hosts import ANY_HOST, PROGRAM_HEADER, is_allowed
+from wampha.observe.http_stream import StreamedBody
 from wampha.observe.lifetime import Lifetime
 from wampha.sockets import address_of, format_address, over_tls
 from wampha.transport.forwarded_client import ForwardingError, make_peer
@@ -92,6 +93,7 @@ class HttpResponse(NamedTuple):
     kind: str = TEXT
     status: int = 200
     headers: Mapping[str, str] = _NO_HEADERS
+    parts: Iterator[bytes] | None = None  # replaces `body`, and is read only as fast as the client reads
 
 
 Respond = Callable[[HttpResponse], None]
@@ -217,7 +219,11 @@ class _Request(BaseRequest):
             self.setResponseCode(int(response.status))
             for name, value in {**_HEADERS, **response.headers}.items():
                 self.setHeader(name, value)
-            self.send(response.body, response.kind)
+            if response.parts is None:
+                self.send(response.body, response.kind)
+            else:
+                self.setHeader("Content-Type", response.kind)
+                StreamedBody(self, response.parts, self.channel.factory.reactor).start()
 
 
 def _is_local(peer: Any) -> bool:

@@ -1,0 +1,130 @@
+"""`wampha backup` and `wampha restore` with running nodes."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import socket
+import threading
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.chaos import backups
+from tests.support import warm
+from tests.support.commands import LIMIT_S, Commands, commands, environment
+from tests.support.nodes import NodeProcess, client_settings, free_ports
+from tests.support.wampclient import EVENT
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+def wampha(tmp_path: Path) -> Iterator[Commands]:
+    with commands(tmp_path) as made:
+        yield made
+
+
+def standalone(folder: Path, **node: Any) -> NodeProcess:
+    port, monitoring = free_ports(2)
+    settings = {**client_settings(port), "node": {"name": "node", "run_dir": "run", **node}}
+    return NodeProcess(
+        folder, "node", port, {**settings, "monitoring": {"endpoint": f"tcp:{monitoring}:interface=127.0.0.1"}}
+    )
+
+
+def back_up_to(descriptor: int, folder: Path) -> int:
+    with open(os.devnull, "r+b") as nothing:
+        process = warm.wampha(
+            ["backup", "-", "-c", "node.yaml"],
+            folder,
+            environment(),
+            given=nothing.fileno(),
+            out=descriptor,
+            errors=nothing.fileno(),
+        )
+    return process.wait(LIMIT_S)
+
+
+def test_a_cluster_is_backed_up_under_load_erased_and_restored(tmp_path: Path) -> None:
+    backups.run(tmp_path, topics=3000, orders=["bca"], gap_s=0, places=3)
+
+
+def test_a_standalone_node_returns_to_its_backup(tmp_path: Path, wampha: Commands) -> None:
+    node, file = standalone(tmp_path, data_dir="data"), tmp_path / "monday.backup"
+    config = ("-c", str(tmp_path / "node.yaml"))
+    with node.serving():
+        with node.session() as session:
+            session.publish("history.a", ["saved"], retain=True)
+            for _ in range(2):  # the second backup replaces the first
+                assert wampha("backup", str(file), *config).code == 0
+            session.publish("history.a", ["later"], retain=True)
+        assert file.stat().st_mode & 0o777 == 0o600
+        node.wait_for_log("admin_action.*backup")
+        assert "is not a backup, so it stays unchanged" in wampha("backup", str(tmp_path / "data/journal"), *config).err
+        assert "a running node uses" in wampha("restore", str(file), *config).err
+        port = node.settings["monitoring"]["endpoint"].split(":")[1]
+        with pytest.raises(urllib.error.HTTPError, match="404") as refused:
+            urllib.request.urlopen(f"http://127.0.0.1:{port}/backup", b"", LIMIT_S)
+        refused.value.close()
+        node.stop()
+        assert wampha("backup", str(file), *config).code == 3
+        assert wampha("restore", str(file), *config).code == 0
+        node.launch().wait_until_serving()
+        with node.session() as session:
+            subscription = session.subscribe("history.a", get_retained=True)
+            assert session.next(EVENT)[4] == ["saved"]
+            session.publish("history.a", ["new"], retain=True)
+            events = session.call("wamp.subscription.get_events", [subscription])[0]
+            assert [event["args"] for event in events] == [["saved"], ["new"]]
+
+
+def test_a_node_with_workers_writes_to_standard_output_but_not_to_a_terminal(tmp_path: Path, wampha: Commands) -> None:
+    node, file = standalone(tmp_path, workers=2), tmp_path / "piped.backup"
+    with node.serving():
+        for number in range(6):  # the sessions spread over the workers
+            with node.session() as session:
+                session.publish(f"topic{number}", ["x"], retain=True)
+        with file.open("wb") as output:
+            assert back_up_to(output.fileno(), tmp_path) == 0
+        terminal = pty.openpty()
+        assert back_up_to(terminal[1], tmp_path) == 2
+        for descriptor in terminal:
+            os.close(descriptor)
+    facts = json.loads(wampha("stored", "--file", str(file), "--json").out)
+    assert (facts["cluster"], facts["node"], facts["realms"]["realm1"]["retained_topics"]) == (None, "node", 6)
+
+
+@pytest.mark.parametrize(
+    ("response", "code", "message"),
+    [
+        (
+            b"200 OK\r\nTransfer-Encoding: chunked\r\n\r\n10\r\nwampha backup 1\n\r\n",
+            3,
+            "connection to the node was lost",
+        ),
+        (b"200 OK\r\n\r\nwampha backup 1\n", 1, "unusable backup"),
+        (b"404 Not Found\r\n\r\n", 1, "release cannot write backups"),
+        (b"503 Unavailable\r\n\r\nIt is not serving.", 1, "no backup was written: It is not serving."),
+    ],
+)
+def test_a_failed_backup_leaves_the_earlier_one(
+    tmp_path: Path, wampha: Commands, response: bytes, code: int, message: str
+) -> None:
+    def answer() -> None:
+        with server.accept()[0] as connection:
+            connection.recv(4096)
+            connection.sendall(b"HTTP/1.1 " + response)
+
+    file = tmp_path / "monday.backup"
+    file.write_bytes(b"wampha backup 1\nearlier")
+    with socket.create_server(str(tmp_path / "s"), family=socket.AF_UNIX) as server:
+        threading.Thread(target=answer, daemon=True).start()
+        done = wampha("backup", str(file), "--socket", str(tmp_path / "s"), "--timeout", "0")
+    assert done.code == code and message in done.err
+    assert file.read_bytes().endswith(b"earlier") and not list(tmp_path.glob(".*"))

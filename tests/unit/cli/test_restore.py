@@ -1,0 +1,219 @@
+"""`wampha restore`, `wampha stored --file` and `wampha check` on files and directories, without a node."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from tests.unit.ledger.test_backup_file import backup_of, filled, read
+from tests.unit.ledger.test_journal import NOW_MS, Process
+from wampha.cli import main
+from wampha.ledger.data_directory import DataDirectory
+from wampha.ledger.journal_file import HEADS
+
+OTHER_VOTER = '{"cluster": "test", "node": "b", "generation": 1}'
+
+
+class Site:
+    """A stopped node `a` with the topic `com.h.previous`, and a backup with `com.h.saved`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.data, self.config, self.file = folder / "data", folder / "a.yaml", folder / "monday.backup"
+        self.source = filled(folder / "source", "com.h.saved")
+        self.journal_copy = (folder / "source" / "journal").read_bytes()
+        self.backup = backup_of(self.source)
+        self.file.write_bytes(self.backup)
+        filled(self.data, "com.h.previous")
+        self.configure()
+
+    def configure(self, cluster: str | None = "test", address: str = "a.example:8071", **node: Any) -> None:
+        settings: dict[str, Any] = {
+            "node": {"name": "a", "data_dir": "data", **node},
+            "realms": [{"name": "realm1", "roles": [{"name": "guest", "permissions": []}]}],
+            "listeners": [{"endpoint": "tcp:8080:interface=127.0.0.1", "auth": {"anonymous": {"role": "guest"}}}],
+        }
+        if cluster:
+            links = {"listen": "tcp:8071:interface=127.0.0.1", "advertise": address, "secret": {"env": "TEST_SECRET"}}
+            settings["cluster"] = {"name": cluster, **links, "voters": [{"name": "a", "address": address}]}
+        self.config.write_text(json.dumps(settings))
+
+    def files(self) -> dict[str, bytes]:
+        return {path.name: path.read_bytes() for path in self.data.iterdir()}
+
+    def topics(self) -> list[str]:
+        return list(read((self.data / "journal").read_bytes()).data.tables.kept.archives["realm1"].retained)
+
+    def restore(self, *options: str) -> Result:
+        return wampha("restore", str(self.file), "-c", str(self.config), *options)
+
+    def refusal(self) -> str:
+        before, result = self.files(), self.restore()
+        assert (result.exit_code, self.files()) == (1, before) and result.stderr.endswith("Nothing was changed\n")
+        return result.stderr
+
+    def check(self) -> Result:
+        before = self.files()
+        result = wampha("check", str(self.config), env={"TEST_SECRET": "long enough for a test"})
+        assert self.files() == before
+        return result
+
+
+def wampha(*arguments: str, **options: Any) -> Result:
+    return CliRunner().invoke(main, arguments, catch_exceptions=False, **options)
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    return Site(tmp_path)
+
+
+def test_a_restore_keeps_the_previous_journal_and_needs_no_secret(site: Site) -> None:
+    previous = site.files()["journal"]
+    result = site.restore()
+    assert result.exit_code == 0 and "journal.unused-0" in result.stderr and "warning" not in result.stderr
+    assert "node a of cluster test" in result.stdout and "2023-11-14 22:13:20 UTC" in result.stdout
+    assert site.topics() == ["com.h.saved"] and site.files()["journal.unused-0"] == previous
+    assert json.loads(site.files()["restored"])["time_ms"] > NOW_MS
+    assert {path.stat().st_mode & 0o777 for path in site.data.iterdir()} == {0o600}
+
+
+def test_a_copied_journal_is_restored_from_standard_input_without_its_cookies(site: Site) -> None:
+    result = wampha("restore", "-", "-c", str(site.config), input=site.journal_copy)
+    assert result.exit_code == 0 and "does not name its cluster or its length" in result.stdout
+    assert site.topics() == ["com.h.saved"] and b"secret cookie" not in site.files()["journal"]
+
+
+def test_a_backup_that_was_copied_to_the_journal_is_restored_in_place(site: Site) -> None:
+    site.file = site.data / "journal"
+    site.file.write_bytes(site.backup)
+    assert "wampha restore" in site.check().stdout
+    assert site.restore().exit_code == 0 and site.topics() == ["com.h.saved"] and site.check().exit_code == 0
+
+
+def test_bad_files_are_refused(site: Site) -> None:
+    for content, cause in (
+        (site.backup[:-1], "it was cut or changed; use another backup"),
+        (site.backup.replace(b"saved", b"sAved"), "its checksum is wrong"),
+        (site.backup.replace(b"backup 1", b"backup 2"), "use the release that wrote it"),
+        (site.journal_copy[:-1], "its last record is incomplete"),
+        (b"", "it is empty"),
+        (b"node: {name: a}\n", "neither a Wampha backup nor a journal"),
+    ):
+        site.file.write_bytes(content)
+        assert cause in site.refusal()
+    site.file.unlink()
+    assert "No such file" in site.restore().stderr
+
+
+def test_the_intact_records_of_a_cut_file_are_restored_on_request(site: Site) -> None:
+    site.file.write_bytes(site.backup[:-70])
+    assert "--allow-incomplete" in site.refusal()
+    result = site.restore("--allow-incomplete")
+    assert result.exit_code == 0 and "NO: " in result.stdout and site.topics() == ["com.h.saved"]
+
+
+@pytest.mark.parametrize(("source", "target"), [("staging", "test"), (None, "test"), ("test", None)])
+def test_a_backup_of_another_cluster_needs_an_option(site: Site, source: str | None, target: str | None) -> None:
+    site.file.write_bytes(backup_of(site.source, source))
+    site.configure(target)
+    assert "add --allow-other-cluster" in site.refusal()
+    assert site.restore("--allow-other-cluster").exit_code == 0 and site.topics() == ["com.h.saved"]
+
+
+def test_a_cluster_with_the_same_name_and_other_addresses_gets_a_warning(site: Site) -> None:
+    site.configure(address="a.staging.example:8071")
+    result = site.restore()
+    assert result.exit_code == 0 and "its voters were at a.example:8071" in result.stderr
+
+
+def test_wrong_targets_are_refused(site: Site) -> None:
+    running = Process(site.data)
+    assert "a running node uses" in site.refusal()
+    running.end()
+    site.configure(name="observer")
+    assert "observer is not a voter, so it stores nothing; use one of a" in site.refusal()
+    site.configure(data_dir=None)
+    assert "node.data_dir is not set" in site.refusal()
+    site.configure(name={"env": "TEST_UNSET"})
+    assert "node.name" in site.refusal()
+    site.configure()
+    (site.data / "voter.json").write_text(OTHER_VOTER)
+    assert "belongs to node 'b'" in site.refusal()
+
+
+def test_a_full_disk_changes_nothing(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(DataDirectory, "sync", fail)
+    before, result = site.files(), site.restore()
+    assert (result.exit_code, site.files()) == (1, before) and "free some space" in result.stderr
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_root_restores_files_that_the_node_can_read(site: Site) -> None:
+    with tempfile.TemporaryDirectory() as name:  # another user cannot enter pytest's directories
+        os.chown(name, 10001, 10002)
+        site.configure(data_dir=name)
+        assert site.restore().exit_code == 0 and os.geteuid() == 0
+        assert {(path.stat().st_uid, path.stat().st_gid) for path in Path(name).iterdir()} == {(10001, 10002)}
+
+
+def test_a_file_is_summarized_and_left_unchanged(site: Site) -> None:
+    result = wampha("stored", "--file", str(site.file), "--json")
+    facts = json.loads(result.stdout)
+    assert (result.exit_code, facts["whole"], facts["cluster"], facts["time_ms"]) == (0, True, "test", NOW_MS)
+    assert facts["position"] == [7, site.source.index] and site.file.read_bytes() == site.backup
+    assert facts["realms"] == {"realm1": {"retained_topics": 1, "histories": 1, "history_events": 1, "bytes": 624}}
+    before, result = site.files(), wampha("stored", "--file", str(site.data / "journal"))
+    assert (result.exit_code, site.files()) == (0, before) and "Cookies      1\n" in result.stdout
+
+
+@pytest.mark.parametrize("length", [0, 30, -70, -1])
+def test_a_file_that_is_not_whole_gives_status_1_and_json(site: Site, length: int) -> None:
+    result = wampha("stored", "--file", "-", "--json", input=site.backup[:length])
+    assert (result.exit_code, json.loads(result.stdout)["whole"]) == (1, False) and "another backup" in result.stderr
+
+
+def test_names_in_a_file_stay_text_and_other_options_are_refused(site: Site) -> None:
+    result = wampha("stored", "--file", "-", input=backup_of(site.source, "\x1b[2J\nWhole"))
+    assert "\x1b" not in result.stdout and result.stdout.count("\nWhole") == 1
+    assert wampha("stored", "--file", str(site.file), "--realm", "realm1").exit_code == 2
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "message"),
+    [
+        ("voter.json", OTHER_VOTER, "belongs to node 'b'"),
+        ("journal", "wampha journal 9\n", "a newer release wrote it"),
+        ("journal", "notes", "it is not a Wampha journal"),
+    ],
+)
+def test_check_predicts_that_a_start_refuses_the_directory(site: Site, name: str, content: str, message: str) -> None:
+    assert site.check().exit_code == 0
+    (site.data / name).write_text(content)
+    result = site.check()
+    assert result.exit_code == 1 and message in result.stdout and "OK" not in result.stdout
+
+
+def test_check_only_warns_of_the_directory_of_another_running_node(site: Site) -> None:
+    running = Process(site.data)
+    (site.data / "voter.json").write_text(OTHER_VOTER)
+    result = site.check()
+    running.end()
+    assert result.exit_code == 0 and "warning: a node with this file could not start on this machine" in result.stdout
+
+
+def test_check_calls_only_a_standalone_journal_standalone(site: Site) -> None:
+    assert "data of a standalone node" in site.check().stdout
+    (site.data / "journal").write_bytes(HEADS[2])
+    assert "data of a standalone node" not in site.check().stdout
+    site.restore()
+    assert "data of a standalone node" not in site.check().stdout

@@ -1,0 +1,121 @@
+"""Read a backup or a journal without a node, and without changing it."""
+
+from __future__ import annotations
+
+from io import BytesIO
+from typing import IO, Final
+
+import attrs
+import msgspec
+
+from wampha.ledger import backup_file, journal_file
+from wampha.ledger.backup_file import TRAILER_BYTES, Origin, TrailerCheck
+from wampha.ledger.journal_file import FrameReader
+from wampha.ledger.journal_replay import Replay
+from wampha.ledger.stored_data import Position, StoredData
+from wampha.memory import uncollected
+from wampha.metrics import Counters
+from wampha.state.commands import UnreadableError
+from wampha.state.machine import Machine
+
+BACKUP: Final = "backup"
+JOURNAL: Final = "journal"
+_FIRST_LINE_BYTES: Final = 32
+_NEWER: Final = "use the release that wrote it, or a later one"
+
+
+class UnusableFileError(Exception):
+    """No data can be read from a file. The message gives the cause and the remedy, and calls the file "it"."""
+
+
+@attrs.frozen(eq=False, repr=False, kw_only=True)
+class StoredFile:
+    """The content of a backup or a journal."""
+
+    kind: str  # BACKUP or JOURNAL
+    file_format: int
+    size_bytes: int
+    origin: Origin | None  # only a backup has it
+    data: StoredData  # all that is readable
+    fault: str | None  # the reason why the file is not whole
+
+
+def read_stored_file(file: IO[bytes]) -> StoredFile:
+    """Read a backup or journal to its end, and load its data. `file` may be a pipe, or a journal that is growing.
+
+    Raises UnusableFileError or OSError.
+    """
+    head = file.readline(_FIRST_LINE_BYTES)
+    if head == backup_file.HEAD:
+        return _read_backup(file)
+    for file_format, known in journal_file.HEADS.items():
+        if head == known:
+            return _read_journal(head + file.read(), file_format)
+    raise UnusableFileError(_explain_first_line(head))
+
+
+def _explain_first_line(head: bytes) -> str:
+    if not head:
+        return "it is empty; check the command that wrote it, and use another backup"
+    if any(known.startswith(head) for known in (backup_file.HEAD, *journal_file.HEADS.values())):
+        return f"it was cut after {len(head)} bytes; use another backup"
+    for kind, name in ((BACKUP, backup_file.NAME), (JOURNAL, journal_file.NAME)):
+        number = head.removeprefix(name)
+        if number != head and number.endswith(b"\r\n"):
+            return "a terminal or a transfer in text mode has changed its line ends; use another backup"
+        if number != head and number.removesuffix(b"\n").isdigit():
+            return f"it is a {kind} of format {int(number)}, which this release cannot read; {_NEWER}"
+    return (
+        "it is neither a Wampha backup nor a journal; use a file from `wampha backup`, or a copy of `journal` in "
+        "node.data_dir, and unpack it if it is compressed"
+    )
+
+
+def _read_backup(file: IO[bytes]) -> StoredFile:
+    line, body, check = file.readline(), file.read(), TrailerCheck()
+    for part in (backup_file.HEAD, line, body):
+        check.add(part)
+    fault = check.fault()
+    if check.has_trailer:
+        body = body[:-TRAILER_BYTES]
+    try:
+        origin = msgspec.json.decode(line, type=Origin)
+    except (ValueError, RecursionError):
+        raise UnusableFileError(f"{fault or 'its second line is unreadable'}; use another backup") from None
+    frames = FrameReader(BytesIO(body))
+    data = _load(frames, 1, fault)
+    if not fault and (data.damaged or frames.torn_bytes):
+        fault = "it has unreadable records"
+    return StoredFile(
+        kind=BACKUP,
+        file_format=backup_file.FORMAT,
+        size_bytes=check.length,
+        origin=origin,
+        data=attrs.evolve(data, position=Position(origin.generation, origin.log_index), time_ms=origin.time_ms),
+        fault=fault,
+    )
+
+
+def _read_journal(content: bytes, file_format: int) -> StoredFile:
+    file = BytesIO(content)
+    file.seek(len(journal_file.HEADS[file_format]))
+    frames = FrameReader(file)
+    data, fault = _load(frames, file_format, None), None
+    if frames.damaged:
+        fault = f"it is damaged after byte {frames.offset}"
+    elif data.damaged:
+        fault = f"it was cut inside its snapshot, after {len(content)} bytes"
+    elif frames.torn_bytes:
+        fault = f"its last record is incomplete ({frames.torn_bytes} bytes), so it was cut or copied during a write"
+    return StoredFile(
+        kind=JOURNAL, file_format=file_format, size_bytes=len(content), origin=None, data=data, fault=fault
+    )
+
+
+def _load(frames: FrameReader, file_format: int, fault: str | None) -> StoredData:
+    try:
+        with uncollected():
+            return Replay(Machine(Counters()), file_format).load(frames)
+    except UnreadableError as error:
+        cause = f"{fault}; use another backup" if fault else f"it has a record that this release cannot read; {_NEWER}"
+        raise UnusableFileError(f"{cause}. {error}") from None

@@ -108,6 +108,7 @@ def test_a_client_that_stops_reading_is_disconnected() -> None:
     assert transport.aborted and not socket.clock.calls
 
 
+@pytest.mark.logs_errors
 def test_a_failure_does_not_look_like_the_end() -> None:
     def parts() -> Iterator[bytes]:
         yield b"<part>"

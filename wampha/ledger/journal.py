@@ -27,7 +27,16 @@ from wampha.ledger.stored_data import StoredData, next_generation, persistent_pa
 from wampha.limits import MIB
 from wampha.logger import Logger
 from wampha.problems import Problem
-from wampha.state.commands import Command, EndPeriod, ForgetCookie, Keep, RememberCookie, UnreadableError, encode
+from wampha.state.commands import (
+    Command,
+    EndPeriod,
+    ExtendedKeep,
+    ForgetCookie,
+    Keep,
+    RememberCookie,
+    UnreadableError,
+    encode,
+)
 from wampha.state.machine import Machine
 from wampha.state.snapshot import Encoder
 from wampha.state.tables import Tables
@@ -42,7 +51,7 @@ _SPEED_UP_BYTES: Final = 4 * MIB  # per this many bytes of new commands, a rewri
 _URGENT_PIECES: Final = 10  # per tick while the old file is outdated; at most 20 ms of work
 _CLOSE_S: Final = 3.0  # timeout for the final writes
 _POLL_S: Final = 0.001  # polling interval during the final writes
-_PERSISTED: Final = frozenset((Keep, RememberCookie, ForgetCookie, EndPeriod))
+_PERSISTED: Final = frozenset((Keep, ExtendedKeep, RememberCookie, ForgetCookie, EndPeriod))
 _PERSISTED_TAGS: Final = frozenset(kind.__struct_config__.tag for kind in _PERSISTED)
 _TAG_OFFSET: Final = 2  # in an encoded command, after the version and the MessagePack array's length
 _TOO_SLOW: Final = "the disk is too slow"
@@ -199,6 +208,8 @@ class Journal:
         self.index = index
         content = command if self.generation is None else index.to_bytes(NUMBER_BYTES) + command
         frame = pack(Frame(COMMAND, self._wall_ms(), content))
+        if self.generation is None and command[0] > 2:  # format 1 has no indexes, but they number the ordered events
+            frame = pack(Frame(END, self._wall_ms(), (index - 1).to_bytes(NUMBER_BYTES))) + frame
         if self._encoder:
             self._frames_since_snapshot += frame
         if self._gap or self._writer.queued_bytes > WAITING_BYTES_MAX:

@@ -11,7 +11,8 @@ bytes):
     COMMAND   a command              log index (8), a command
 
 END closes the snapshot, and the commands follow it. A voter writes format 2. A standalone node writes format 1, unless
-it continues a voter's file.
+it continues a voter's file. In format 1, a command has the index after that of the previous command or END. So another
+END precedes each command of version 3, whose effect can depend on its index.
 """
 
 from __future__ import annotations

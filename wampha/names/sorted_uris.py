@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left, bisect_right, insort
 from itertools import islice
 from operator import itemgetter
@@ -39,13 +40,13 @@ class SortedUris:
         if not part:
             del self._parts[at]
 
-    def beginning_with(self, prefix: str) -> list[str]:
-        """Return the URIs that start with the given string, in sorted order."""
+    def beginning_with(self, prefix: str, enough: float = math.inf) -> list[str]:
+        """Return the URIs that start with the given string, in sorted order. Stop early with more than `enough`."""
         found: list[str] = []
         for part in islice(self._parts, self._part_index(prefix), None):
             end = bisect_right(part, prefix, key=itemgetter(slice(len(prefix))))
             found += part[bisect_left(part, prefix) : end]
-            if end < len(part):
+            if end < len(part) or len(found) > enough:
                 break
         return found
 

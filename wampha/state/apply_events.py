@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from wampha.state import apply_histories
 from wampha.state.apply_context import ApplyContext, Handler
-from wampha.state.commands import Clear, Command, Keep, Outcome, Owner
+from wampha.state.commands import Clear, Command, Expire, ExtendedEntrusted, ExtendedKeep, Keep, Outcome, Owner
 from wampha.state.event_table import Handled
 from wampha.state.stored_event import StoredEvent
 
@@ -18,7 +19,7 @@ from wampha.state.stored_event import StoredEvent
 class EventRules:
     def __init__(self, context: ApplyContext) -> None:
         self._apply_context: Final = context
-        self.handlers: Final[Mapping[type[Command], Handler]] = {Keep: self._keep}
+        self.handlers: Final[Mapping[type[Command], Handler]] = {Keep: self._keep, ExtendedKeep: self._keep}
 
     def remove_node(self, owner: Owner) -> None:
         """Forget the sequence number of a dead node's last request to store events. The stored events stay."""
@@ -31,17 +32,26 @@ class EventRules:
         if keep.number != kept.handled_of(keep.owner).number + 1:
             context.counters.add("commands_stale")
             return Outcome.STALE
-        refused = []
+        refused, repeated = [], []
         for place, item in enumerate(keep.wishes):
+            if isinstance(item, Expire):
+                apply_histories.expire(context, item)
+                continue
             archive = kept.in_realm(item.realm)
             if isinstance(item, Clear):
                 archive.clear(item.match, item.topic)
                 continue
-            event = StoredEvent(index, place, item.event)
+            if not isinstance(item, ExtendedEntrusted):
+                event = StoredEvent(index, place, item.event)
+            elif first := apply_histories.first_with_key(archive, item):
+                repeated.append((place, first))
+                continue
+            else:
+                event = apply_histories.stored_event(context, index, place, item)
             if item.retain and not archive.retain(event, keep.topics_max, keep.bytes_max):
                 refused.append(place)
                 continue
             for ring in item.rings:
                 archive.history(ring.match, ring.topic).add(event, ring)
-        kept.handled[keep.owner] = Handled(keep.number, index, tuple(refused))
+        kept.handled[keep.owner] = Handled(keep.number, index, tuple(refused), tuple(repeated))
         return Outcome.OK

@@ -129,6 +129,10 @@ class CookieForgotten(Change, frozen=True, gc=False):
     digest: bytes
 
 
+class OrderingChanged(Change, frozen=True, gc=False):
+    """A node has declared its ordered histories."""
+
+
 class SubscriberChanged(Change, frozen=True, gc=False):
     """A session joined or left an existing subscription. Reported only while a client wants those meta events."""
 

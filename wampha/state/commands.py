@@ -146,6 +146,14 @@ class Ring(msgspec.Struct, frozen=True, array_like=True, gc=False):
     bytes_max: int
 
 
+class ExtendedRing(Ring, frozen=True, gc=False):
+    """An event history with the settings that need version 3 of the commands."""
+
+    ordered: bool = False  # its events are numbered by their position in the log (protocol rule 110)
+    topic_events_max: int = 0  # 0 for no limit
+    age_ms: int = 0  # 0 for no limit; `Expire` enforces it
+
+
 class Entrusted(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
     """A request to store an event: as its topic's retained event if `retain` is set, and in the histories `rings`."""
 
@@ -153,6 +161,27 @@ class Entrusted(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
     event: KeptEvent
     retain: bool
     rings: tuple[Ring, ...]
+
+
+class ExtendedEntrusted(Entrusted, frozen=True, gc=False, tag=4):
+    """A request to store an event in histories of which at least one has the settings of `ExtendedRing`.
+
+    `key` is a digest of the publisher's identity, the topic and the publisher's key, or empty. If an ordered history in
+    `rings` has an event with this key, the request has no effect (protocol rule 115).
+    """
+
+    rings: tuple[ExtendedRing, ...]
+    key: bytes = b""
+
+
+class Expire(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):
+    """A request to drop at most `events_max` of a history's oldest events, those published before `before_ms`."""
+
+    realm: str
+    match: str
+    topic: str
+    before_ms: int
+    events_max: int
 
 
 OLDEST_LARGE: Final = "oldest large "
@@ -182,6 +211,24 @@ class Keep(Command, frozen=True, gc=False, tag=10):
     topics_max: int
     bytes_max: int
     wishes: tuple[Entrusted | Clear, ...]
+
+
+class ExtendedKeep(Keep, frozen=True, gc=False, tag=16):
+    """A `Keep` with requests that need version 3. It shares the numbers of `Keep`."""
+
+    wishes: tuple[Entrusted | Clear | ExtendedEntrusted | Expire, ...]  # type: ignore[assignment]  # read by one handler
+
+
+class DeclareOrdered(Command, frozen=True, gc=False, tag=17):
+    """Lists the histories that the node `owner` keeps in order from now on (protocol rule 111).
+
+    A node's declaration with the highest `number` counts. The first declaration in a log also sets the epoch.
+    """
+
+    owner: Owner
+    number: int
+    histories: tuple[bytes, ...]  # digests of their realms and patterns
+    epoch: str
 
 
 class Identity(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -245,7 +292,13 @@ class Outcome(enum.Enum):
 
 VERSION: Final = 3  # the newest command version that this release can read
 # The version that introduced each command, if later than 1.
-SINCE: Final[dict[type[Command], int]] = {RememberCookie: 2, ForgetCookie: 2, EndPeriod: 2}
+SINCE: Final[dict[type[Command], int]] = {
+    RememberCookie: 2,
+    ForgetCookie: 2,
+    EndPeriod: 2,
+    ExtendedKeep: 3,
+    DeclareOrdered: 3,
+}
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final[msgspec.msgpack.Decoder[Any]] = msgspec.msgpack.Decoder(
@@ -262,6 +315,8 @@ _DECODER: Final[msgspec.msgpack.Decoder[Any]] = msgspec.msgpack.Decoder(
     | RememberCookie
     | ForgetCookie
     | EndPeriod
+    | ExtendedKeep
+    | DeclareOrdered
 )
 
 

@@ -16,6 +16,7 @@ from wampha.names.sorted_uris import SortedUris
 from wampha.names.uri import EXACT, MATCHES, PREFIX
 from wampha.state.commands import OLDEST_LARGE, Owner
 from wampha.state.history import History
+from wampha.state.ordering import Ordering
 from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
 
 RESTRICTED_MAX: Final = 10  # retained events with receiver lists per topic, besides the last unrestricted one
@@ -28,6 +29,7 @@ class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
     number: int
     index: int
     refused: tuple[int, ...]  # positions of the events that exceeded the realm's limits
+    repeated: tuple[tuple[int, int], ...] = ()  # (position of an event with a known key, the first publication id)
 
 
 NOTHING_HANDLED: Final = Handled(0, 0, ())
@@ -137,11 +139,12 @@ class Archive:
 
 
 class EventTable:
-    __slots__ = ("archives", "handled")
+    __slots__ = ("archives", "handled", "ordering")
 
     def __init__(self) -> None:
         self.archives: Final[dict[str, Archive]] = {}
         self.handled: Final[dict[Owner, Handled]] = {}
+        self.ordering: Final = Ordering()
 
     def of(self, realm: str) -> Archive | None:
         return self.archives.get(realm)

@@ -1,46 +1,151 @@
-"""Stores the events of one event history."""
+"""Stores the events of one event history, with indexes by topic and by key."""
 
 from __future__ import annotations
 
-from collections import deque
+import heapq
+from collections.abc import Iterator
+from itertools import islice, takewhile
 from typing import Final
 
-from wampha.state.commands import Ring
-from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
+from wampha.names.patterns import beginning, matcher
+from wampha.names.sorted_uris import SortedUris
+from wampha.names.uri import EXACT
+from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.losses import Losses
+from wampha.state.sorted_events import SortedEvents
+from wampha.state.stored_event import (
+    FIRST,
+    LARGE_BYTES,
+    LAST,
+    OVERHEAD_BYTES,
+    Order,
+    StoredEvent,
+    order_of,
+    position_at,
+    weight,
+)
+
+DROPS_MAX: Final = 2000  # events that expiry or a lowered limit drops per log entry, in about 10 ms
+_FEW_EVENTS: Final = 100  # a query examines this many events without consulting the index of topics
+_MERGED_TOPICS_MAX: Final = 1000  # a query merges the events of this many topics, in about 3 ms
 
 
 class History:
-    """The most recent events for one configured topic pattern."""
+    """The most recent events for one configured topic pattern.
 
-    __slots__ = ("bytes", "events", "large", "large_bytes")
+    An ordered history must stay in the tables even without events, because its `losses` would go with it.
+    """
+
+    __slots__ = ("_names", "bytes", "events", "keys", "large", "large_bytes", "losses", "topics")
 
     def __init__(self) -> None:
-        self.events: Final[deque[StoredEvent]] = deque()
+        self.topics: Final[dict[str, SortedEvents]] = {}  # topic -> its events, at least one
+        self.keys: Final[dict[bytes, int]] = {}  # the key of a stored event -> its publication id
+        self._names: Final = SortedUris()  # the keys of `topics`
+        self.events: Final = SortedEvents()
         self.bytes = 0
-        self.large: Final[deque[StoredEvent]] = deque()  # those of `events` above `LARGE_BYTES`
+        self.large: Final = SortedEvents()  # those of `events` above `LARGE_BYTES`
         self.large_bytes = 0
+        self.losses: Losses | None = None  # None until it gets an ordered event
+
+    # ---- changing
 
     def add(self, stored: StoredEvent, ring: Ring) -> None:
         """Append an event, then drop the oldest events until the history fits the limits in `ring`."""
+        if type(ring) is ExtendedRing:
+            self._add_extended(stored, ring)
+            return
         self.restore(stored)
-        while len(self.events) > ring.events_max or self.bytes > ring.bytes_max:
-            if self.large and self.large[0] is self.events[0]:
-                self.drop_oldest_large()
-            else:
-                self.bytes -= weight(self.events.popleft().event)
+        events = self.events
+        while (events.size > ring.events_max or self.bytes > ring.bytes_max) and events.size:
+            self.drop(events.parts[0][0])
 
-    def drop_oldest_large(self) -> None:
-        if self.large:
-            oldest = self.large.popleft()
-            self.events.remove(oldest)
-            self.bytes -= weight(oldest.event)
-            self.large_bytes -= weight(oldest.event)
+    def _add_extended(self, stored: StoredEvent, ring: ExtendedRing) -> None:
+        """Append an event, then drop the oldest events of its topic and of the history to fit the limits in `ring`.
+
+        A limit that was lowered by thousands of events takes effect over several log entries.
+        """
+        events, size = self.events, weight(stored.event)
+        drops_left = 8 + size // OVERHEAD_BYTES
+        if not events.size or events.parts[-1][-1].index != stored.index:
+            drops_left += DROPS_MAX
+        self.restore(stored)
+        own = self.topics[stored.event.topic]
+        while drops_left and own.size > ring.topic_events_max > 0:
+            drops_left -= 1
+            self.drop(own.parts[0][0])
+        while drops_left and events.size and (events.size > ring.events_max or self.bytes > ring.bytes_max):
+            drops_left -= 1
+            self.drop(events.parts[0][0])
 
     def restore(self, stored: StoredEvent) -> None:
         """Append an event without checking the limits."""
-        size = weight(stored.event)
+        event = stored.event
+        size = weight(event)
         self.events.append(stored)
         self.bytes += size
+        own = self.topics.get(event.topic)
+        if own is None:
+            self.topics[event.topic] = SortedEvents([[stored]], 1)
+            self._names.add(event.topic)
+        else:
+            own.append(stored)
+        if stored.key:
+            self.keys[stored.key] = event.publication
         if size > LARGE_BYTES:
             self.large.append(stored)
             self.large_bytes += size
+
+    def drop(self, stored: StoredEvent) -> None:
+        """Remove one of the history's events. Every deletion must use this method, which records the loss."""
+        event = stored.event
+        size = weight(event)
+        self.events.remove(stored)
+        self.bytes -= size
+        own = self.topics[event.topic]
+        if own.size > 1:
+            own.remove(stored)
+        else:
+            del self.topics[event.topic]
+            self._names.remove(event.topic)
+        if stored.key and self.keys.get(stored.key) == event.publication:
+            del self.keys[stored.key]
+        if size > LARGE_BYTES:
+            self.large.remove(stored)
+            self.large_bytes -= size
+        if self.losses is not None:
+            self.losses.add(event.topic, position_at(stored.index, stored.place))
+
+    def drop_oldest_large(self) -> None:
+        if self.large:
+            self.drop(self.large[0])
+
+    # ---- reading
+
+    def expired(self, before_ms: int, count_max: int) -> list[StoredEvent]:
+        """Return the oldest events, up to the first one that was published at `before_ms` or later."""
+        return list(takewhile(lambda stored: stored.event.time_ms < before_ms, islice(self.events, max(0, count_max))))
+
+    def matching_topics(self, match: str, pattern: str, count_max: int) -> list[str] | None:
+        """Return the matching topics that have events, or None if over `count_max` begin as the pattern does."""
+        if match == EXACT:
+            return [pattern] if pattern in self.topics else []
+        topics = self._names.beginning_with(beginning(match, pattern), count_max)
+        return list(filter(matcher(match, pattern), topics)) if len(topics) <= count_max else None
+
+    def candidates(
+        self, match: str, pattern: str, after: Order = FIRST, before: Order = LAST, *, backwards: bool = False
+    ) -> Iterator[StoredEvent]:
+        """Iterate, in log order, over the matching events between two places in the log.
+
+        For a pattern, the result can include events of other topics: if there are few, or if many topics may match.
+        """
+        if match != EXACT:
+            first = list(islice(self.events.between(after, before, backwards=backwards), _FEW_EVENTS))
+            if len(first) < _FEW_EVENTS:
+                return iter(first)
+        topics = self.matching_topics(match, pattern, _MERGED_TOPICS_MAX)
+        if topics is None or len(topics) == len(self.topics):
+            return self.events.between(after, before, backwards=backwards)
+        each = [self.topics[topic].between(after, before, backwards=backwards) for topic in topics]
+        return each[0] if len(each) == 1 else iter(heapq.merge(*each, key=order_of, reverse=backwards))

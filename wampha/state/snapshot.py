@@ -58,6 +58,8 @@ class Encoder:
         self._former: Final[dict[Route, list[tuple[int, int]]]] = {}  # changed route -> its original owners
         rows = [section.rows(tables) for section in SECTIONS]
         counts = [sum(len(group) for _, group in by_realm) for by_realm in rows]
+        while len(counts) > ORIGINAL_SECTIONS + 1 and not counts[-1]:  # earlier releases refuse unknown sections
+            counts.pop()
         header = _Facts(
             tables.term,
             tables.leader,

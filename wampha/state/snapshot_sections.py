@@ -13,6 +13,8 @@ import msgspec
 from wampha.state.commands import Identity, Owner
 from wampha.state.cookie_table import Cookie
 from wampha.state.event_table import Handled
+from wampha.state.losses import Loss, Losses
+from wampha.state.ordering import Declaration
 from wampha.state.session_table import LostSession, SessionRow
 from wampha.state.session_updates import SCOPES, Evidence, Lock, Testament, Transport
 from wampha.state.stored_event import StoredEvent, weight
@@ -320,8 +322,8 @@ class HistorySection(Section):
     def rows(self, tables: Tables) -> list[tuple[tuple[str, str, str], list[StoredEvent]]]:
         return [
             ((realm, *pattern), list(history.events))
-            for realm, archive in tables.kept.archives.items()
-            for pattern, history in archive.histories.items()
+            for realm, archive in sorted(tables.kept.archives.items())
+            for pattern, history in sorted(archive.histories.items())  # a restore omits empty ones, and so their order
         ]
 
     def pack(self, history: tuple[str, str, str], kept: StoredEvent, start: SnapshotStart) -> tuple[object, ...]:
@@ -394,6 +396,82 @@ class CookieSection(Section):
                 tables.cookies.period = row.ends
 
 
+# ---- ordered histories
+
+
+class _OrderingRow(msgspec.Struct, frozen=True, array_like=True):
+    epoch: str
+    declared: list[tuple[int, Declaration]]  # (position in members, its declaration)
+    since: list[tuple[bytes, int]]
+    floor: int
+
+
+class OrderingPiece(msgspec.Struct, frozen=True, array_like=True, tag=16):
+    rows: list[_OrderingRow]
+
+
+class OrderingSection(Section):
+    """The snapshot section with the epoch and the nodes' declarations. It has one row, or none without an epoch."""
+
+    piece = OrderingPiece
+
+    def rows(self, tables: Tables) -> list[tuple[str, list[tuple[Any, ...]]]]:
+        table = tables.kept.ordering
+        row = (list(table.declared.items()), list(table.since.items()), table.floor)
+        return [(table.epoch, [row])] if table.epoch else []
+
+    def pack(self, epoch: str, row: tuple[Any, ...], start: SnapshotStart) -> tuple[object, ...]:
+        declared, *rest = row
+        return (epoch, [(start.position[owner], each) for owner, each in declared], *rest)
+
+    def restore(self, rows: Sequence[_OrderingRow], tables: Tables, owners: Sequence[Owner]) -> None:
+        table = tables.kept.ordering
+        for row in rows:
+            table.epoch, table.since, table.floor = row.epoch, dict(row.since), row.floor
+            table.declared = {owners[member]: each for member, each in row.declared}
+
+
+class _LossRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    realm: str
+    match: str
+    topic: str
+    loss: Loss | None
+    totals: tuple[int, int, int] | None = None  # the arguments of `Losses`
+
+
+class LossesPiece(msgspec.Struct, frozen=True, array_like=True, tag=17):
+    rows: list[_LossRow]
+
+
+class LossSection(Section):
+    """The snapshot section with each ordered history's `Losses`: one row with totals, then one for each topic.
+
+    It is empty without an epoch, as in a journal, because positions are valid only in their epoch.
+    """
+
+    piece = LossesPiece
+
+    def rows(self, tables: Tables) -> list[tuple[tuple[str, str, str], list[Loss | tuple[int, int, int]]]]:
+        return [
+            ((realm, *pattern), [(losses.bytes_max, losses.floor, losses.newest), *losses.by_topic.values()])
+            for realm, archive in (sorted(tables.kept.archives.items()) if tables.kept.ordering.epoch else ())
+            for pattern, history in sorted(archive.histories.items())
+            if (losses := history.losses) is not None
+        ]
+
+    def pack(self, history: tuple[str, str, str], row: Loss | tuple[int, ...], _: SnapshotStart) -> tuple[object, ...]:
+        return (*history, row) if isinstance(row, Loss) else (*history, None, row)
+
+    def restore(self, rows: Sequence[_LossRow], tables: Tables, owners: Sequence[Owner]) -> None:
+        for row in rows:
+            history = tables.kept.in_realm(row.realm).history(row.match, row.topic)
+            if row.totals is not None:
+                history.losses = Losses(*row.totals)
+            else:
+                assert history.losses is not None and row.loss is not None, "a history's losses lack their first row"
+                history.losses.restore(row.loss)
+
+
 Piece = (
     RoutesPiece
     | RegistrationsPiece
@@ -405,6 +483,8 @@ Piece = (
     | HistoriesPiece
     | HandledPiece
     | CookiesPiece
+    | OrderingPiece
+    | LossesPiece
 )
 SECTIONS: Final[tuple[Section, ...]] = (
     RouteSection(),
@@ -417,6 +497,8 @@ SECTIONS: Final[tuple[Section, ...]] = (
     HistorySection(),
     HandledSection(),
     CookieSection(),
+    OrderingSection(),
+    LossSection(),
 )
 # All releases know the first nine sections. Later ones have rows only after commands of a newer version were applied.
 ORIGINAL_SECTIONS: Final = 9

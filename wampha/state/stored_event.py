@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -9,19 +10,41 @@ import msgspec
 from wampha.state.commands import KeptEvent
 
 LARGE_BYTES: Final = 64 * 1024  # larger events are also counted separately, so that they displace no small ones
-_OVERHEAD_BYTES: Final = 300  # the approximate size of an event without its strings and payload
+OVERHEAD_BYTES: Final = 300  # the approximate size of an event without its strings and payload
+PLACES: Final = 4096  # a log entry has at most this many events
+POSITION_MIN: Final = 1 << 52  # positions are WAMP ids, so they stay below 2^53
+
+Order = tuple[int, int]  # a place in the log: (index, place)
+FIRST: Final[Order] = (-1, 0)  # before all events
+LAST: Final[Order] = (1 << 64, 0)  # after all events
+order_of: Final = attrgetter("index", "place")  # faster than `StoredEvent.order`
 
 
 class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
     index: int  # of the log entry
     place: int  # position within that entry
     event: KeptEvent
+    key: bytes = b""  # see `ExtendedEntrusted`
 
     @property
     def order(self) -> tuple[int, int]:
         return self.index, self.place
 
+    @property
+    def is_numbered(self) -> bool:
+        """True if the publication id is the event's position, because it was published on an ordered topic."""
+        return self.event.publication == position_at(self.index, self.place)
+
+
+def position_at(index: int, place: int = PLACES - 1) -> int:
+    """Return the position of an event in the log, or by default of an entry's end (protocol rule 110)."""
+    return POSITION_MIN + index * PLACES + place
+
+
+def order_at(position: int) -> Order:
+    return divmod(position - POSITION_MIN, PLACES)
+
 
 def weight(event: KeptEvent) -> int:
     """Estimate an event's memory use in bytes. With an ASCII topic, this also exceeds its size in the log."""
-    return _OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)
+    return OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)

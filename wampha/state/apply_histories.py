@@ -1,0 +1,120 @@
+"""Applies the extended settings of event histories: numbering, keys, expiry, and the nodes' declarations."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from wampha.state.apply_context import ApplyContext, Handler
+from wampha.state.changes import OrderingChanged
+from wampha.state.commands import SINCE, Command, DeclareOrdered, Expire, ExtendedEntrusted, KeptEvent, Outcome, Owner
+from wampha.state.event_table import Archive, EventTable
+from wampha.state.history import DROPS_MAX
+from wampha.state.losses import Losses
+from wampha.state.ordering import Declaration
+from wampha.state.stored_event import StoredEvent, position_at
+
+PUBLICATION: Final = "_publication"  # the detail that repeats the publication id, which wampy.js hides
+EMPTY_HISTORIES_MAX: Final = 1000  # ordered histories without events that keep their `Losses`
+
+_pack: Final = msgspec.msgpack.Encoder().encode
+_unpack: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class OrderingRules:
+    def __init__(self, context: ApplyContext) -> None:
+        self._apply_context: Final = context
+        self.handlers: Final[Mapping[type[Command], Handler]] = {DeclareOrdered: self._declare}
+
+    def remove_node(self, owner: Owner) -> None:
+        self._apply_context.tables.kept.ordering.declared.pop(owner, None)
+
+    def _declare(self, index: int, command: DeclareOrdered) -> Outcome:
+        context, tables = self._apply_context, self._apply_context.tables
+        ordering = tables.kept.ordering
+        if command.owner not in tables.up:
+            return context.dead()
+        former = ordering.declared.get(command.owner)
+        if former is not None and command.number < former.number:
+            context.counters.add("commands_stale")
+            return Outcome.STALE
+        if not command.epoch:
+            return Outcome.REFUSED
+        if not ordering.epoch:
+            ordering.epoch = command.epoch
+            tables.newest = max(tables.newest, SINCE[DeclareOrdered])  # a standalone node checks no versions
+            for archive in tables.kept.archives.values():  # only the node that founded the cluster may have losses
+                for history in archive.histories.values():
+                    history.losses = None
+        ordering.declare(index, command.owner, Declaration(command.number, command.histories), tables.up)
+        context.changes.append(OrderingChanged())
+        return Outcome.OK
+
+
+def first_with_key(archive: Archive, request: ExtendedEntrusted) -> int:
+    """Return the publication id of the stored event with the request's key, or 0 if there is none."""
+    for ring in request.rings if request.key else ():
+        history = archive.histories.get((ring.match, ring.topic))
+        if ring.ordered and history is not None and (first := history.keys.get(request.key)):
+            return first
+    return 0
+
+
+def stored_event(context: ApplyContext, index: int, place: int, request: ExtendedEntrusted) -> StoredEvent:
+    """Return the event to store. If it enters an ordered history, number it, and make that history record losses."""
+    kept, is_ordered = context.tables.kept, False
+    for ring in request.rings:
+        if ring.ordered:
+            is_ordered, history = True, kept.in_realm(request.realm).history(ring.match, ring.topic)
+            if history.losses is None:
+                history.losses = Losses(ring.bytes_max, kept.ordering.floor, kept.ordering.floor)
+            history.losses.bytes_max = ring.bytes_max
+    if not is_ordered:
+        return StoredEvent(index, place, request.event)
+    return StoredEvent(index, place, _numbered(request.event, position_at(index, place)), request.key)
+
+
+def _numbered(event: KeptEvent, position: int) -> KeptEvent:
+    try:
+        details: dict[str, Any] = _unpack(event.details) if event.details else {}
+    except (ValueError, RecursionError):  # applying never raises
+        details = {}
+    details[PUBLICATION] = position
+    return msgspec.structs.replace(event, publication=position, details=_pack(details))
+
+
+def expire(context: ApplyContext, request: Expire) -> None:
+    archive = context.tables.kept.of(request.realm)
+    history = archive.histories.get((request.match, request.topic)) if archive else None
+    if history is None:
+        return
+    expired = history.expired(request.before_ms, min(request.events_max, DROPS_MAX))
+    for stored in expired:
+        history.drop(stored)
+    context.unreported += len(expired)
+    context.counters.add("history_events_expired", len(expired))
+    if expired and not history.events:
+        on_emptied(context.tables.kept)
+
+
+def on_emptied(kept: EventTable) -> None:
+    """Forget the oldest `Losses` of histories without events, if there are too many. Call it when one loses its last.
+
+    Clients can create any number of realms from a template, one after the other.
+    """
+    if sum(len(archive.histories) for archive in kept.archives.values()) <= EMPTY_HISTORIES_MAX:
+        return
+    empty = sorted(
+        (history.losses.newest, realm, pattern)
+        for realm, archive in kept.archives.items()
+        for pattern, history in archive.histories.items()
+        if history.losses is not None and not history.events
+    )
+    for newest, realm, pattern in empty[:-EMPTY_HISTORIES_MAX]:
+        kept.ordering.floor = max(kept.ordering.floor, newest)
+        archive = kept.archives[realm]
+        del archive.histories[pattern]
+        if not archive.histories and not archive.has_events():
+            del kept.archives[realm]

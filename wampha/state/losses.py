@@ -1,0 +1,83 @@
+"""Remembers which topics of an ordered history have lost events, and up to which position (protocol rule 113)."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import Final
+
+import msgspec
+
+from wampha.names.patterns import beginning, matcher
+from wampha.names.sorted_uris import SortedUris
+from wampha.names.uri import EXACT
+
+TOPICS_MAX: Final = 200_000  # per history; a snapshot copies that many in about 30 ms
+_TOPIC_BYTES: Final = 300  # the approximate size of a topic's record without its name
+_LOOKUPS_MAX: Final = 1000  # a query looks up this many topics of a pattern by name
+_EXAMINED_MAX: Final = 20_000  # or else it examines this many records, in about 10 ms
+
+
+class Loss(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The position of the newest event that a topic has lost."""
+
+    topic: str
+    position: int
+    newest: int  # `Losses.newest` at that time; unlike `position`, it never falls from one record to the next
+
+
+class Losses:
+    """A record for each topic that has lost an event. The oldest records are merged into `floor`."""
+
+    __slots__ = ("_bytes", "_topics", "by_topic", "bytes_max", "floor", "newest")
+
+    def __init__(self, bytes_max: int, floor: int = 0, newest: int = 0) -> None:
+        self.by_topic: Final[OrderedDict[str, Loss]] = OrderedDict()  # the latest record comes last
+        self._topics: Final = SortedUris()  # the keys of `by_topic`
+        self._bytes = 0
+        self.bytes_max = bytes_max
+        self.floor = floor  # any topic may have lost events up to this position
+        self.newest = newest  # no topic has lost an event after this position
+
+    def add(self, topic: str, position: int) -> None:
+        """Record that the history has dropped the event at `position`."""
+        self.newest = max(self.newest, position)
+        by_topic = self.by_topic
+        former = by_topic.get(topic)
+        if former is not None:
+            by_topic[topic] = Loss(former.topic, max(former.position, position), self.newest)
+            by_topic.move_to_end(topic)
+            return
+        self.restore(Loss(topic, position, self.newest))
+        for _ in range(8):  # enough for the longest topic; a lowered limit takes effect gradually
+            if not by_topic or (self._bytes <= self.bytes_max and len(by_topic) <= TOPICS_MAX):
+                return
+            _, oldest = by_topic.popitem(last=False)
+            self._topics.remove(oldest.topic)
+            self._bytes -= _TOPIC_BYTES + len(oldest.topic)
+            self.floor = max(self.floor, oldest.position)
+
+    def restore(self, loss: Loss) -> None:
+        """Append the record of a topic that has none, without checking the limits."""
+        assert loss.topic not in self.by_topic, "a topic has two records of lost events"
+        self.by_topic[loss.topic] = loss
+        self._topics.add(loss.topic)
+        self._bytes += _TOPIC_BYTES + len(loss.topic)
+
+    def any_after(self, position: int, match: str, pattern: str) -> bool:
+        """Return True if a matching topic may have lost an event that follows `position`."""
+        if position >= self.newest:
+            return False
+        if position < self.floor:
+            return True
+        matches, by_topic = matcher(match, pattern), self.by_topic
+        if match == EXACT:
+            return pattern in by_topic and by_topic[pattern].position > position
+        topics = self._topics.beginning_with(beginning(match, pattern), _LOOKUPS_MAX)
+        if len(topics) <= _LOOKUPS_MAX:
+            return any(by_topic[topic].position > position for topic in filter(matches, topics))
+        for examined, loss in enumerate(reversed(by_topic.values())):
+            if loss.newest <= position:
+                break
+            if examined == _EXAMINED_MAX or (loss.position > position and matches(loss.topic)):
+                return True
+        return False

@@ -1,0 +1,45 @@
+"""Records which histories all nodes keep in order, and since when (protocol rules 111, 112).
+
+The journal omits this table. So a new cluster, and each run of a standalone node, starts with an empty one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import attrs
+import msgspec
+
+from wampha.state.commands import Owner
+
+
+class Declaration(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The content of a node's last `DeclareOrdered`."""
+
+    number: int
+    histories: tuple[bytes, ...]
+
+
+@attrs.define(eq=False, repr=False)
+class Ordering:
+    epoch: str = ""  # the log that positions refer to; empty until the first declaration
+    declared: dict[Owner, Declaration] = attrs.Factory(dict)  # only live nodes
+    since: dict[bytes, int] = attrs.Factory(dict)  # history -> the log index after which it got all its topics' events
+    floor: int = 0  # a history without `Losses` may have lost events up to this position
+
+    def declare(self, index: int, owner: Owner, declaration: Declaration, members: Collection[Owner]) -> None:
+        """Record a node's ordered histories. End the others, and begin those that all `members` have now declared."""
+        self.declared[owner] = declaration
+        agreed = self.agreed(members)
+        self.since = {
+            history: self.since.get(history, index)
+            for history in declaration.histories
+            if history in self.since or history in agreed
+        }
+
+    def agreed(self, members: Collection[Owner]) -> frozenset[bytes]:
+        """Return the histories that all `members` have declared."""
+        if not members or any(owner not in self.declared for owner in members):
+            return frozenset()
+        first, *others = (self.declared[owner].histories for owner in members)
+        return frozenset(first).intersection(*others)

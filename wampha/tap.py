@@ -43,6 +43,7 @@ from wampha.observe import log_file, log_queue
 from wampha.observe.admin import Admin
 from wampha.observe.logs import Logs
 from wampha.observe.status import to_json_line
+from wampha.state.disposal import DISPOSAL
 from wampha.threads import Threads
 from wampha.transport.connection_limits import raise_descriptor_limit
 from wampha.twisted_internals import skip_cancelled_timers, use_boottime, use_fast_polling
@@ -234,6 +235,7 @@ class NodeService(Service):
         skip_cancelled_timers(reactor)
         raise_descriptor_limit()
         tune_collector()
+        DISPOSAL.is_enabled = True
         keep_freed_memory()
         stop_once(reactor)
         reap_orphans(reactor)

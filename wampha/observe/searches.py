@@ -40,12 +40,12 @@ class SearchResult(NamedTuple, Generic[_Row]):
     total: int
 
 
-_Scan = Generator[None, None, SearchResult[Any]]
+Scan = Generator[None, None, SearchResult[Any]]
 
 
 @attrs.define(eq=False, repr=False)
 class _Search:
-    scan: _Scan
+    scan: Scan
     wanted: Wanted
     done: Callable[[SearchResult[Any]], None]
     slices: int = 0  # the number of slices that it has had
@@ -79,10 +79,14 @@ class Searches:
         The search ends without calling `done` once `wanted` returns False. So does the longest search if more than
         `_SEARCHES_MAX` are in progress; its request then times out.
         """
+        self.start(_scan(rows, key, limit), wanted=wanted, done=done)
+
+    def start(self, scan: Scan, *, wanted: Wanted, done: Callable[[SearchResult[Any]], None]) -> None:
+        """Like `run`, but with a search of the caller, which yields after each small step and returns the result."""
         self._drop_unwanted()
         if len(self._searches) >= _SEARCHES_MAX:
             self._searches.remove(max(self._searches, key=attrgetter("slices")))
-        self._searches.append(_Search(_scan(rows, key, limit), wanted, done))
+        self._searches.append(_Search(scan, wanted, done))
         if not self._is_scheduled:
             self._run_slice()
 
@@ -124,7 +128,7 @@ class Searches:
         return None
 
 
-def _scan(get_rows: Callable[[], Iterable[_Row]], key: Callable[[_Row], tuple[Any, ...] | None], limit: int) -> _Scan:
+def _scan(get_rows: Callable[[], Iterable[_Row]], key: Callable[[_Row], tuple[Any, ...] | None], limit: int) -> Scan:
     """Return the `limit` rows with the lowest keys, and the number of matches. Yield between batches of rows.
 
     A row whose key is None does not match.

@@ -39,7 +39,7 @@ class EventRules:
                 continue
             archive = kept.in_realm(item.realm)
             if isinstance(item, Clear):
-                archive.clear(item.match, item.topic)
+                context.unreported += archive.clear(item.match, item.topic)  # this limits the work per iteration
                 continue
             if not isinstance(item, ExtendedEntrusted):
                 event = StoredEvent(index, place, item.event)

@@ -7,14 +7,14 @@ per piece are limited, so no piece blocks the event loop for long.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
 import msgspec
 
 from wampha.state.commands import Owner, UnreadableError, UnsupportedError
-from wampha.state.snapshot_sections import ORIGINAL_SECTIONS, SECTIONS, Piece
+from wampha.state.snapshot_sections import ORIGINAL_SECTIONS, SECTIONS, Piece, Rows
 from wampha.state.tables import NodeRow, Route, Tables
 
 VERSION: Final = 3
@@ -95,7 +95,7 @@ class Encoder:
         self._pieces = iter(())
         self._former.clear()
 
-    def _make(self, header: _Facts, rows: list[list[tuple[str, list[Any]]]]) -> Iterator[bytes]:
+    def _make(self, header: _Facts, rows: list[Sequence[tuple[str, Rows]]]) -> Iterator[bytes]:
         yield _PREFIX + _ENCODER.encode(header)
         for section, by_realm in zip(SECTIONS, rows, strict=True):
             tag = section.piece.__struct_config__.tag

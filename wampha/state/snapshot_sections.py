@@ -5,7 +5,7 @@ A new table needs a `Section` here and an entry at the end of `SECTIONS`, which 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -15,6 +15,7 @@ from wampha.state.cookie_table import Cookie
 from wampha.state.event_table import Handled
 from wampha.state.losses import Loss, Losses
 from wampha.state.ordering import Declaration
+from wampha.state.retained_table import View
 from wampha.state.session_table import LostSession, SessionRow
 from wampha.state.session_updates import SCOPES, Evidence, Lock, Testament, Transport
 from wampha.state.stored_event import StoredEvent, weight
@@ -31,6 +32,14 @@ class SnapshotStart(Protocol):
     def owners_of(self, route: Route) -> list[tuple[int, int]]: ...
 
 
+class Rows(Protocol):
+    """Rows of a table as they were when a snapshot started."""
+
+    def __len__(self) -> int: ...
+
+    def __iter__(self) -> Iterator[Any]: ...
+
+
 class Section(Protocol):
     """The part of a snapshot that holds one table."""
 
@@ -42,7 +51,7 @@ class Section(Protocol):
         """A function that gives a row's weight towards the limit of rows per piece, or None if each row weighs one."""
         return None
 
-    def rows(self, tables: Tables) -> list[tuple[Any, list[Any]]]:
+    def rows(self, tables: Tables) -> Sequence[tuple[Any, Rows]]:
         """Copy the table's rows into (key, rows) groups. This blocks the event loop, so it must only copy references.
 
         `pack` receives the key, which is usually the realm.
@@ -283,11 +292,8 @@ class RetainedPiece(msgspec.Struct, frozen=True, array_like=True, tag=6):
 class RetainedSection(Section):
     piece = RetainedPiece
 
-    def rows(self, tables: Tables) -> list[tuple[str, list[StoredEvent]]]:
-        return [
-            (realm, [kept for events in archive.retained.values() for kept in events])
-            for realm, archive in tables.kept.archives.items()
-        ]
+    def rows(self, tables: Tables) -> list[tuple[str, View]]:
+        return [(realm, archive.retained.view()) for realm, archive in tables.kept.archives.items()]
 
     def pack(self, realm: str, kept: StoredEvent, start: SnapshotStart) -> tuple[object, ...]:
         return (realm, kept)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 from typing import Any
 
 import pytest
@@ -16,7 +17,9 @@ from wampha.observe.session_list import SessionsOf
 from wampha.observe.shared_answers import SharedAnswers
 from wampha.routing import traffic_meter
 from wampha.routing.sessions.client_features import ClientFeatures
-from wampha.state.commands import Owner
+from wampha.state import retained_table
+from wampha.state.commands import KeptEvent, Owner
+from wampha.state.stored_event import StoredEvent, weight
 
 
 class Watch:
@@ -376,6 +379,23 @@ def test_an_unanswered_query_times_out_and_frees_its_slot(watch: Watch) -> None:
 
 
 # ---- rates, details and stored events
+
+
+@pytest.mark.parametrize("sort", ["uri", "size", "last"])
+@pytest.mark.parametrize("search", ["", "T1", "none"])
+def test_the_first_of_many_stored_topics_are_listed(sort: str, search: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retained_table, "PART_TOPICS_MAX", 8)
+    watch, rng = Watch("a"), random.Random(1)
+    expected = []
+    for number in range(200):
+        realm, topic = f"realm{number % 2}", f"com.t{number // 2}"
+        event = KeptEvent(number, topic, rng.randrange(30), 1, False, b"", b"", 1, 1, bytes(rng.randrange(30)))
+        watch.cluster["a"].ledger.tables.kept.in_realm(realm).retain(StoredEvent(number, 0, event), 999, 10**6)
+        if search.lower() in topic:
+            expected.append(({"uri": 0, "size": -weight(event), "last": -event.time_ms}[sort], topic, realm))
+    found = watch.found("/stored", sort=sort, search=search, limit="15")
+    assert found["count"] == len(expected)
+    assert [(row["uri"], row["realm"]) for row in found["stored"]] == [row[1:] for row in sorted(expected)[:15]]
 
 
 def test_rates_are_measured_only_on_request_and_summed_over_the_nodes(watch: Watch) -> None:

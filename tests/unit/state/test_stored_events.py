@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from wampha.metrics import Counters
-from wampha.state import event_table, snapshot
+from wampha.state import snapshot
 from wampha.state.commands import Down, Entrusted, Keep, KeptEvent, Lead, Outcome, Owner, Ring, Up
 from wampha.state.event_table import RESTRICTED_MAX, Archive
 from wampha.state.machine import Machine
@@ -88,27 +88,11 @@ def test_restricted_events_are_limited_and_the_unrestricted_one_stays(bench: Ben
 def test_an_event_over_the_limit_is_refused_and_enters_no_history(bench: Bench) -> None:
     assert bench.keep(event(1, "com.a"), event(2, "com.b"), event(3, "com.c"), event(4, "com.a"), topics=2) == (2,)
     assert bench.history() == [1, 2, 4]
-    assert bench.archive.topics("prefix", "") == ["com.a", "com.b"]
+    assert list(bench.archive.retained) == ["com.a", "com.b"]
     assert bench.keep(event(5, "com.a", size=5000), size=5000) == (0,)
     assert bench.retained("com.a") == [4]
     assert bench.keep(event(6, "com.a", size=0), size=1) == ()  # smaller than the previous event
     assert bench.weighed()
-
-
-def test_the_most_recently_updated_topics_come_first(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(event_table, "_DIRECT_SORT_TOPICS", 2)
-    bench.keep(*(event(number, f"com.{number % 5}") for number in range(8)))
-
-    def newest_first(archive: Archive, pattern: str) -> list[int]:
-        found = archive.newest_first("prefix", pattern, archive.topics("prefix", pattern))
-        return [events[-1].event.publication for events in found]
-
-    assert newest_first(bench.archive, "com.") == [7, 6, 5, 4, 3]
-    assert newest_first(bench.archive, "com.1") == [6]
-    other = Archive()
-    for topic in ("com.0", "com.1", "com.2", "com.3", "com.4"):  # in the order of an older release's snapshot
-        other.restore(bench.archive.retained[topic][0])
-    assert newest_first(other, "com.") == [7, 6, 5, 4, 3]
 
 
 def test_a_history_keeps_the_newest_events_within_its_limits(bench: Bench) -> None:

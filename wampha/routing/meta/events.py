@@ -1,7 +1,4 @@
-"""Meta procedures for stored events: `wampha.retained.*` and `wamp.subscription.get_events`.
-
-For the latter, see the advanced profile, "Event History".
-"""
+"""The meta procedure `wamp.subscription.get_events` (advanced profile, "Event History")."""
 
 from __future__ import annotations
 
@@ -15,10 +12,7 @@ import msgspec
 from wampha.errors import (
     HistoryUnavailable,
     InvalidArgument,
-    NodeBehind,
     NoSuchSubscription,
-    PayloadSizeExceeded,
-    Unavailable,
 )
 from wampha.messages.cbor_items import split
 from wampha.messages.payload import Payload, Untranscodable
@@ -27,60 +21,14 @@ from wampha.names.patterns import matcher
 from wampha.names.timestamps import read_instant
 from wampha.names.uri import EXACT
 from wampha.routing.meta.dates import iso
-from wampha.routing.meta.listing import match_of
 from wampha.routing.meta.procedures import MetaCall
-from wampha.routing.order.kinds import STORE_QUERY
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import details_of, lists_of, payload_of
 from wampha.routing.realm import Realm
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import Clear
 from wampha.state.stored_event import StoredEvent
 from wampha.state.tables import Route
-
-LIST: Final = "wampha.retained.list"
-CLEAR: Final = "wampha.retained.clear"
-
-
-class RetainedApi:
-    def __init__(self, ports: Ports, *, realm: Realm) -> None:
-        self._realm: Final = realm
-        self._ledger: Final = ports.ledger
-        self._limits: Final = ports.limits
-
-    def offer(self) -> None:
-        self._realm.procedures.add(LIST, self.list_topics, kind=STORE_QUERY)
-        self._realm.procedures.add(CLEAR, self.clear, changes=True)
-
-    def list_topics(self, call: MetaCall) -> None:
-        """Answer with the matching topics that have a retained event. Fail the call if they exceed `meta_list_max`."""
-        match, topic = self._pattern(call)
-        archive = self._ledger.tables.kept.of(self._realm.name)
-        topics = [] if archive is None else archive.topics(match, topic)
-        count_max = self._limits.meta_list_max
-        if len(topics) > count_max:
-            raise PayloadSizeExceeded(
-                f"The list is too long to return: {len(topics)} entries; `limits.meta_list_max` allows {count_max}."
-            )
-        call.answer(topics)
-
-    def clear(self, call: MetaCall) -> None:
-        """Delete the retained events of the matching topics. Answer once all serving nodes have applied that."""
-        match, topic = self._pattern(call)
-        try:
-            self._realm.event_store_writer.check_room()
-        except NodeBehind:  # the call is already pending, so the transport must not submit it again
-            raise Unavailable("Too many events wait to be stored on this node; try again.") from None
-        self._realm.event_store_writer.keep(Clear(self._realm.name, match, topic), lambda _: call.answer())
-
-    def _pattern(self, call: MetaCall) -> tuple[str, str]:
-        match, topic = match_of(call), call.text(0, "topic")
-        self._realm.uris.check_pattern(match, topic)
-        return match, topic
-
-
-# ---- event history
 
 GET_EVENTS: Final = "wamp.subscription.get_events"
 _order: Final = operator.attrgetter("index", "place")  # a StoredEvent's position in the log

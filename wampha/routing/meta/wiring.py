@@ -16,8 +16,9 @@ from wampha.routing.meta import registrations, subscriptions
 from wampha.routing.meta.authorizers import AuthorizerApi
 from wampha.routing.meta.cluster import ClusterApi
 from wampha.routing.meta.event_fence import EventFence
-from wampha.routing.meta.events import GET_EVENTS, HistoryApi, RetainedApi
+from wampha.routing.meta.events import GET_EVENTS, HistoryApi
 from wampha.routing.meta.registrations import RegistrationApi
+from wampha.routing.meta.retained import RetainedApi
 from wampha.routing.meta.sessions import ON_JOIN, ON_LEAVE, SessionApi
 from wampha.routing.meta.subscriptions import SubscriptionApi
 from wampha.routing.meta.testaments import TestamentApi
@@ -26,11 +27,13 @@ from wampha.routing.order.kinds import ADD, PRESENCE, STORE_QUERY, WATCH
 from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.order.request_fence import Fence, RequestFence
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
 from wampha.routing.readindex import ReadIndex
 from wampha.routing.realm import Realm
 from wampha.routing.realms import Realms
 from wampha.routing.sessions.session_updates import SessionUpdates
+from wampha.routing.slices import Slices
 from wampha.state.changes import (
     NodeGone,
     NodeUp,
@@ -78,9 +81,13 @@ class MetaApis:
         policy_reload: PolicyReload,
         pipelines: Pipelines,
         log_waits: LogWaits,
+        slices: Slices,
+        retained_clears: RetainedClears,
     ) -> None:
         self._realms: Final = realms
         self._ports: Final = ports
+        self._slices: Final = slices
+        self._retained_clears: Final = retained_clears
         self._clock: Final = ports.clock
         self._read_index: Final = read_index
         self._cluster: Final = ClusterApi(
@@ -119,7 +126,7 @@ class MetaApis:
         self._cluster.offer(realm.procedures)
         history = HistoryApi(self._ports, realm=realm)
         realm.procedures.add(GET_EVENTS, history.get_events, kind=STORE_QUERY)
-        RetainedApi(self._ports, realm=realm).offer()
+        RetainedApi(self._ports, realm=realm, slices=self._slices, clears=self._retained_clears).offer()
         for api in (self._subscriptions, self._registrations, self._sessions, self._testaments, self._authorizers):
             api.offer(realm)
 

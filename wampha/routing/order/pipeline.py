@@ -72,6 +72,16 @@ class Step:
         if self.pipeline is not None:
             self.since = self.pipeline.now()
 
+    def insist(self) -> None:
+        """Make the later steps wait without a time limit, because this request waits for work that is sure to end."""
+        if self.pipeline is not None:
+            self.yields = self._keeps_waiting
+            self.pipeline.on_insisting(self)
+
+    def _keeps_waiting(self) -> bool:
+        self.progressed()
+        return False
+
     def finish(self) -> None:
         """Let the session's later steps continue, because this request is in effect or has failed. Idempotent."""
         if self.pipeline is not None:
@@ -261,6 +271,9 @@ class Pipeline:
             self._pipelines.on_postponed(step)
         step.action = action
 
+    def on_insisting(self, step: Step) -> None:
+        self._pipelines.on_postponed(step)
+
     def finish(self, step: Step) -> None:
         if step.has_turn:
             self._progress_at = self.now()
@@ -272,6 +285,8 @@ class Pipeline:
 
     def _remove(self, step: Step) -> None:
         """Forget a started request. If it is in the window, it stays there until it reaches the front."""
+        if step.yields is not None:
+            self._pipelines.postponed.pop(step, None)
         step.pipeline = step.yields = None
         self._bytes -= step.size
         if step.action is not None:
@@ -440,7 +455,7 @@ class Pipelines:
     def __init__(self, ports: Ports) -> None:
         self._all: Final[dict[Pipeline, None]] = {}
         self._due: Final[dict[Pipeline, None]] = {}  # to advance in the next event-loop iteration, oldest first
-        self.postponed: Final[dict[Step, None]] = {}  # SUBSCRIBEs and REGISTERs whose answers only wait for their turn
+        self.postponed: Final[dict[Step, None]] = {}  # SUBSCRIBEs and REGISTERs whose answers wait only for this node
         self.ledger: Final = ports.ledger
         self.outbox: Final = ports.outbox
         self.counters: Final = ports.counters

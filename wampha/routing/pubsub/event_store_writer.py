@@ -56,6 +56,15 @@ class EventStoreWriter(LogWriter[_Write]):
         if not self._batch:
             self._write()
 
+    def keep_all(self, requests: Sequence[StoreRequest], done: Callable[[], None]) -> None:
+        """Like `keep`, but for requests that share log entries and one callback. With none, call `done` at once."""
+        if not requests:
+            done()
+            return
+        self._waiting.extend(_Write(request, _ignore) for request in requests[:-1])
+        self._waiting_bytes += sum(map(_weight, requests[:-1]))
+        self.keep(requests[-1], lambda _: done())
+
     def check_room(self) -> None:
         """Raise NodeBehind if over 1 MiB waits to be written. The client's message is then retried, not refused."""
         if self._waiting_bytes > _WAITING_BYTES_MAX:
@@ -82,7 +91,8 @@ class EventStoreWriter(LogWriter[_Write]):
         refused = frozenset(handled.refused)
         self._counters.add("events_kept", len(batch) - len(refused))
         for place, write in enumerate(batch):
-            self._applied.append((handled.index, None if place in refused else handled.index, write.callback))
+            if write.callback is not _ignore:
+                self._applied.append((handled.index, None if place in refused else handled.index, write.callback))
         if self._full and self._waiting_bytes <= _WAITING_BYTES_MAX // 2:
             self._full = False
             self._outbox.unblock(self._ledger.owner)
@@ -129,6 +139,10 @@ class EventStoreWriter(LogWriter[_Write]):
         self._applied.clear()
         self._waiting_bytes = 0
         self._full = False
+
+
+def _ignore(_: int | None) -> None:
+    """Ignore the result of a request."""
 
 
 def _weight(request: StoreRequest) -> int:

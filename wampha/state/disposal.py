@@ -1,0 +1,43 @@
+"""Frees large tables in small steps. Freeing 500,000 stored events at once would block the event loop for 0.2 s.
+
+Like the garbage collector, this serves the whole process. So it covers each place that drops a table, such as the
+installation of a snapshot or the end of an abandoned transfer. It never changes what the tables contain.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Any, Final
+
+_STEP_ITEMS: Final = 1000  # freed per step, in about 0.5 ms
+
+Container = dict[Any, Any] | deque[Any] | list[Any]
+
+
+class Disposal:
+    """The containers that are no longer used, and whose items wait to be freed."""
+
+    def __init__(self) -> None:
+        self._containers: Final[deque[Container]] = deque()
+        self.is_enabled = False  # only a running node frees in steps; other programs free at once
+
+    def __bool__(self) -> bool:
+        return bool(self._containers)
+
+    def add(self, container: Container) -> None:
+        """Free a container's items later. Nothing else may use the container any more."""
+        if self.is_enabled and container:
+            self._containers.append(container)
+
+    def free_some(self) -> None:
+        """Free a small portion of the waiting items, of which there must be some."""
+        container = self._containers[0]
+        if len(container) <= _STEP_ITEMS:
+            self._containers.popleft()
+            return
+        pop = container.popitem if isinstance(container, dict) else container.pop
+        for _ in range(_STEP_ITEMS):
+            pop()
+
+
+DISPOSAL: Final = Disposal()

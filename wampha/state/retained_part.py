@@ -1,0 +1,163 @@
+"""Stores the retained events of up to 1,000 topics that are next to each other by name."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from wampha.names.patterns import matcher
+from wampha.names.uri import PREFIX, WILDCARD
+from wampha.state.disposal import DISPOSAL, Disposal
+from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
+
+Events = tuple[StoredEvent, ...]  # a topic's last unrestricted event, if any, then the later restricted ones
+
+_PATTERNS_MAX: Final = 8  # cached per part; a full cache is cleared
+_FEW_TOPICS: Final = 16  # the cache has the matching topics if there are at most so many, and else only their number
+
+order_of: Final = attrgetter("index", "place")
+
+
+class _Matches(NamedTuple):
+    number: int
+    few: tuple[str, ...]  # empty above `_FEW_TOPICS`
+
+
+_NO_MATCHES: Final = _Matches(0, ())
+
+
+class Part:
+    """A range of a realm's retained topics. Each method takes at most about a millisecond.
+
+    The garbage collector tracks neither stored events nor a dictionary that holds only those. It would need 0.5 s for
+    500,000 tuples. So only a topic with several events has a tuple.
+    """
+
+    __slots__ = ("_matches", "_text", "bytes", "earlier", "is_ordered", "is_shared", "large_bytes", "last", "size")
+
+    def __init__(self) -> None:
+        self.last: dict[str, StoredEvent] = {}  # topic -> its newest event; the newest of them comes last
+        self.earlier: dict[str, Events] = {}  # topic -> its other events, if it has any
+        self._matches: dict[tuple[str, str], _Matches] | None = None  # by (match, pattern), until the topics change
+        self._text: str | None = None  # see `text`
+        self.is_ordered = True  # False while `last` may have another order, as after restoring a snapshot
+        self.is_shared = False  # a reader may have this part, so its events must stay as they are
+        self.size = 0  # the number of events
+        self.bytes = 0
+        self.large_bytes = 0  # the part of `bytes` in events above `LARGE_BYTES`
+
+    def __del__(self, disposal: Disposal = DISPOSAL) -> None:  # at exit, the default outlives the module's names
+        disposal.add(self.last)
+
+    def get(self, topic: str) -> Events:
+        last = self.last.get(topic)
+        if last is None:
+            return ()
+        return (*self.earlier[topic], last) if topic in self.earlier else (last,)
+
+    # ---- changing
+
+    def put(self, topic: str, events: Events) -> None:
+        """Replace a topic's events, or with none delete the topic. Its last event must be this part's newest."""
+        former = self.get(topic)
+        if former:
+            del self.last[topic]
+            self._count(former, -1)
+            if len(former) > 1:
+                del self.earlier[topic]
+        if events:
+            self.last[events[-1].event.topic] = events[-1]  # the key shares the event's string
+            self._count(events, 1)
+            if len(events) > 1:
+                self.earlier[topic] = events[:-1]
+        if not (former and events):
+            self._matches = self._text = None
+
+    def _count(self, events: Events, sign: int) -> None:
+        for stored in events:
+            size = weight(stored.event)
+            self.size += sign
+            self.bytes += sign * size
+            if size > LARGE_BYTES:
+                self.large_bytes += sign * size
+
+    def copy(self) -> Part:
+        part = Part()
+        part.absorb(self)
+        part.is_ordered, part._matches, part._text = self.is_ordered, self._matches, self._text
+        return part
+
+    def absorb(self, other: Part) -> None:
+        """Add the events of another part, which has other topics."""
+        self.last.update(other.last)
+        self.earlier.update(other.earlier)
+        self.size += other.size
+        self.bytes += other.bytes
+        self.large_bytes += other.large_bytes
+        self.is_ordered, self._matches, self._text = False, None, None
+
+    def split(self) -> tuple[str, Part]:
+        """Move the second half of the topics to a new part. Return its first topic, and the new part."""
+        self.put_in_order()
+        first, part = sorted(self.last)[len(self.last) // 2], Part()
+        part.last = {topic: stored for topic, stored in self.last.items() if topic >= first}
+        self.last = {topic: stored for topic, stored in self.last.items() if topic < first}
+        part.earlier = {topic: self.earlier.pop(topic) for topic in list(self.earlier) if topic >= first}
+        for events in (tuple(part.last.values()), *part.earlier.values()):
+            part._count(events, 1)
+        self.size -= part.size
+        self.bytes -= part.bytes
+        self.large_bytes -= part.large_bytes
+        self._matches = self._text = None
+        return first, part
+
+    def put_in_order(self) -> None:
+        if not self.is_ordered:
+            self.last = {stored.event.topic: stored for stored in sorted(self.last.values(), key=order_of)}
+            self.is_ordered = True
+
+    # ---- searching
+
+    @property
+    def text(self) -> str:
+        """All topics in one string, each between dots. Searching this is ten times faster than testing each topic."""
+        if self._text is None:
+            self._text = f".{'.'.join(self.last)}."
+        return self._text
+
+    def topics(self, match: str, pattern: str) -> Collection[str]:
+        """Return the topics that match a prefix or wildcard pattern, in no defined order."""
+        if match == PREFIX:
+            return [topic for topic in self.last if topic.startswith(pattern)] if pattern else self.last.keys()
+        if match != WILDCARD or not all(f".{each}." in self.text for each in pattern.split(".") if each):
+            return ()
+        return list(filter(matcher(match, pattern), self.last))
+
+    def newest_first(self, match: str, pattern: str) -> tuple[int, Iterator[StoredEvent]]:
+        """Return the number of matching topics, and a lazy iterator over their last events, starting with the newest.
+
+        The part must not change or be freed while the iterator is in use.
+        """
+        found = self._cached(match, pattern) if pattern or match != PREFIX else _Matches(len(self.last), ())
+        if found.few or not found.number:
+            return found.number, iter(sorted(map(self.last.__getitem__, found.few), key=order_of, reverse=True))
+        self.put_in_order()
+        if found.number == len(self.last):
+            return found.number, reversed(self.last.values())
+        return found.number, map(self.last.__getitem__, filter(matcher(match, pattern), reversed(self.last)))
+
+    def _cached(self, match: str, pattern: str) -> _Matches:
+        """Return what matches a pattern. After a failover, many clients subscribe to the same one."""
+        if self._matches is None:
+            self._matches = {}
+        found = self._matches.get((match, pattern))
+        if found is None:
+            topics = self.topics(match, pattern)
+            found = (
+                _Matches(len(topics), tuple(topics) if len(topics) <= _FEW_TOPICS else ()) if topics else _NO_MATCHES
+            )
+            if len(self._matches) >= _PATTERNS_MAX:
+                self._matches.clear()
+            self._matches[match, pattern] = found
+        return found

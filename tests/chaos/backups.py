@@ -15,6 +15,7 @@ import shutil
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import count, permutations
 from pathlib import Path
@@ -83,13 +84,14 @@ class Drill:
         load = Load(self.cluster["a"])
         load.start()
         eventually(lambda: load.acknowledged > _LOAD_TOPICS, WAIT_S, "the load")
+        iterations = self._iterations("b")
         before, began, load.longest_wait_s = load.acknowledged, time.monotonic(), 0.0
         done = self.command("b", "backup", str(self.file))
         assert done.code == 0 and load.is_alive(), done.err
         self._say(
             f"backup of {self.file.stat().st_size} bytes in {time.monotonic() - began:.1f} s; meanwhile "
             f"{load.acknowledged - before} events were stored, the slowest in {load.longest_wait_s * 1000:.0f} ms; "
-            f"event loop of the node: {self.cluster['b'].status()['turns']}"
+            f"the node's event-loop iterations by seconds: {dict(self._iterations('b') - iterations)}"
         )
         load.stopping = True
         load.join()
@@ -98,6 +100,9 @@ class Drill:
         assert numbers[-1] >= before and numbers == list(range(numbers[-1] - _LOAD_TOPICS + 1, numbers[-1] + 1))
         assert len(archive.retained) == self._topics + _LOAD_TOPICS
         self._digest = _digest(archive)
+
+    def _iterations(self, name: str) -> Counter[str]:
+        return Counter(self.cluster[name].status()["turns"]["lasting_s"])
 
     def erase(self) -> None:
         self.cluster.check_logs()

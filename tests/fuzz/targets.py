@@ -15,6 +15,7 @@ from tests.fuzz import clients, compressed, framing, links, proxies, requests
 from tests.fuzz.links import acceptor, data_frames, data_seeds, dialer, handshake_seeds
 from tests.fuzz.records import commands, commands_seeds, control, control_seeds, pieces, pieces_seeds
 from tests.fuzz.steering import Layout, RawFrames, Records, Steering, WebSocketFrames
+from tests.fuzz.stored_files import stored_file, stored_file_seeds
 from tests.support.wire import ENCODE, Wire
 from tests.unit.messages.test_fuzz import SEEDS, judge
 from wampha.messages.payload import Family
@@ -158,6 +159,11 @@ TARGETS: Final[dict[str, Target]] = {
         about="pieces of a snapshot, and the tables that they make",
         check=pieces,
         seeds=pieces_seeds,
+    ),
+    "stored-file": Target(
+        about="a backup or a journal, as `wampha restore` reads it",
+        check=stored_file,
+        seeds=stored_file_seeds,
     ),
 }
 

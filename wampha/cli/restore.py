@@ -22,7 +22,7 @@ from wampha.errors import ConfigError, StartError
 from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.journal import VoterRecord, read_voter
 from wampha.ledger.restore import restore
-from wampha.ledger.stored_file import StoredFile, UnusableFileError
+from wampha.ledger.stored_file import IncompleteFileError, StoredFile, UnusableFileError
 
 _NEEDED: Final = (("node",), ("node", "name"), ("node", "data_dir"), ("cluster",), ("cluster", "name"))
 
@@ -102,13 +102,12 @@ def _read_target(config: Path) -> _Target:
 
 def _read_backup(file: str, allow_incomplete: bool) -> StoredFile:
     try:
-        stored = read_file(file)
+        return read_file(file, only_whole=not allow_incomplete)
     except UnusableFileError as error:
         raise _RefusedError(f"cannot restore {name_of(file)}: {str(error).rstrip('.')}") from None
-    if stored.fault and not allow_incomplete:
+    except IncompleteFileError as error:
         advice = "use another backup, or add --allow-incomplete to restore only its intact records"
-        raise _RefusedError(f"cannot restore {name_of(file)}: {stored.fault}; {advice}")
-    return stored
+        raise _RefusedError(f"cannot restore {name_of(file)}: {error}; {advice}") from None
 
 
 def _check_source(stored: StoredFile, target: _Target, file: str, allow_other_cluster: bool) -> None:

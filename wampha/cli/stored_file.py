@@ -28,16 +28,16 @@ def name_of(path: str) -> str:
     return "standard input" if path == STANDARD else path
 
 
-def read_file(path: str) -> StoredFile:
-    """Read a backup or journal from a file, or from standard input. Raises UnusableFileError or CommandFailed."""
+def read_file(path: str, *, only_whole: bool = False) -> StoredFile:
+    """Read a file, or standard input, with `read_stored_file`. Also raises CommandFailed."""
     try:
         if path != STANDARD:
             with open(path, "rb") as file:
-                return read_stored_file(file)
+                return read_stored_file(file, only_whole=only_whole)
         if is_terminal(sys.stdin):
             advice = "redirect it from the backup, and run `kubectl exec` or `docker run` with -i, but without -t"
             raise CommandFailed(Exit.USAGE, f"standard input is a terminal; {advice}")
-        return read_stored_file(sys.stdin.buffer)
+        return read_stored_file(sys.stdin.buffer, only_whole=only_whole)
     except OSError as error:
         advice = "name a backup or journal file that this user may read"
         raise CommandFailed(Exit.FAILED, f"cannot read {name_of(path)}: {error.strerror}; {advice}") from None

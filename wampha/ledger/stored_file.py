@@ -21,11 +21,16 @@ from wampha.state.machine import Machine
 BACKUP: Final = "backup"
 JOURNAL: Final = "journal"
 _FIRST_LINE_BYTES: Final = 32
+_JOURNAL_FORMATS: Final = {head: number for number, head in journal_file.HEADS.items()}
 _NEWER: Final = "use the release that wrote it, or a later one"
 
 
 class UnusableFileError(Exception):
     """No data can be read from a file. The message gives the cause and the remedy, and calls the file "it"."""
+
+
+class IncompleteFileError(Exception):
+    """A file is cut or damaged. The message is `StoredFile.fault`."""
 
 
 @attrs.frozen(eq=False, repr=False, kw_only=True)
@@ -40,18 +45,21 @@ class StoredFile:
     fault: str | None  # the reason why the file is not whole
 
 
-def read_stored_file(file: IO[bytes]) -> StoredFile:
+def read_stored_file(file: IO[bytes], *, only_whole: bool = False) -> StoredFile:
     """Read a backup or journal to its end, and load its data. `file` may be a pipe, or a journal that is growing.
 
-    Raises UnusableFileError or OSError.
+    Raises UnusableFileError or OSError. With `only_whole`, a cut or damaged file raises IncompleteFileError.
     """
     head = file.readline(_FIRST_LINE_BYTES)
     if head == backup_file.HEAD:
-        return _read_backup(file)
-    for file_format, known in journal_file.HEADS.items():
-        if head == known:
-            return _read_journal(head + file.read(), file_format)
-    raise UnusableFileError(_explain_first_line(head))
+        stored = _read_backup(file, only_whole)
+    elif head in _JOURNAL_FORMATS:
+        stored = _read_journal(head + file.read(), _JOURNAL_FORMATS[head])
+    else:
+        raise UnusableFileError(_explain_first_line(head))
+    if only_whole and stored.fault:
+        raise IncompleteFileError(stored.fault)
+    return stored
 
 
 def _explain_first_line(head: bytes) -> str:
@@ -71,7 +79,7 @@ def _explain_first_line(head: bytes) -> str:
     )
 
 
-def _read_backup(file: IO[bytes]) -> StoredFile:
+def _read_backup(file: IO[bytes], only_whole: bool) -> StoredFile:
     line, body, check = file.readline(), file.read(), TrailerCheck()
     for part in (backup_file.HEAD, line, body):
         check.add(part)
@@ -82,6 +90,8 @@ def _read_backup(file: IO[bytes]) -> StoredFile:
         origin = msgspec.json.decode(line, type=Origin)
     except (ValueError, RecursionError):
         raise UnusableFileError(f"{fault or 'its second line is unreadable'}; use another backup") from None
+    if only_whole and fault:  # loading a large file takes seconds
+        raise IncompleteFileError(fault)
     frames = FrameReader(BytesIO(body))
     data = _load(frames, 1, fault)
     if not fault and (data.damaged or frames.torn_bytes):
@@ -119,3 +129,6 @@ def _load(frames: FrameReader, file_format: int, fault: str | None) -> StoredDat
     except UnreadableError as error:
         cause = f"{fault}; use another backup" if fault else f"it has a record that this release cannot read; {_NEWER}"
         raise UnusableFileError(f"{cause}. {error}") from None
+    except (ArithmeticError, AssertionError, LookupError, StopIteration, TypeError) as error:
+        # The state machine trusts a command whose checksum is right.
+        raise UnusableFileError(f"it has a record that no node writes ({error!r}); use another backup") from None

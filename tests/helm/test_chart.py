@@ -35,6 +35,7 @@ README_VALUES: Final = [
     for page in (CHART / "README.md", CHART.parents[1] / "docs" / "guide" / "proxies.md")
     for text in re.findall(r"^```yaml\n(.*?)^```$", page.read_text(), flags=re.MULTILINE | re.DOTALL)
     if not isinstance(yaml.safe_load(text).get("listeners"), list)  # that is wampha's own configuration
+    and "apiVersion" not in yaml.safe_load(text)  # that is a Kubernetes object
 ]
 
 

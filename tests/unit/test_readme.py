@@ -41,7 +41,7 @@ LINES = [
 FOREIGN = (
     *(".", "cat", "cd", "cp", "curl", "kill", "ln", "mkdir", "pip", "python", "python3", "twistd"),
     "bench/profile.sh",
-    *("docker", "helm", "curl", "export", "kubectl", "openssl"),
+    *("docker", "helm", "curl", "export", "kubectl", "openssl", "umask"),
 )
 SECRETS = {"WAMPHA_SECRET": "0123456789abcdef", "BACKEND_TICKET": "0123456789abcdef"}
 

@@ -34,6 +34,7 @@ from wampha.ledger.member import RaftMember
 from wampha.ledger.peers import Peers
 from wampha.ledger.pysyncobj_adapter import REPAIRS, Options
 from wampha.ledger.raft import RaftLedger
+from wampha.ledger.replication import Leader
 from wampha.ledger.timing import Timing
 from wampha.ledger.voter_recovery import RecoveryRequest, VoterRecoveries
 from wampha.routing.reconciler import REGISTRATIONS, TABLES, Rows
@@ -590,6 +591,19 @@ def _late_votes_count(original: Any, self: Engine, *args: Any) -> None:
 def _who_said_yes_asks_soon_too(original: Any, self: Election, *args: Any) -> None:
     with patch.object(self._engine, "postpone", _nothing):
         original(self, *args)
+
+
+# ---- committing: rule 46
+
+
+@_wrapped("46-recovering", Leader, "_commit_for")
+def _any_voters_copy_commits(original: Any, self: Leader, peer: Any, last: int) -> Any:
+    return self._replica.committed_with({**self._replica.match_index, peer: last})
+
+
+@_wrapped("46-majority", Leader, "_commit_for")
+def _any_second_copy_commits(original: Any, self: Leader, peer: Any, last: int) -> Any:
+    return last if self._replica.match_index[peer] else original(self, peer, last)
 
 
 # ---- founding: rules 50-57

@@ -46,7 +46,7 @@ def test_the_leader_leaves_without_delaying_the_others(voters: int, delay_s: flo
     for seed in range(5):
         world = a_cluster(seed, voters, observers=1)
         world.network.delays = (delay_s / 2, delay_s)
-        former = world.leader
+        former, term = world.leader, world.leader.engine.term
         assert hand_over(world, former) < 6 * delay_s
         assert not former.leads
         left: list[float] = []
@@ -59,7 +59,7 @@ def test_the_leader_leaves_without_delaying_the_others(voters: int, delay_s: flo
         world.kill(former.name)
         assert acknowledge(world, survivor, "another.topic") < 0.06 + 4 * delay_s
         assert all(not host.fences for host in world.alive)
-        assert world.leader.counters["elections_won"] == 1
+        assert world.leader.engine.term == term + 1
         world.run(0.2)
         world.check_equal_tables()
 

@@ -21,6 +21,7 @@ from tests.simulation.test_random import SEEDS
 from tests.simulation.world import World
 from tests.support.core import Cluster
 from tests.unit.ledger import test_bootstrap as bootstrap
+from tests.unit.ledger import test_early_commit as early_commit
 from tests.unit.ledger import test_election as election
 from tests.unit.ledger import test_engine as engine
 from tests.unit.routing import test_cluster as routing
@@ -165,6 +166,8 @@ NOTICED: dict[str, Scene] = {
     "44-term": witnesses.opened_by_the_leader_of_another_term,
     "45-late-vote": witnesses.a_vote_arrives_late,
     "45-postpone": election.test_rule_45_granting_a_pre_vote_postpones_the_own_election,
+    "46-recovering": early_commit.test_the_copy_of_a_recovering_voter_commits_nothing,
+    "46-majority": early_commit.test_with_five_voters_a_second_copy_commits_nothing,
     "50-told": seed(0),
     "51-grace": witnesses.a_majority_restarts,
     "51-leader": lambda: bootstrap.test_rule_51_a_majority_proposes_after_the_grace_period(

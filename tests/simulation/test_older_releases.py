@@ -108,5 +108,5 @@ def test_faults_while_commands_come_in_groups(
 
     monkeypatch.setattr(Chaos, "_operate", operate_at_once)
     repeat(seed)
-    assert releases.groups > 0
+    assert releases.groups > 0 or old, "only an old node that leads all the time prevents groups"
     assert releases.misread == 0

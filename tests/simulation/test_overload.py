@@ -15,7 +15,7 @@ from wampha.state.commands import AddRoute, Leave, Outcome, Report
 
 
 def test_rule_32_a_proposal_in_the_log_of_a_live_leader_is_not_repeated() -> None:
-    world = a_cluster()
+    world = a_cluster(voters=5)  # with three, followers would need no answer to commit (rule 46)
     host, outcomes = world.followers[0], list[Outcome]()
 
     def is_no_answer(sender: str, receiver: str, data: bytes) -> bool:

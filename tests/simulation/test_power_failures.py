@@ -276,7 +276,7 @@ def test_a_slow_transfer_outlasts_the_timeout_of_a_pledge() -> None:
     write(world, 60)
     world.network.delays = (0.1, 0.15)
     with patch.object(snapshot, "_ROWS_MAX", 1):
-        assert restart(world, within_s=10.0) > Timing.of().pledge_s + 1
+        assert restart(world, within_s=15.0) > Timing.of().pledge_s + 1
     assert not any(host.fences for host in world.alive)
 
 

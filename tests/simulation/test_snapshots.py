@@ -81,7 +81,7 @@ def test_nodes_that_join_during_a_transfer_share_its_snapshot() -> None:
         world.network.slow[leader.name, name] = (0.02, 0.03)
         world.start(name)
     assert world.run(2.0, lambda: leader.engine._snapshots._sending.needed() is not None)
-    made = leader.engine._snapshots._sending._snapshot
+    made = leader.engine._snapshots._sending.snapshot
     load(world, world.hosts["w0"], 10)
     world.start("w3")
     assert world.run(2.0, lambda: "w3" in leader.engine._snapshots._sending._to)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -68,14 +69,21 @@ def every_echo_takes_long() -> None:
 
 def a_new_leader_is_cut_off_at_once() -> None:
     """Rule 12: the lease that it had as a follower is too long for a leader."""
-    world = a_cluster(3)  # it elects another leader quickly
     fresh_s = TIMING.granted_s - 1.1 * TIMING.ping_s  # the followers' leases were prolonged just now
-    assert world.run(1.0, lambda: all(host.ledger.status()["lease_left_s"] > fresh_s for host in world.followers))
-    former = world.kill(world.leader.name)
-    assert world.run(1.0, lambda: any(host.leads for host in world.alive))
-    assert former is not world.leader
-    _apart(world, world.leader.name)
-    world.run(2.0)
+    for seed in range(6):  # only a quick election shows it
+        world = a_cluster(seed)
+        assert world.run(1.0, partial(_followers_have_leases, world, fresh_s))
+        former = world.kill(world.leader.name)
+        assert world.run(1.0, lambda world=world: any(host.leads for host in world.alive))
+        assert former is not world.leader
+        _apart(world, world.leader.name)
+        for _ in range(100):  # the surplus is shorter than a tick
+            world.invariants.look()
+            world.run(0.01)
+
+
+def _followers_have_leases(world: World, left_s: float) -> bool:
+    return all(host.ledger.status()["lease_left_s"] > left_s for host in world.followers)
 
 
 def _asleep_meanwhile() -> tuple[World, Host]:

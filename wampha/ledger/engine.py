@@ -9,7 +9,7 @@ can switch off each of these workarounds, which the code calls repairs (README.m
     tail         A snapshot piece never commits the follower's own, unverified entries (D20).
     recovering   A voter that has lost its state does not vote, and its answers do not count (protocol rules 40, 41).
     steps        After a log conflict, the leader skips back a whole term at once (D19).
-    compaction   The library never sees peers that need a snapshot, because it would busy-loop on them (D16).
+    compaction   The engine sends AppendEntries itself; the library would busy-loop on peers that need a snapshot (D16).
     elections    Only `campaign()` starts an election; see election.py (D14).
 
 No exception from a command or callback reaches the library (D5, D6). A command whose outcome the library loses is
@@ -17,6 +17,8 @@ reported as unknown (D7). Log entries hold our own bytes, so a peer cannot call 
 
 Rule 17 replaces the library's quorum check, which trusts answers that may be old. snapshots.py replaces its snapshots,
 which it builds, sends and loads in one blocking step.
+
+For speed, the usual work bypasses the library: the tick, entries that continue a follower's log, and their answers.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from wampha.ledger.context import LedgerContext, RaftSender
 from wampha.ledger.frames import Answer, Append, Forwarded, Piece, Placed, RaftBody, RequestVote, Taken, Vote
 from wampha.ledger.pysyncobj_adapter import NEVER_S, QUEUED_MAX, Library, check_library, settings
 from wampha.ledger.pysyncobj_transport import LinkTransport, Peer
-from wampha.ledger.replica import GroupedOrigin, Origin, Replica, ResultCallback
+from wampha.ledger.replica import GroupedOrigin, Origin, Replica, ResultCallback, alias
 from wampha.ledger.replication import Follower, Leader
 from wampha.ledger.snapshots import Snapshots, StateMachine
 from wampha.logger import Logger
@@ -46,6 +48,12 @@ class Engine:
     """This node's Raft instance in one cluster."""
 
     _log = Logger(namespace="wampha.ledger.engine")
+
+    is_leader: bool = alias("_lib.leads")
+    term: int = alias("_replica.term")
+    applied: int = alias("_replica.applied")
+    committed: int = alias("_replica.committed")
+    installed: int = alias("_snapshots.installed")  # the number of snapshots
 
     def __init__(self, context: LedgerContext, sender: RaftSender, machine: StateMachine, *, recovering: bool) -> None:
         check_library()
@@ -79,10 +87,9 @@ class Engine:
         self._snapshots: Final = Snapshots(context, sender, self._replica, machine)
         self._leader: Final = Leader(context, sender, self._replica, self._transport)
         self._follower: Final = Follower(context, sender, self._replica, self._transport, self._snapshots)
-        self.answer_heartbeat: Final = self._follower.answer_heartbeat
+        self.acknowledge: Final = self._follower.acknowledge
         self.trim: Final = self._snapshots.trim
-        self.lagging_peers: Final = self._replica.lagging_peers
-        self.send_heartbeats: Final = self._leader.send_heartbeats
+        self.send_entries: Final = self._leader.send_entries
         self._handlers: Final[dict[type[RaftBody], Callable[[Peer, Any, bool], None]]] = {
             Append: lambda peer, append, _: self._follower.on_append(peer, append),
             Piece: lambda peer, piece, _: self._follower.on_piece(peer, piece),
@@ -100,35 +107,15 @@ class Engine:
     # ---- state
 
     @property
-    def is_leader(self) -> bool:
-        return self._replica.is_leader
-
-    @property
     def leader(self) -> str | None:
         """The name of the current term's leader, if known. That node may have died since."""
         peer = self._replica.leader
         return peer.name if peer else None
 
     @property
-    def term(self) -> int:
-        return self._replica.term
-
-    @property
-    def applied(self) -> int:
-        return self._replica.applied
-
-    @property
-    def committed(self) -> int:
-        return self._replica.committed
-
-    @property
     def log_end(self) -> tuple[int, int]:
         """(term, index) of the last log entry. A greater value means a more up-to-date log (Raft section 5.4.1)."""
         return self._replica.log_end
-
-    @property
-    def installed(self) -> int:
-        return self._snapshots.installed
 
     @property
     def may_vote(self) -> bool:
@@ -190,14 +177,29 @@ class Engine:
         self._replica.replace(((NO_OP, index - 1, 0), (NO_OP, index, 0)), index)
 
     def tick(self) -> None:
-        """Let pysyncobj commit, apply and append what is due, then send new entries and snapshot pieces at once."""
+        """Commit, apply and append what is due, then send new entries and snapshot pieces at once."""
         self._install_clock()
-        self._replica.commit()
-        self._lib.doTick(0.0)
-        if not self._others and self.committed < self.log_end[1]:
-            self._lib.doTick(0.0)  # a single voter commits new entries immediately
-        self._leader.flush()
+        lib = self._lib
+        if "elections" not in self._repairs:
+            lib.doTick(0.0)
+        self._apply_committed()
+        if lib.queue:
+            lib.place_commands()
+            if not self._others:  # a single voter commits new entries immediately
+                self._apply_committed()
+        self._snapshots.trim()
+        if lib.leads:
+            self._leader.flush()
         self._snapshots.send_pieces()
+
+    def _apply_committed(self) -> None:
+        replica = self._replica
+        applied = replica.applied
+        if applied < replica.log[-1][1]:
+            if self._lib.leads:
+                replica.commit(replica.committed_with(replica.match_index))
+            if applied < replica.committed:
+                self._lib.apply_committed()
 
     def send_idle_heartbeat(self) -> bool:
         """Send the leader's heartbeat if it is due and all peers have the whole log. Return False if none was sent."""
@@ -206,7 +208,7 @@ class Engine:
     @property
     def busy(self) -> bool:
         """True if log entries can be applied or sent now, so that another tick is needed soon."""
-        return (self.applied < self.committed and self.may_apply()) or self._leader.has_unsent
+        return (self.applied < self.committed and self.may_apply()) or (self._leader.has_unsent and self.is_leader)
 
     def uncommitted(self) -> set[ResultCallback]:
         """Return the result callbacks of this node's proposals that are in the leader's log, but not applied yet.
@@ -267,7 +269,7 @@ class Engine:
 
     def election_due(self) -> bool:
         """Return True if this node may stand for election and its election timeout has expired."""
-        return self.may_vote and not self.is_leader and self._replica.election_deadline < self._now()
+        return not self.is_leader and self._replica.election_deadline < self._now() and self.may_vote
 
     def postpone(self, min_s: float, max_s: float, *, at_most: bool = False) -> None:
         """Set the election deadline to a random time between `min_s` and `max_s` seconds from now.
@@ -290,7 +292,8 @@ class Engine:
         self.campaigning = True
         self._lib.doTick(0.0)
         self.campaigning = False
-        self._leader.flush()
+        if self.is_leader:
+            self._leader.flush()
 
     def hold_commands(self, holding: bool) -> None:
         """Pause (`holding` is True) or resume the processing of proposed commands.

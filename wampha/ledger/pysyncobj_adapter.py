@@ -19,7 +19,7 @@ from pysyncobj.version import VERSION
 from wampha.errors import StartError
 from wampha.ledger.frames import Forwarded, Placed, RaftBody
 from wampha.ledger.pysyncobj_transport import LinkTransport, Peer
-from wampha.ledger.replica import LEADER, GroupedOrigin, Origin, Proposer
+from wampha.ledger.replica import LEADER, GroupedOrigin, Log, Origin, Proposer
 from wampha.ledger.timing import Timing
 
 REPAIRS: Final = frozenset({"known", "next", "answer-term", "tail", "recovering", "steps", "compaction", "elections"})
@@ -77,7 +77,6 @@ pysyncobj.journal.loads = loads
 
 
 LIBRARY_VERSION: Final = "0.3.17"
-SENDING_MAX_S: Final = 0.01  # time per tick for sending to a lagging peer; later ticks send the rest
 APPLIED_PER_TICK_MAX: Final = 2000  # entries; a lagging node applies the rest in later ticks
 APPLIED_BYTES_MAX: Final = 1 << 19  # the same limit in bytes, for large entries such as batches of events
 QUEUED_MAX: Final = 10_000  # commands that wait for a leader
@@ -89,7 +88,6 @@ METHODS: Final = (
     "__connectedToAnyone",
     "__callErrCallback",
     "__applyLogEntries",
-    "__deleteEntriesTo",
     "__generateRaftTimeout",
     "__getEntries",
     "__onLeaderChanged",
@@ -115,8 +113,6 @@ FIELDS: Final = (
     "__raftLog",
     "__raftMatchIndex",
     "__raftNextIndex",
-    "__raftState",
-    "__readonlyNodes",
     "__serializer",
 )
 SERIALIZER_FIELDS: Final = ("_Serializer__pid",)
@@ -196,11 +192,8 @@ class Driver(Protocol):
     def trim(self) -> None:
         """Drop the oldest log entries if the log exceeds its limit in entries or bytes."""
 
-    def lagging_peers(self) -> list[Peer]:
-        """Return the peers that need a snapshot instead of log entries."""
-
-    def send_heartbeats(self, lagging: list[Peer], /) -> None:
-        """Send a heartbeat to the peers that need a snapshot. Called after AppendEntries went to the other peers."""
+    def send_entries(self) -> None:
+        """Send AppendEntries to all connected peers, as their leader."""
 
 
 class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
@@ -208,14 +201,14 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     _SyncObj__raftCommitIndex: int
     _SyncObj__raftLastApplied: int
-    _SyncObj__newAppendEntriesTime: float
-    _SyncObj__connectedNodes: set[Peer]
+    _SyncObj__raftLog: Log
 
     def __init__(
         self, engine: Driver, conf: SyncObjConf, me: Peer | None, others: Iterable[Peer], transport: LinkTransport
     ) -> None:
         self._engine: Final = engine
-        self._queue: Final[deque[tuple[bytes, Proposer]]] = deque()  # commands waiting for a leader or the next tick
+        self.leads = False
+        self.queue: Final[deque[tuple[bytes, Proposer]]] = deque()  # commands waiting for a leader or the next tick
         # The request number of the last forwarded command. The leader may still hold requests from this node's previous
         # engine, so numbering starts at the current time in microseconds.
         self._requests = int(pysyncobj.syncobj.monotonicTime() * 1e6)
@@ -224,6 +217,11 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         missing += [field for field in SERIALIZER_FIELDS if not hasattr(self._SyncObj__serializer, field)]
         assert not missing, f"pysyncobj lacks {missing}"
         self._SyncObj__serializer._Serializer__pid = NOT_READY  # never use the library's snapshots
+        self._SyncObj__raftLog = Log(self._SyncObj__raftLog[:])
+
+    def _SyncObj__setState(self, state: int) -> None:  # noqa: N802  # the library's name
+        super()._SyncObj__setState(state)
+        self.leads = state == LEADER
 
     def _SyncObj__generateRaftTimeout(self) -> float:  # noqa: N802  # the library's name
         return self._engine.election_timeout()
@@ -247,21 +245,25 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return entries
 
     def _applyCommand(self, command: bytes, callback: Proposer, commandType: None = None) -> None:  # noqa: N802, N803  # the library's names
-        if len(self._queue) < QUEUED_MAX:
-            self._queue.append((command, callback))
+        if len(self.queue) < QUEUED_MAX:
+            self.queue.append((command, callback))
         else:
             self._SyncObj__callErrCallback(FAIL_REASON.QUEUE_FULL, callback)
 
-    def _checkCommandsToApply(self) -> None:  # noqa: N802  # the library's name
+    def place_commands(self) -> None:
+        """Append the queued commands to the log, or forward them to the leader."""
         leader = self._SyncObj__raftLeader
-        if leader is None or self._engine.holding or not self._queue:
+        if leader is None or self._engine.holding or not self.queue:
             return
-        queue = list(self._queue)
-        self._queue.clear()
-        if self._SyncObj__raftState == LEADER:
+        queue = list(self.queue)
+        self.queue.clear()
+        if self.leads:
             self._append(queue)
         else:
             self._forward(leader, queue)
+
+    def _checkCommandsToApply(self) -> None:  # noqa: N802  # the library's name
+        self.place_commands()
 
     def _append(self, queue: Iterable[tuple[bytes, Proposer]]) -> None:
         log, term = self._SyncObj__raftLog, self._SyncObj__raftCurrentTerm
@@ -270,7 +272,7 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         forwarded: list[tuple[int, Origin]] = []
         for command, proposer in queue:
             index += 1
-            log.add(command, index, term)
+            log.append((command, index, term))
             if isinstance(proposer, Origin):
                 forwarded.append((index, proposer))
             elif proposer is not None:
@@ -328,15 +330,17 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802  # the library's name
         self._engine.trim()
 
-    def _SyncObj__applyLogEntries(self) -> bool:  # noqa: N802  # the library's name
+    def apply_committed(self) -> None:
+        """Apply committed entries, as many as one tick may, and report their results."""
         applied = self._SyncObj__raftLastApplied
         count = min(self._SyncObj__raftCommitIndex - applied, APPLIED_PER_TICK_MAX)
         if count <= 0 or not self._engine.may_apply():
-            return False
+            return
         apply, waiting = self._engine.apply, self._SyncObj__commandsWaitingCommit
         has_many_changes = self._engine.has_many_changes
         began, size = self._engine.seconds(), 0
-        for command, index, term in self._SyncObj__getEntries(applied + 1, count):
+        offset = applied + 1 - self._SyncObj__raftLog[0][1]
+        for command, index, term in self._SyncObj__raftLog[offset : offset + count]:
             result = apply(index, command)
             size += len(command)
             self._SyncObj__raftLastApplied = index
@@ -349,18 +353,12 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             if size >= APPLIED_BYTES_MAX or has_many_changes():
                 break
         self._engine.on_batch_applied(self._SyncObj__raftLastApplied - applied, size, began)
-        return False
+
+    def _SyncObj__applyLogEntries(self) -> None:  # noqa: N802  # the library's name
+        self.apply_committed()
 
     def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802  # the library's name
-        lagging = self._engine.lagging_peers() if self._engine.has_repair("compaction") else []
-        connected = self._SyncObj__connectedNodes
-        conf = self._SyncObj__conf
-        period, conf.appendEntriesPeriod = conf.appendEntriesPeriod, SENDING_MAX_S
-        self._SyncObj__connectedNodes = connected.difference(lagging)
-        try:
+        if self._engine.has_repair("compaction"):
+            self._engine.send_entries()
+        else:
             super()._SyncObj__sendAppendEntries()
-        finally:
-            self._SyncObj__connectedNodes = connected
-            conf.appendEntriesPeriod = period
-        self._SyncObj__newAppendEntriesTime += period - SENDING_MAX_S
-        self._engine.send_heartbeats(lagging)

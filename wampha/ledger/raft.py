@@ -299,7 +299,7 @@ class RaftLedger:
         if heartbeat is None or heartbeat[:2] != (name, data) or member is None or not self._ticks_with_leader():
             return False
         self.ticking = True
-        member.engine.answer_heartbeat(name, heartbeat[2])
+        member.engine.acknowledge(name, heartbeat[2])
         self._ticker.set(self._timing.election_min_s - self._timing.ping_s)  # as `_set_timer` would
         self._run_tick()
         return True

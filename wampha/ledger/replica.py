@@ -5,7 +5,8 @@ Only this module and `pysyncobj_adapter.py` use the library's private names.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from pysyncobj.config import FAIL_REASON
@@ -36,27 +37,44 @@ class GroupedOrigin(Origin):
 Proposer = ResultCallback | Origin | None  # the recipient of a command's result
 
 
+def alias(path: str) -> Any:
+    """Return a read-only property for the attribute at the dotted `path`. Unlike a method, it runs no Python code."""
+    return property(attrgetter(path))
+
+
+class Log(list[Entry]):
+    """The log, with the methods of pysyncobj's `MemoryJournal`. That class runs Python code for every read."""
+
+    def add(self, command: bytes, index: int, term: int) -> None:
+        self.append((command, index, term))
+
+    def deleteEntriesFrom(self, offset: int) -> None:  # noqa: N802  # the library's name
+        del self[offset:]
+
+    def _keep_nothing(self, *_: object) -> None:
+        """Do nothing: the library calls this for what a log on disk would store."""
+
+    setCurrentTerm = setRaftCommitIndex = onOneSecondTimer = _destroy = _keep_nothing  # noqa: N815  # the library's names
+
+
 class Replica:
     """A view of the Raft state inside pysyncobj's `SyncObj`."""
 
+    is_leader: bool = alias("_lib.leads")
+    leader: Peer | None = alias("_lib._SyncObj__raftLeader")  # of the current term, if known; it may have died since
+    term: int = alias("_lib._SyncObj__raftCurrentTerm")
+    applied: int = alias("_lib._SyncObj__raftLastApplied")
+    committed: int = alias("_lib._SyncObj__raftCommitIndex")
+    append_period_s: float = alias("_lib._SyncObj__conf.appendEntriesPeriod")  # the leader's heartbeat interval
+
     def __init__(self, lib: SyncObj) -> None:
         self._lib: Final = lib
+        self.log: Final[Log] = lib._SyncObj__raftLog  # never empty
+        self.match_index: Final[dict[Peer, int]] = lib._SyncObj__raftMatchIndex  # peer -> the last index that it has
+        self.next_index: Final[dict[Peer, int]] = lib._SyncObj__raftNextIndex  # peer -> the next index to send to it
+        self.receivers: Final[set[Peer]] = lib._SyncObj__connectedNodes  # the connected voters and observers
 
     # ---- term and leader
-
-    @property
-    def is_leader(self) -> bool:
-        return bool(self._lib._SyncObj__raftState == LEADER)
-
-    @property
-    def leader(self) -> Peer | None:
-        """The leader of the current term, if known. That node may have died since."""
-        peer: Peer | None = self._lib._SyncObj__raftLeader
-        return peer
-
-    @property
-    def term(self) -> int:
-        return int(self._lib._SyncObj__raftCurrentTerm)
 
     def enter_term(self, term: int, vote: str | None) -> None:
         """Set the current term, and the id of the peer that this node has voted for in it."""
@@ -82,26 +100,13 @@ class Replica:
     # ---- the log, which always includes the last two applied entries
 
     @property
-    def applied(self) -> int:
-        return int(self._lib._SyncObj__raftLastApplied)
-
-    @property
-    def committed(self) -> int:
-        return int(self._lib._SyncObj__raftCommitIndex)
-
-    @property
-    def log(self) -> Any:
-        """The sequence of log entries. It is never empty."""
-        return self._lib._SyncObj__raftLog
-
-    @property
     def log_begin(self) -> int:
-        return int(self._lib._SyncObj__raftLog[0][1])
+        return self.log[0][1]
 
     @property
     def log_end(self) -> tuple[int, int]:
         """(term, index) of the last entry in the log."""
-        entry = self._lib._SyncObj__raftLog[-1]
+        entry = self.log[-1]
         return entry[2], entry[1]
 
     def is_fully_applied(self, term: int, index: int) -> bool:
@@ -113,61 +118,34 @@ class Replica:
         )
 
     def discard_before(self, index: int) -> None:
-        self._lib._SyncObj__deleteEntriesTo(index)
+        del self.log[: max(0, index - self.log_begin)]
 
-    def commit(self) -> None:
-        """Commit the entries that a majority has, if this node leads (Raft sections 5.3 and 5.4.2).
+    def commit(self, index: int) -> None:
+        """Raise the commit index to `index`, which must be in the log."""
+        if index > self._lib._SyncObj__raftCommitIndex:  # noqa: PLR1730 - faster than max()
+            self._lib._SyncObj__raftCommitIndex = index
 
-        This is faster than the library, which counts the replicas of each entry separately.
-        """
-        lib = self._lib
-        if lib._SyncObj__raftState != LEADER:
-            return
-        match, log = lib._SyncObj__raftMatchIndex, lib._SyncObj__raftLog
-        held = sorted([log[-1][1], *(match[peer] for peer in lib._SyncObj__otherNodes)])
+    def committed_with(self, match_index: Mapping[Peer, int]) -> int:
+        """Return this leader's commit index if its peers have the log up to these indexes (Raft 5.3 and 5.4.2)."""
+        lib, log = self._lib, self.log
+        held = sorted([log[-1][1], *map(match_index.__getitem__, lib._SyncObj__otherNodes)])
         index = held[(len(held) - 1) // 2]  # a majority has at least this index
-        if index > lib._SyncObj__raftCommitIndex and log[index - log[0][1]][2] == lib._SyncObj__raftCurrentTerm:
-            lib._SyncObj__raftCommitIndex = index
+        committed: int = lib._SyncObj__raftCommitIndex
+        return index if index > committed and log[index - log[0][1]][2] == lib._SyncObj__raftCurrentTerm else committed
 
     def replace(self, entries: Iterable[Entry], applied: int) -> None:
         """Replace the whole log with `entries`, and mark it as applied up to the index `applied`."""
-        log = self._lib._SyncObj__raftLog
-        log.clear()
-        for entry in entries:
-            log.add(*entry)
+        self.log[:] = entries
         self._lib._SyncObj__raftLastApplied = applied
         self._lib._SyncObj__raftCommitIndex = max(applied, self.committed)
 
     # ---- the leader's view of its peers
-
-    @property
-    def match_index(self) -> dict[Peer, int]:
-        """The highest log index that each peer is known to have."""
-        match: dict[Peer, int] = self._lib._SyncObj__raftMatchIndex
-        return match
-
-    @property
-    def next_index(self) -> dict[Peer, int]:
-        """The index of the next entry to send to each peer."""
-        indexes: dict[Peer, int] = self._lib._SyncObj__raftNextIndex
-        return indexes
 
     def is_caught_up(self, peer: Peer) -> bool:
         """Return True if the peer has acknowledged the whole log, and no entry is due to be sent to it again."""
         lib = self._lib
         end = lib._SyncObj__raftLog[-1][1]
         return bool(lib._SyncObj__raftMatchIndex[peer] == end == lib._SyncObj__raftNextIndex[peer] - 1)
-
-    def receivers(self) -> list[Peer]:
-        """Return the connected voters and observers, in the order in which pysyncobj sends them AppendEntries."""
-        lib = self._lib
-        connected = lib._SyncObj__connectedNodes
-        return [peer for peer in lib._SyncObj__otherNodes | lib._SyncObj__readonlyNodes if peer in connected]
-
-    @property
-    def append_period_s(self) -> float:
-        """The leader's heartbeat interval."""
-        return float(self._lib._SyncObj__conf.appendEntriesPeriod)
 
     @property
     def append_due(self) -> float:
@@ -179,27 +157,18 @@ class Replica:
         self._lib._SyncObj__newAppendEntriesTime = time
 
     def lagging_peers(self) -> list[Peer]:
-        """Return the connected peers that need a snapshot because the log lacks their next entries, sorted by name."""
-        if not self.is_leader:
+        """Return this leader's connected peers that need a snapshot, because the log lacks their next entries."""
+        next_index, first = self.next_index, self.log[0][1]
+        if not next_index or min(next_index.values()) > first:
             return []
-        next_index, first = self.next_index, self.log_begin
-        lagging = [peer for peer in self._lib._SyncObj__connectedNodes if next_index[peer] <= first]
-        return sorted(lagging, key=lambda peer: peer.name)
-
-    def has_unsent(self) -> bool:
-        """Return True if entries remain to be sent to a connected peer, not counting peers that need a snapshot."""
-        next_index, first, end = self.next_index, self.log_begin, self.log_end[1]
-        return any(first < next_index[peer] <= end for peer in self._lib._SyncObj__connectedNodes)
+        return sorted((peer for peer in self.receivers if next_index[peer] <= first), key=lambda peer: peer.name)
 
     def first_needed_index(self) -> int:
         """Return the oldest log index that this node, or a connected peer that needs no snapshot, still needs."""
         if not self.is_leader:
             return self.applied
         next_index, first = self.next_index, self.log_begin
-        indexes: list[int] = [
-            next_index[peer] - 1 for peer in self._lib._SyncObj__connectedNodes if next_index[peer] > first
-        ]
-        return min([self.applied, *indexes])
+        return min([self.applied, *(next_index[peer] - 1 for peer in self.receivers if next_index[peer] > first)])
 
     def send(self) -> None:
         """Send AppendEntries to all connected peers."""

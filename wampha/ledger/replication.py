@@ -18,11 +18,17 @@ from wampha.ledger.replica import Replica
 from wampha.ledger.snapshots import Snapshots
 from wampha.logger import Logger
 
+SENDING_MAX_S: Final = 0.01  # time per tick for sending to a lagging peer; later ticks send the rest
+
 
 def contiguous(append: Append) -> bool:
     """Return True if the message's entries have consecutive indexes that follow its previous index."""
     previous = append.previous_index
-    return previous is None or all(entry[1] == index for index, entry in enumerate(append.entries, start=previous + 1))
+    if previous is not None:
+        for index, entry in enumerate(append.entries, previous + 1):
+            if entry[1] != index:
+                return False
+    return True
 
 
 def connects(append: Append, log: Sequence[Entry]) -> bool:
@@ -70,6 +76,15 @@ def _holds(log: Sequence[Entry], entry: Entry) -> bool:
     return offset < len(log) and log[offset][2] == entry[2]
 
 
+def _batch(entries: list[Entry], bytes_max: int) -> tuple[Entry, ...]:
+    """Return the first entries, up to the one that reaches `bytes_max`."""
+    for count, entry in enumerate(entries, 1):
+        bytes_max -= len(entry[0])
+        if bytes_max <= 0:
+            return tuple(entries[:count])
+    return tuple(entries)
+
+
 class Leader:
     """Sends log entries, and corrects how pysyncobj handles the followers' answers, while this node is the leader."""
 
@@ -78,27 +93,65 @@ class Leader:
         self._transport: Final = transport
         self._send: Final = sender.send_raft
         self._repairs: Final = context.options.repairs
-        self._flushed = (0, 0)  # the last log index and the commit index at the previous flush
+        self._batch_bytes_max: Final = context.options.batch_bytes_max
+        self._now: Final = context.clock.now
+        self._told: Final[dict[str, int]] = {}  # peer -> the commit index in the last message to it
+        self._flushed = 0  # the last log index at the previous flush
         self.has_unsent = False  # the last send ran out of time before a connected peer had all entries
 
     def flush(self) -> None:
-        """Send new entries and a new commit index now, not with the next heartbeat. Do nothing on a follower."""
+        """Send new entries and a new commit index now, or else a heartbeat if it is due. Call this only on a leader."""
         replica = self._replica
-        end = (replica.log_end[1], replica.committed)
-        if replica.is_leader and (end != self._flushed or self.has_unsent):
+        end = replica.log[-1][1]
+        if end != self._flushed or self.has_unsent or self._now() > replica.append_due:
             self._flushed = end
             replica.send()
+            return
+        committed = replica.committed
+        for peer in replica.receivers:
+            if self._told.get(peer.name, 0) < committed:
+                self._send_to(peer)
 
     def force_next_flush(self) -> None:
         """Make the next `flush` send even if the log is unchanged, because a peer has missed entries."""
-        self._flushed = (0, 0)
+        self._flushed = 0
 
-    def send_heartbeats(self, lagging: list[Peer]) -> None:
-        """Send a heartbeat to the peers that need a snapshot, and note whether other peers still lack entries."""
+    def send_entries(self) -> None:
+        """Send each connected peer the entries that it lacks, or a heartbeat. Note if the time ran out first."""
+        replica, began = self._replica, self._now()
+        replica.append_due = began + replica.append_period_s
+        self.has_unsent = False
+        for peer in replica.receivers:
+            while self._send_to(peer):
+                if self._now() - began > SENDING_MAX_S:
+                    self.has_unsent = True
+                    break
+
+    def _send_to(self, peer: Peer) -> bool:
+        """Send a peer its next entries, if any, and the commit index. Return True if more entries remain for it."""
+        replica, log = self._replica, self._replica.log
+        offset = replica.next_index[peer] - log[0][1]
+        if offset <= 0:  # the peer needs a snapshot, so it only gets a heartbeat
+            commit = self._told[peer.name] = replica.committed
+            self._send(peer.name, Piece(replica.term, commit, 0, 0, b"", None))
+            return False
+        _, previous, previous_term = log[offset - 1]
+        entries = _batch(log[offset:], self._batch_bytes_max)
+        last = previous + len(entries)
+        replica.next_index[peer] = last + 1
+        commit = self._told[peer.name] = self._commit_for(peer, last)
+        self._send(peer.name, Append(replica.term, commit, previous, previous_term, entries))
+        return last < log[-1][1]
+
+    def _commit_for(self, peer: Peer, last: int) -> int:
+        """Return the commit index that holds once `peer` has accepted the log up to `last` (protocol rule 46).
+
+        Its copy counts only if its answers do. A match index above 0 proves that for this term (rules 40, 41).
+        """
         replica = self._replica
-        self.has_unsent = replica.has_unsent()
-        for peer in lagging:
-            self._send(peer.name, Piece(replica.term, replica.committed, 0, 0, b"", None))
+        if last <= replica.committed or not replica.match_index[peer]:
+            return replica.committed
+        return replica.committed_with({**replica.match_index, peer: last})
 
     def on_answer(self, peer: Peer, answer: Answer, recovering: bool) -> None:
         """Update which entries a peer has, and which to send next, from its answer to AppendEntries or a snapshot."""
@@ -107,11 +160,13 @@ class Leader:
             return
         if "answer-term" in self._repairs and answer.term != replica.term:
             return
-        if answer.next_index == replica.log_end[1] + 1 and not answer.reset and replica.is_caught_up(peer):
-            return  # the answer to a heartbeat, with no news
-        answer = msgspec.structs.replace(answer, next_index=min(answer.next_index, replica.log_end[1] + 1))
         next_index = replica.next_index
         before = next_index[peer]
+        usual = answer.success and not answer.reset and not recovering and "next" in self._repairs
+        if usual and replica.log[0][1] < answer.next_index <= before:  # only the match index changes
+            replica.match_index[peer] = max(replica.match_index[peer], answer.next_index - 1)
+            return
+        answer = msgspec.structs.replace(answer, next_index=min(answer.next_index, replica.log_end[1] + 1))
         if recovering and "recovering" in self._repairs:  # rule 41
             next_index[peer] = answer.next_index
         else:
@@ -125,7 +180,7 @@ class Leader:
     def send_idle_heartbeat(self, now: float) -> bool:
         """Send the heartbeat if it is due and all peers are caught up. Return False if nothing was sent."""
         replica = self._replica
-        peers = replica.receivers()
+        peers = replica.receivers
         if now <= replica.append_due or not all(map(replica.is_caught_up, peers)):
             return False
         replica.append_due = now + replica.append_period_s
@@ -174,15 +229,25 @@ class Follower:
         self._answer_override: tuple[int, bool] | None = None  # (next index, reset)
 
     def on_append(self, peer: Peer, append: Append) -> None:
-        if append.term < self._replica.term or not self._accept(peer, append.term):
-            return
-        if self._is_plain_heartbeat(peer, append):
-            self.last_heartbeat = append
-            self.answer_heartbeat(peer.name, append)
+        replica = self._replica
+        if append.term < replica.term or not self._accept(peer, append.term):
             return
         if not contiguous(append):
             self._counters.add("control_frames_refused")
             return
+        _, last, last_term = replica.log[-1]
+        continues = append.previous_index == last and append.previous_term == last_term
+        if not (continues and append.term == replica.term and replica.leader is peer):
+            self._adjust_to(peer, append)
+            return
+        if not append.entries and append.commit == replica.committed:
+            self.last_heartbeat = append
+        replica.log.extend(append.entries)
+        replica.commit(min(append.commit, replica.log[-1][1]))
+        self.acknowledge(peer.name, append)
+
+    def _adjust_to(self, peer: Peer, append: Append) -> None:
+        """Let pysyncobj handle a message from a new leader, or one that does not continue this node's log."""
         log, committed = self._replica.log, self._replica.committed
         if "known" in self._repairs and connects(append, log):
             append = without_known(append, log)
@@ -202,26 +267,16 @@ class Follower:
             self.may_truncate = "known" not in self._repairs
             self._answer_override = None
 
-    def answer_heartbeat(self, leader: str, heartbeat: Append) -> None:
-        """Restart the election timer, and tell `leader` that this node has the leader's whole log.
+    def acknowledge(self, leader: str, append: Append) -> None:
+        """Restart the election timer, and tell `leader` that this node has its log up to the end of `append`.
 
-        The caller must have checked that the heartbeat matches this node's leader, term and log.
+        The caller must have checked that the message matches this node's leader, term and log.
         """
-        assert heartbeat.previous_index is not None, "the heartbeat names the end of the log"
+        assert append.previous_index is not None, "the message continues the log"
         self.last_append_at = now = self._now()
         self._replica.election_deadline = now + self._election_timeout()
-        self._send(leader, Answer(heartbeat.term, heartbeat.previous_index + 1, reset=False, success=True))
-
-    def _is_plain_heartbeat(self, peer: Peer, append: Append) -> bool:
-        """Return True if this is a heartbeat of the current leader, with the same log end and commit index as ours."""
-        replica = self._replica
-        return (
-            not append.entries
-            and (append.previous_term, append.previous_index) == replica.log_end
-            and append.commit == replica.committed
-            and append.term == replica.term
-            and replica.leader == peer
-        )
+        next_index = append.previous_index + len(append.entries) + 1
+        self._send(leader, Answer(append.term, next_index, reset=False, success=True))
 
     def on_piece(self, peer: Peer, piece: Piece) -> None:
         """Handle a snapshot piece, or the heartbeat that a leader sends while this node waits for a snapshot."""

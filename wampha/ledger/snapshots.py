@@ -88,7 +88,7 @@ class SnapshotSender:
     def __init__(self, sender: RaftSender, begin: Callable[[], Snapshot]) -> None:
         self._send: Final = sender.send_raft
         self._begin: Final = begin
-        self._snapshot: Snapshot | None = None
+        self.snapshot: Snapshot | None = None
         self._to: Final[dict[str, _Progress]] = {}
         self._began: Final[dict[str, float]] = {}  # receiver -> start of its transfer; at most one starts per RESEND_S
 
@@ -129,17 +129,17 @@ class SnapshotSender:
 
     def stop(self) -> None:
         self._to.clear()
-        if self._snapshot:
-            self._snapshot.source.stop()
-            self._snapshot = None
+        if self.snapshot:
+            self.snapshot.source.stop()
+            self.snapshot = None
 
     def _current_snapshot(self, first: int) -> Snapshot:
         """Return the cached snapshot, or start a new one if it ends before `first`, the log's first index."""
-        if self._snapshot is None or self._snapshot.index < first:
-            if self._snapshot:
-                self._snapshot.source.stop()
-            self._snapshot = self._begin()
-        return self._snapshot
+        if self.snapshot is None or self.snapshot.index < first:
+            if self.snapshot:
+                self.snapshot.source.stop()
+            self.snapshot = self._begin()
+        return self.snapshot
 
     def _send_to(self, name: str, progress: _Progress, term: int, commit: int, now: float) -> None:
         if now - progress.progressed_at > RESEND_S:
@@ -238,8 +238,11 @@ class Snapshots:
     def send_pieces(self) -> None:
         """Send the next snapshot pieces to all peers that need a snapshot."""
         replica = self._replica
+        lagging = replica.lagging_peers() if replica.is_leader else ()
+        if not lagging and self._sending.snapshot is None:
+            return
         self._sending.send_pieces(
-            [peer.name for peer in replica.lagging_peers()],
+            [peer.name for peer in lagging],
             first=replica.log_begin,
             term=replica.term,
             commit=replica.committed,

@@ -422,7 +422,7 @@ class TestSentSnapshots:
             bench.engine.step_down()
         bench.engine.tick()
         assert bench.engine._snapshots._sending.needed() is None
-        assert bench.engine._snapshots._sending._snapshot is None
+        assert bench.engine._snapshots._sending.snapshot is None
 
     def test_a_receiver_that_refuses_is_not_flooded(self) -> None:
         bench = self.a_leader()

@@ -38,7 +38,6 @@ FIRST_SEEDS = {
     "store_query-waits-for-nothing": 50,
     "end-waits-for-nothing": 49,
     "change-waits-for-nothing": 21,
-    "store-always-starts-early": 20,
     "add-always-starts-early": 6,
     "force-always-starts-early": 15,
     "watch-always-starts-early": 431,

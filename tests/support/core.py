@@ -349,12 +349,18 @@ class RecorderOutbox:
         self.reliefs: list[Any] = []
         self.pauses = 0  # active `pause_source` calls
         self.network: Callable[[Owner, Any], bool] | None = None
+        self._notify: Callable[[Owner, Any], None] | None = None
 
     def deliver(self, receivers: Iterable[Any], event: Any) -> None:
         for session in receivers:
             session.client.send(event)
 
+    def before_forward(self, notify: Callable[[Owner, Any], None] | None) -> None:
+        self._notify = notify
+
     def forward(self, owner: Owner, relayed: Any) -> bool:
+        if self._notify is not None:
+            self._notify(owner, relayed)
         if self.network is not None:
             return self.network(owner, relayed)
         if self.linked:
@@ -505,6 +511,7 @@ class Node:
         role_limits: Mapping[str, RoleLimits] | None = None,
         realms: Iterable[RealmRules] = (),
         up: bool = True,
+        reads: int = VERSION,
         reports_sessions: bool = False,
         clock: Any = None,
         outbox: Any = None,
@@ -558,7 +565,7 @@ class Node:
             self.router._session_updates._reported_at = math.inf
             self.router._session_updates.after = lambda do, **_: do()  # type: ignore[method-assign]
         if up:
-            self.log.append(Up(self.owner, (), "127.0.0.1:1", "0", VERSION))
+            self.log.append(Up(self.owner, (), "127.0.0.1:1", "0", reads))
             self.ledger.apply()
 
     def join(self, **options: Any) -> Peer:
@@ -597,9 +604,9 @@ class Cluster:
         for node in self.nodes.values():
             self._connect(node)
 
-    def add(self, name: str) -> Node:
-        """Add a node, which is up at once."""
-        node = self.nodes[name] = Node(name, log=self.log, **self._options)
+    def add(self, name: str, *, reads: int = VERSION) -> Node:
+        """Add a node, which is up at once. With a lower `reads`, the cluster takes it for an older release."""
+        node = self.nodes[name] = Node(name, log=self.log, reads=reads, **self._options)
         self._connect(node)
         return node
 

@@ -156,7 +156,8 @@ def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[s
     renamed = [new[name] for name in new if name not in old]
     found = []
     for name, fields in old.items():
-        became = new.get(name, [])
+        moved = (each for each in renamed if each[0] == fields[0] and fields[0].startswith(_QUESTION))
+        became = new.get(name) or next(moved, [])
         appended = became[len(fields) :] if became[: len(fields)] == fields else ["another beginning"]
         harmless = group == "links" and all(field.endswith(_OPTIONAL) for field in appended)
         if appended and not harmless and fields not in renamed:

@@ -122,3 +122,4 @@ class Replay:
             self._keep_count += 1
             command = msgspec.structs.replace(command, number=self._keep_count)
         machine.execute(self._index, msgspec.structs.replace(command, owner=REPLAY_OWNER))
+        machine.take_changes()  # they would keep every replayed event in memory

@@ -139,6 +139,9 @@ class Outbox(Protocol):
         True does not promise delivery. An event that is too large returns True and is dropped later.
         """
 
+    def before_forward(self, notify: Callable[[Owner, Relayed], None] | None) -> None:
+        """Call `notify` before each `forward` from now on, until this is called with None."""
+
     def pause_source(self) -> Callable[[], None]:
         """Stop reading from the client or node whose message is being handled. Return a function that undoes this."""
 

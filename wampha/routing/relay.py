@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
+from wampha.limits import KIB
+from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import (
     PROGRESS,
     CancelInvoke,
@@ -19,12 +23,36 @@ from wampha.messages.relayed import (
 )
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.meta.wiring import MetaApis
+from wampha.routing.order.link_order import marked_index
+from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.queued_calls import not_delivered
 from wampha.routing.rpc.rerouting import NotTaken
 from wampha.state.commands import Owner
+
+_HELD_BYTES_MAX: Final = 1024 * KIB  # per link; above this, the node stops reading from the link
+_HELD_OVERHEAD_BYTES: Final = 500  # the memory of a held message without its payload
+
+
+class _Held:
+    """The messages from one node that wait until this node has delivered an earlier stored event (rule 103)."""
+
+    __slots__ = ("bytes", "messages", "resume")
+
+    def __init__(self) -> None:
+        self.messages: Final[deque[Relayed]] = deque()
+        self.bytes = 0
+        self.resume: list[Callable[[], None]] = []  # they undo the pauses of the link
+
+    def resume_link(self) -> None:
+        while self.resume:
+            self.resume.pop()()
+
+
+def _size(relayed: Relayed) -> int:
+    return _HELD_OVERHEAD_BYTES + len(getattr(relayed, "payload", NOTHING).data)
 
 
 class Relay:
@@ -36,7 +64,10 @@ class Relay:
         calls: Calls,
         cluster_queries: ClusterQueries,
         meta: MetaApis,
+        log_delivery: LogDelivery,
     ) -> None:
+        self._held: Final[dict[Owner, _Held]] = {}  # by sender
+        self._log_delivery: Final = log_delivery
         self._realms: Final = realms
         self._calls: Final = calls
         self._cluster_queries: Final = cluster_queries
@@ -49,7 +80,7 @@ class Relay:
             InvokeMore: self._invoked_more,
             Reply: self._replied,
             CancelInvoke: self._canceled,
-            Query: cluster_queries.asked,
+            Query: self._asked,
             QueryReply: cluster_queries.answered,
             SessionsReported: self._reported,
         }
@@ -62,6 +93,9 @@ class Relay:
         if source.incarnation in self._ledger.tables.dead:
             # Invariant 3. The sender was paused, does not know that it was declared dead, and resends old messages.
             self._counters.add("forwards_of_the_dead")
+            return
+        if self._held and source in self._held:
+            self._hold(self._held[source], relayed)
             return
         if relayed.__class__ is Forward:  # the most common type skips the table
             realm = self._realms.get(relayed.realm)
@@ -78,6 +112,30 @@ class Relay:
         for pending in self._calls.node_lost(owner):
             self._realms[pending.caller.realm].dealer.declined(pending, NotTaken.LOST)
         self._cluster_queries.node_lost(owner)
+
+    def reset(self) -> None:
+        """Drop the held messages. Called when this node stops or is declared dead."""
+        for held in self._held.values():
+            held.resume_link()
+        self._held.clear()
+
+    def _hold(self, held: _Held, relayed: Relayed) -> None:
+        held.messages.append(relayed)
+        held.bytes += _size(relayed)
+        if held.bytes > _HELD_BYTES_MAX:
+            held.resume.append(self._outbox.pause_source())
+
+    def _release(self, source: Owner) -> None:
+        """Handle a node's held messages. Those behind a further marker may be held again."""
+        held = self._held.pop(source)
+        while held.messages and source not in self._held:
+            relayed = held.messages.popleft()
+            held.bytes -= _size(relayed)
+            self.relayed(source, relayed)
+        if source in self._held:
+            self._held[source] = held
+        if source not in self._held or held.bytes <= _HELD_BYTES_MAX:
+            held.resume_link()
 
     def _invoked(self, source: Owner, invoke: Invoke) -> None:
         realm = self._realms.get(invoke.realm)
@@ -103,3 +161,11 @@ class Relay:
 
     def _reported(self, source: Owner, mark: SessionsReported) -> None:
         self._meta.marked(source, mark.number)
+
+    def _asked(self, source: Owner, query: Query) -> None:
+        if query.number:
+            self._cluster_queries.asked(source, query)
+        elif not self._log_delivery.has_delivered(index := marked_index(query)):
+            self._counters.add("order_waits")
+            self._held[source] = _Held()
+            self._log_delivery.when_delivered(index, partial(self._release, source))

@@ -11,9 +11,12 @@ from typing import Final
 
 from wampha.state import apply_histories
 from wampha.state.apply_context import ApplyContext, Handler
+from wampha.state.changes import EventsStored
 from wampha.state.commands import Clear, Command, Expire, ExtendedEntrusted, ExtendedKeep, Keep, Outcome, Owner
 from wampha.state.event_table import Handled
 from wampha.state.stored_event import StoredEvent
+
+FROM_LOG_SINCE: Final = 3  # nodes that read this command version deliver stored events from the log
 
 
 class EventRules:
@@ -32,7 +35,7 @@ class EventRules:
         if keep.number != kept.handled_of(keep.owner).number + 1:
             context.counters.add("commands_stale")
             return Outcome.STALE
-        refused, repeated = [], []
+        refused, repeated, events = [], [], []
         for place, item in enumerate(keep.wishes):
             if isinstance(item, Expire):
                 apply_histories.expire(context, item)
@@ -53,5 +56,11 @@ class EventRules:
                 continue
             for ring in item.rings:
                 archive.history(ring.match, ring.topic).add(event, ring)
-        kept.handled[keep.owner] = Handled(keep.number, index, tuple(refused), tuple(repeated))
+            events.append((item.realm, event))
+        handled = kept.handled[keep.owner] = Handled(keep.number, index, tuple(refused), tuple(repeated))
+        kept.last_index = index
+        from_log = context.tables.readable() >= FROM_LOG_SINCE
+        context.changes.append(
+            EventsStored(index, keep.owner, keep.number, from_log, events, handled.refused, repeated)
+        )
         return Outcome.OK

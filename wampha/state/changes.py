@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
 from wampha.state.commands import Owner
 from wampha.state.session_table import LostSession, SessionRow
 from wampha.state.session_updates import Kill, Testament
+from wampha.state.stored_event import StoredEvent
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):
@@ -121,6 +124,18 @@ class SessionsMatched(Change, frozen=True, gc=False):
     sessions: tuple[int, ...]
     kill: Kill | None = None
     lost: tuple[LostSession, ...] = ()  # sessions of dead nodes that the Kill matches; they are still in the table
+
+
+class EventsStored(Change, frozen=True, gc=False):
+    """A node's batch of requests to store or delete events was applied. A *place* is a position in that batch."""
+
+    index: int  # of the log entry
+    owner: Owner
+    number: int
+    from_log: bool  # every node delivers the events; otherwise the node `owner` forwards them (protocol rule 100)
+    events: Sequence[tuple[str, StoredEvent]]  # (realm, event as stored); EVENT and PUBLISHED take its publication id
+    refused: tuple[int, ...] = ()  # the places of events that exceeded the realm's limits
+    repeated: Sequence[tuple[int, int]] = ()  # (place, publication id) of events that were already stored with that id
 
 
 class CookieForgotten(Change, frozen=True, gc=False):

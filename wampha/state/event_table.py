@@ -102,12 +102,13 @@ class Archive:
 
 
 class EventTable:
-    __slots__ = ("archives", "handled", "ordering")
+    __slots__ = ("archives", "handled", "last_index", "ordering")
 
     def __init__(self) -> None:
         self.archives: Final[dict[str, Archive]] = {}
         self.handled: Final[dict[Owner, Handled]] = {}
         self.ordering: Final = Ordering()
+        self.last_index = 0  # of the last batch that was applied to these tables; snapshots omit it
 
     def of(self, realm: str) -> Archive | None:
         return self.archives.get(realm)

@@ -47,14 +47,26 @@ class Delivery:
         self.write_batcher: Final = WriteBatcher(reactor, cluster)
         self.backpressure: Final = Backpressure(counters)
         self.pause_source: Final = self.write_batcher.pause_source
+        self._notify: Callable[[Owner, Relayed], None] | None = None
         self.use_links(links)
         self._counters: Final = counters
         self._problem: Exception = WamphaError()  # the latest framing error
 
     def use_links(self, links: DataLinks | None) -> None:
         """Forward messages over `links` from now on. Without links, `forward` returns False."""
-        self.forward: Callable[[Owner, Relayed], bool] = links.forward if links else lambda *_: False
+        self._forward: Callable[[Owner, Relayed], bool] = links.forward if links else lambda *_: False
         self.behind = links.behind if links else ()
+        self.before_forward(self._notify)
+
+    def before_forward(self, notify: Callable[[Owner, Relayed], None] | None) -> None:
+        """Call `notify` before each `forward`, until this is called with None. Without it, `forward` costs no call."""
+        self._notify = notify
+        self.forward = self._forward if notify is None else self._notify_and_forward
+
+    def _notify_and_forward(self, owner: Owner, relayed: Relayed) -> bool:
+        if self._notify is not None:
+            self._notify(owner, relayed)
+        return self._forward(owner, relayed)
 
     def unblock(self, awaited: Hashable) -> None:
         """Resume the clients that were paused for `awaited`, such as a slow node or an authorizer's decision."""

@@ -21,6 +21,10 @@ _REMOVALS = {p.UNSUBSCRIBE, p.UNREGISTER}
 _CALLEE_LEFT = ("wamp.registration.on_unregister", "wamp.registration.on_delete")
 
 
+def _is_stored(publish: Step) -> bool:
+    return bool(publish.message[2].get("retain")) or publish.message[3] == p.HISTORY_TOPIC
+
+
 class Difference(NamedTuple):
     rule: str  # unexpected, missing, order, or node for a failure inside a node
     text: str
@@ -153,6 +157,8 @@ class Oracle:
             return kinds != {Kind.TRAFFIC}
         if Kind.RESULT in kinds:  # libraries match results by their request id
             return True
+        if earlier.text.startswith("PUBLISHED") and later.kind is Kind.TRAFFIC and second.code == p.PUBLISH:
+            return _is_stored(first) and _is_stored(second)  # delivery does not wait for all nodes, as PUBLISHED does
         if Kind.TRAFFIC in kinds:
             return self._is_early_revocation(later, earlier)
         return self._are_consecutive(first, second)

@@ -13,6 +13,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Published, Subscribed
 from wampha.messages.payload import Payload
 from wampha.routing.access.permissions import ACTIONS, Permission
+from wampha.routing.order import log_delivery
 from wampha.routing.pubsub import retention
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Down, Keep, KeptEvent, Outcome, Ring
@@ -27,6 +28,13 @@ class Place:
         self.cluster = Cluster("a", "b", **options)
         self.publisher = self.cluster["a"].join()
         self.home = self.cluster[subscribers_on]
+        self.confirm_links()
+
+    def confirm_links(self) -> None:
+        """Let node a learn that its messages have arrived, so that it proposes the next stored event at once."""
+        a = self.cluster["a"]
+        a.router._link_order.confirm(a.ledger.tables.up, lambda: None)
+        self.cluster.hear("a")
 
     def publish(self, number: Any, topic: str = TOPIC, **options: Any) -> None:
         self.publisher.publish(topic, Payload.of([number]), **{"retain": True, **options})
@@ -194,7 +202,7 @@ def test_a_node_that_comes_later_has_it_too(place: Place) -> None:
 # ---- exactly once and in order
 
 
-def test_delivery_and_published_wait_until_the_event_is_stored() -> None:
+def test_delivery_waits_for_the_commit_and_published_for_all_nodes() -> None:
     place = Place("b")
     peer, near = place.subscriber(), place.cluster["a"].join()
     near.subscribe(TOPIC)
@@ -202,10 +210,11 @@ def test_delivery_and_published_wait_until_the_event_is_stored() -> None:
     peer.take(), near.take()
     place.publish(1, acknowledge=True)
     ledger = place.cluster["a"].ledger
+    assert near.take() == []
     ledger.commit()
-    assert place.publisher.take() == near.take() == []  # applied here and, as far as is known, nowhere else
-    ledger.claim()
     assert [type(message) for message in near.take()] == [Event]
+    assert place.publisher.take() == []  # applied here and, as far as is known, nowhere else
+    ledger.claim()
     assert [type(message) for message in place.publisher.take()] == [Published]
     place.cluster.settle()
     assert events(peer) == [(1, False)]
@@ -231,19 +240,17 @@ def test_a_session_that_subscribes_during_storage_gets_the_event_once(steps: int
     assert [retained for _, retained in seen] == [True] + [False] * (len(seen) - 1)
 
 
-def test_an_older_subscriber_loses_nothing_when_it_asks_again() -> None:
+def test_an_older_subscriber_loses_nothing_when_it_asks_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_delivery, "_PORTION_EVENTS_MAX", 1)
     place = Place("b")
     peer = place.subscriber()
     a, b = place.cluster["a"], place.cluster["b"]
-    place.publish(1), place.publish(2)
-    for step in (a.ledger.commit, b.ledger.apply, a.ledger.claim):
-        step()
-    while a.ledger.queue:
-        a.ledger.commit(), b.ledger.apply(), a.ledger.claim()
+    place.publish(0), place.publish(1), place.publish(2)
+    a.ledger.commit(), a.ledger.commit(), b.ledger.apply()
     peer.take()
     peer.subscribe(TOPIC, get_retained=True)
     assert events(peer) == [(2, True)]
-    place.cluster.settle()
+    b.clock.advance(0)
     assert events(peer) == [(1, False), (2, False)]
 
 
@@ -287,7 +294,7 @@ def test_a_session_is_not_drained_before_its_publications_are_sent(place: Place)
     assert place.publisher.client.finished
 
 
-def test_a_suspended_node_sends_nothing_until_it_serves_again() -> None:
+def test_a_suspended_node_delivers_but_acknowledges_only_when_it_serves_again() -> None:
     place = Place("a")
     peer = place.subscriber()
     peer.take()
@@ -295,9 +302,8 @@ def test_a_suspended_node_sends_nothing_until_it_serves_again() -> None:
     a = place.cluster["a"]
     a.ledger.is_serving = False
     place.cluster.settle()
-    assert peer.take() == place.publisher.take() == []
+    assert (events(peer), place.publisher.take()) == ([(1, False)], [])
     a.ledger.serve(True)
-    assert events(peer) == [(1, False)]
     assert isinstance(place.publisher.one(), Published)
 
 
@@ -498,15 +504,19 @@ def test_a_batch_is_limited_in_bytes() -> None:
     assert [len(each.wishes) for each in statements] == [1, 2, 2, 2, 2, 1]
 
 
-def test_many_stored_events_are_sent_in_order_over_several_iterations() -> None:
+def test_many_stored_events_are_forwarded_in_order_over_several_iterations() -> None:
     place = Place("a")
     peer = place.subscriber()
-    peer.take()
     a = place.cluster["a"]
+    place.cluster.add("old", reads=2)
+    place.cluster.settle()
+    place.confirm_links()
+    a.join().publish("com.other", retain=True)
     for number in range(50):
         place.publish(number)
-    a.ledger.commit(), a.ledger.commit()
-    a.ledger.claim()
+    a.ledger.commit(), a.ledger.claim(), place.cluster.hear("a")
+    peer.take()
+    a.ledger.commit(), a.ledger.claim()
     assert [number for number, _ in events(peer)] == list(range(20))
     a.ledger.claim()
     assert events(peer) == []

@@ -24,6 +24,7 @@ from wampha.routing.meta.subscriptions import SubscriptionApi
 from wampha.routing.meta.testaments import TestamentApi
 from wampha.routing.order.confirmations import LogWaits
 from wampha.routing.order.kinds import ADD, PRESENCE, STORE_QUERY, WATCH
+from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.order.request_fence import Fence, RequestFence
 from wampha.routing.ports import Ports
@@ -35,6 +36,7 @@ from wampha.routing.realms import Realms
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.slices import Slices
 from wampha.state.changes import (
+    EventsStored,
     NodeGone,
     NodeUp,
     RegistrationAdded,
@@ -68,6 +70,16 @@ class _Barrier(NamedTuple):
     callback: Callable[[], None]
 
 
+class _AfterStored:
+    """A marker in the queue of meta events. Those behind it wait for the stored events up to `index` (rule 104)."""
+
+    __slots__ = ("index", "is_awaited")
+
+    def __init__(self, index: int) -> None:
+        self.index: Final = index
+        self.is_awaited = False
+
+
 class MetaApis:
     def __init__(
         self,
@@ -83,7 +95,10 @@ class MetaApis:
         log_waits: LogWaits,
         slices: Slices,
         retained_clears: RetainedClears,
+        log_delivery: LogDelivery,
     ) -> None:
+        self._log_delivery: Final = log_delivery
+        self._stored_index = 0  # of the last stored events, unless a marker for them was queued
         self._realms: Final = realms
         self._ports: Final = ports
         self._slices: Final = slices
@@ -120,6 +135,7 @@ class MetaApis:
             RegistrationRemoved: self._registrations.unregistered,
             _Barrier: lambda barrier: barrier.callback(),
             Fence: lambda fence: None,
+            _AfterStored: lambda marker: None,
         }
 
     def offer(self, realm: Realm) -> None:
@@ -154,7 +170,9 @@ class MetaApis:
             elif kind is SessionLeft and self._announces_kill(change):  # its node may not have ended the session yet
                 self._queue_fenced(change, change.member.owner)
             elif kind in self._events:
-                self._queue.append(change)
+                self._queue_change(change)
+            elif kind is EventsStored:
+                self._stored_index = change.index
         if self._queue:
             self.publish_pending()
 
@@ -168,6 +186,12 @@ class MetaApis:
         """Queue a change whose meta events must wait until it is in effect on node `owner` (protocol rule 87)."""
         if fence := self._request_fence.guard(owner):
             self._queue.append(fence)
+        self._queue_change(change)
+
+    def _queue_change(self, change: Any) -> None:
+        if self._stored_index:
+            self._queue.append(_AfterStored(self._stored_index))
+            self._stored_index = 0
         self._queue.append(change)
 
     def kind_of(self, match: str, topic: str) -> str:
@@ -223,6 +247,7 @@ class MetaApis:
 
     def reset(self) -> None:
         self._queue.clear()
+        self._stored_index = 0
         self._event_fence.reset()
         self._request_fence.reset()
 
@@ -252,6 +277,13 @@ class MetaApis:
             self._clock.call_later(0, self._publish_some)
 
     def _must_wait(self, first: Any) -> bool:
+        if type(first) is _AfterStored:
+            if self._log_delivery.has_delivered(first.index):
+                return False
+            if not first.is_awaited:
+                first.is_awaited = True
+                self._log_delivery.when_delivered(first.index, self.publish_pending)
+            return True
         return self._request_fence.holds(first) if type(first) is Fence else self._event_fence.holds(first)
 
     def _gone(self, change: NodeGone) -> None:

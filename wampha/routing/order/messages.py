@@ -11,13 +11,12 @@ from wampha.messages.model import Call, Error, Options, Register, Uncarried
 from wampha.messages.payload import NOTHING, Payload
 from wampha.names.uri import EXACT
 from wampha.routing.access.permissions import Permissions
-from wampha.routing.order.kinds import ADD, ADD_IF_WATCHED, ANSWER, REMOVAL, STARTED, STARTS_PAST, STORE, Kinds
+from wampha.routing.order.kinds import ADD, ADD_IF_WATCHED, REMOVAL, STARTED, STARTS_PAST, Kinds
 from wampha.routing.order.pipeline import Pipeline, Step
 from wampha.routing.ports import Cancellable, Clock
 from wampha.routing.sessions.session import Session
 
 _HEADER_BYTES: Final = 16  # counted for each message, so that empty ones are limited too
-_STORE_IF_AUTHORIZED: Final = STARTS_PAST[STORE] & (STARTED | {ANSWER})
 _URIS: Final[dict[type, str]] = {Call: "procedure", Register: "procedure", Error: "error"}  # otherwise `topic`
 _OPTIONS: Final[dict[type, str]] = {Error: "details"}  # otherwise `options`
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -91,7 +90,7 @@ class MessageStep(Step):
         if self.kind == ADD and self._handlers.has_meta_subscribers:
             return ADD_IF_WATCHED
         if not isinstance(self._session.permissions, Permissions):  # an authorizer must get its questions in order
-            return _STORE_IF_AUTHORIZED if self.kind == STORE else past & STARTED
+            return past & STARTED
         return past & STARTED if type(self._message) is Register and self._could_take_a_call() else past
 
     def _could_take_a_call(self) -> bool:
@@ -116,8 +115,7 @@ class MessageStep(Step):
             if not self.postpones(self._refuse, error):
                 self._refuse(error)
         else:
-            if self.kind != STORE:
-                self._message = None
+            self._message = None
         return True
 
     def _may_succeed_later(self, error: WampError) -> bool:

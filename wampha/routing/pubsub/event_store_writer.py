@@ -1,32 +1,45 @@
 """Write retained events and the events of event histories to the replicated log (`state/apply_events.py`).
 
-The broker delivers such an event only after all nodes that may be serving have stored it. So a subscriber that gets the
-event can also find it on any node.
+Each node delivers such an event when it applies the entry (`order/log_delivery.py`). While a node of an older release
+is a member, the publisher's node forwards the event instead, once all serving nodes have it (protocol rule 100).
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, NamedTuple
+
+import msgspec
 
 from wampha.errors import NodeBehind
 from wampha.limits import KIB
 from wampha.routing.log_writer import LogWriter
+from wampha.routing.order.link_order import LinkOrder
+from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.large_events import retained_bytes_max
+from wampha.state.apply_events import FROM_LOG_SINCE
+from wampha.state.changes import EventsStored
 from wampha.state.commands import Clear, Command, Entrusted, Keep
-from wampha.state.event_table import Handled
 from wampha.state.stored_event import weight
 
 _KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
 _PATTERN_BYTES: Final = 40  # size of a deletion, or of each history that an event enters, without the URIs
-_SENT_MAX: Final = 20  # stored events sent per event-loop iteration; each may have very many subscribers
+_SENT_MAX: Final = 20  # stored events forwarded per event-loop iteration; each may have very many subscribers
 _WAITING_BYTES_MAX: Final = 1024 * KIB  # above this, clients that store events must wait
 
-OnStored = Callable[[int | None], None]  # gets the log index, or None if the realm's store is full
+
+class Kept(msgspec.Struct, frozen=True, gc=False):
+    """The result of a request that has taken effect."""
+
+    index: int  # of the log entry
+    publication: int  # the event's id as stored, or 0 if it is the proposed one
+    delivered: bool  # the event must not be forwarded, because all nodes deliver it from the log
 
 
+OnStored = Callable[[Kept | None], None]  # gets None if the realm's store is full
 StoreRequest = Entrusted | Clear
 
 
@@ -35,24 +48,59 @@ class _Write(NamedTuple):
     callback: OnStored
 
 
+class _Applied(NamedTuple):
+    """A batch that this node has applied, and whose callbacks have not all run."""
+
+    entry: EventsStored
+    safe: int  # the callbacks wait until all serving nodes have applied this index
+    results: deque[tuple[OnStored, Kept | None]]
+
+
 class EventStoreWriter(LogWriter[_Write]):
     """Writes retained and history events to the replicated log in batches, in order of arrival."""
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: Ports, *, log_delivery: LogDelivery, link_order: LinkOrder) -> None:
         super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX)
         self._waiting_bytes = 0
-        self._applied: Final[deque[tuple[int, int | None, OnStored]]] = deque()  # (log index, result, callback)
+        self._log_delivery: Final = log_delivery
+        self._link_order: Final = link_order
+        self._applied: Final[deque[_Applied]] = deque()
+        self._unconfirmed: list[_Write] = []  # they arrived during a wait for the links
+        self._is_confirming = False
+        self._entry: EventsStored | None = None  # the result of this node's last applied batch
+        self._is_forwarding = False  # that batch takes the links, and the next one could overtake it in the log
         self._full = False
         self._scheduled = False  # the next portion is scheduled
 
     def keep(self, request: StoreRequest, callback: OnStored) -> None:
-        """Store an event or clear retained events. Call `callback` when all serving nodes have applied that.
+        """Store an event or clear retained events. Call `callback` when that is in effect (protocol rule 105).
 
-        `callback` gets the log index, or None if the realm has no room for this retained event. It may run before this
-        returns, and never runs if this node stops or is declared dead first.
+        `callback` gets None if the realm has no room for this retained event. It may run before this returns, and never
+        runs if this node stops or is declared dead first.
         """
-        self._waiting.append(_Write(request, callback))
         self._waiting_bytes += _weight(request)
+        self._queue([_Write(request, callback)])
+
+    def _queue(self, writes: list[_Write]) -> None:
+        if self._is_confirming:
+            self._unconfirmed += writes
+        elif self._link_order.is_confirmed():
+            self._waiting.extend(writes)
+            if not self._batch:
+                self._write()
+        else:
+            self._confirm(writes)
+
+    def _confirm(self, writes: list[_Write]) -> None:
+        """Queue these requests once this node's earlier messages have arrived, which the log could overtake."""
+        self._is_confirming = True
+        self._link_order.confirm_reachable(partial(self._on_confirmed, writes))
+
+    def _on_confirmed(self, writes: list[_Write]) -> None:
+        self._waiting.extend(writes)
+        later, self._unconfirmed, self._is_confirming = self._unconfirmed, [], False
+        if later:
+            self._confirm(later)
         if not self._batch:
             self._write()
 
@@ -61,9 +109,8 @@ class EventStoreWriter(LogWriter[_Write]):
         if not requests:
             done()
             return
-        self._waiting.extend(_Write(request, _ignore) for request in requests[:-1])
-        self._waiting_bytes += sum(map(_weight, requests[:-1]))
-        self.keep(requests[-1], lambda _: done())
+        self._waiting_bytes += sum(map(_weight, requests))
+        self._queue([*(_Write(request, _ignore) for request in requests[:-1]), _Write(requests[-1], lambda _: done())])
 
     def check_room(self) -> None:
         """Raise NodeBehind if over 1 MiB waits to be written. The client's message is then retried, not refused."""
@@ -80,48 +127,92 @@ class EventStoreWriter(LogWriter[_Write]):
         bytes_max = retained_bytes_max(limits, self._ledger.tables.kept, requests)
         return Keep(self._ledger.owner, self._number, limits.retained_topics_max, bytes_max, requests)
 
-    def _handled(self) -> Handled:
-        return self._ledger.tables.kept.handled_of(self._ledger.owner)
+    def _write(self) -> bool:
+        return not self._is_forwarding and super()._write()
+
+    def applied(self, entries: Sequence[EventsStored]) -> None:
+        """Finish the pending batch if it is among these entries, which this node has just applied."""
+        own = self._ledger.owner
+        for entry in entries:
+            if entry.owner == own and entry.number == self._number and self._batch:
+                self._entry = entry
+                self.settle()
+                self._write()
+
+    def installed(self) -> None:
+        """Finish the pending batch if a snapshot has skipped its entry."""
+        tables, own = self._ledger.tables, self._ledger.owner
+        handled = tables.kept.handled_of(own)
+        older = (owner for owner, node in tables.nodes.items() if node.reads < FROM_LOG_SINCE)
+        from_log = not any(tables.up[owner] < handled.index for owner in older)
+        self.applied(
+            (EventsStored(handled.index, own, handled.number, from_log, (), handled.refused, handled.repeated),)
+        )
 
     def _applied_number(self) -> int:
-        return self._handled().number
+        return 0 if self._entry is None else self._entry.number
 
     def _took_effect(self, batch: Sequence[_Write]) -> None:
-        handled = self._handled()
-        refused = frozenset(handled.refused)
+        entry = self._entry
+        assert entry is not None, "`_applied_number` has seen the entry"
+        index, refused = entry.index, frozenset(entry.refused)
         self._counters.add("events_kept", len(batch) - len(refused))
-        for place, write in enumerate(batch):
-            if write.callback is not _ignore:
-                self._applied.append((handled.index, None if place in refused else handled.index, write.callback))
+        ids = {stored.place: stored.event.publication for _, stored in entry.events} | dict(entry.repeated)
+        deleted, stored = Kept(index, 0, False), Kept(index, 0, entry.from_log)
+        results: deque[tuple[OnStored, Kept | None]] = deque()
+        safe = 0
+        for place, (request, callback) in enumerate(batch):
+            if not isinstance(request, Entrusted):
+                safe, result = index, deleted
+            elif (stored_id := ids.get(place, request.event.publication)) == request.event.publication:
+                safe, result = index, stored
+            else:  # a numbered event: a client that continues from its id can tell if a node lags
+                safe, result = index if request.retain else safe, Kept(index, stored_id, entry.from_log)
+            if callback is not _ignore:
+                results.append((callback, None if place in refused else result))
+        self._is_forwarding = not entry.from_log
+        self._applied.append(_Applied(entry, safe, results))
         if self._full and self._waiting_bytes <= _WAITING_BYTES_MAX // 2:
             self._full = False
             self._outbox.unblock(self._ledger.owner)
+        self._log_delivery.when_delivered(index, self.notify_confirmed)
 
     def _answered(self) -> None:
-        if not self._batch:
-            self._write()
-        self.notify_confirmed()
+        """Do nothing: `applied` continues after a success, and `ticked` after an unknown outcome."""
 
     def notify_confirmed(self) -> None:
-        """Run the callbacks of the stored events that every node that may be serving has applied.
-
-        Call this when `Ledger.safe` advances or the lease returns.
-        """
-        if not self._scheduled:
+        """Run the callbacks of the requests that are in effect. Call this when `safe` advances or the lease returns."""
+        if self._applied and not self._scheduled:
             self._notify_some()
 
     def _notify_some(self) -> None:
         self._scheduled = False
-        ledger = self._ledger
         left = _SENT_MAX
-        while self._applied and self._applied[0][0] <= ledger.safe and ledger.serving():
-            if not left:
-                self._scheduled = True
-                self._clock.call_later(0, self._notify_some)
-                return
-            left -= 1
-            _, result, callback = self._applied.popleft()
-            callback(result)
+        while self._applied and self._is_in_effect(self._applied[0]):
+            applied = self._applied[0]
+            while applied.results:
+                if not left:
+                    self._scheduled = True
+                    self._clock.call_later(0, self._notify_some)
+                    return
+                callback, result = applied.results.popleft()
+                if result is None or not result.delivered:
+                    left -= 1
+                callback(result)
+            if self._applied and self._applied[0] is applied:  # a callback may have stored another event
+                self._applied.popleft()
+                if not applied.entry.from_log:
+                    self._link_order.confirm(self._ledger.tables.up, self._on_forwarded)
+
+    def _is_in_effect(self, applied: _Applied) -> bool:
+        ledger = self._ledger
+        return (
+            applied.safe <= ledger.safe and self._log_delivery.has_delivered(applied.entry.index) and ledger.serving()
+        )
+
+    def _on_forwarded(self) -> None:
+        self._is_forwarding = False
+        self._write()
 
     def ticked(self) -> None:
         """Propose queued events to the log, and repeat a batch whose outcome is unknown.
@@ -130,18 +221,18 @@ class EventStoreWriter(LogWriter[_Write]):
         """
         if self._batch or self._waiting:
             self._write()
-        if self._applied:
-            self.notify_confirmed()
+        self.notify_confirmed()
 
     def reset(self) -> None:
         """Drop all pending writes without their callbacks. Called when the cluster has declared this node dead."""
         super().reset()
         self._applied.clear()
+        self._entry, self._is_forwarding, self._unconfirmed, self._is_confirming = None, False, [], False
         self._waiting_bytes = 0
         self._full = False
 
 
-def _ignore(_: int | None) -> None:
+def _ignore(_: Kept | None) -> None:
     """Ignore the result of a request."""
 
 

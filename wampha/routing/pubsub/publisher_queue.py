@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
 from typing import Final
 
 import msgspec
@@ -15,6 +14,7 @@ from wampha.routing.order.messages import weight_of
 from wampha.routing.order.pipeline import Step
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
+from wampha.state.commands import Clear, Entrusted
 
 _WAITING_BYTES_MAX: Final = 64 * KIB  # queued bytes above which the publisher must wait
 
@@ -28,37 +28,59 @@ class Publication(msgspec.Struct):
     details: Options
     receiver_filter: ReceiverFilter | None
     retained: bool  # it becomes its topic's retained event
-    ready: bool = True  # False while it is being stored
+    requests: tuple[Entrusted | Clear, ...] = ()  # for the log; the last one decides
+    ready: bool = True  # False until its requests have taken effect
+    delivered: bool = False  # all nodes deliver it from the log
+    acknowledged: bool = False
     refusal: WampError | None = None  # why it cannot be retained; it is then not delivered
     index: int = 0  # the log entry that stores it, or 0
     size: int = 0  # in bytes, while it is queued
 
 
 class PublisherQueue:
-    __slots__ = ("_bytes", "_full", "_queue", "step")
+    """One session's unfinished publications, in order: first those that have started, then the others."""
+
+    __slots__ = ("_bytes", "_full", "_started", "is_advancing", "is_confirming", "step", "unstarted")
 
     def __init__(self) -> None:
-        self._queue: Final[deque[Publication]] = deque()
+        self._started: Final[deque[Publication]] = deque()  # their requests, if any, were passed to the log's writer
+        self.unstarted: Final[deque[Publication]] = deque()
         self._bytes = 0
         self._full = False
+        self.is_advancing = False
+        self.is_confirming = False  # other nodes have yet to confirm that the session's earlier events arrived
         self.step: Step | None = None  # makes the publisher's other messages wait
 
     def __bool__(self) -> bool:
-        return bool(self._queue)
+        return bool(self._started or self.unstarted)
 
     def append(self, publication: Publication) -> None:
         """Queue a publication. One that is not `ready` blocks all later ones."""
-        self._queue.append(publication)
+        self.unstarted.append(publication)
         publish = publication.publish
         publication.size = weight_of(publish.topic, publish.options, publish.payload)
         self._bytes += publication.size
 
-    def ready(self) -> Iterator[Publication]:
-        """Remove and yield publications from the front, up to the first one that is not ready."""
-        while self._queue and self._queue[0].ready:
-            first = self._queue.popleft()
-            self._bytes -= first.size
-            yield first
+    def start_next(self) -> Publication:
+        """Mark the first unstarted publication as started, and return it."""
+        publication = self.unstarted.popleft()
+        self._started.append(publication)
+        return publication
+
+    def awaits_links(self) -> bool:
+        """Return True if a started publication is not in the log, and so has yet to be forwarded."""
+        if not self._started:
+            return False
+        requests = self._started[-1].requests  # no stored event starts behind such a publication
+        return not requests or not isinstance(requests[-1], Entrusted)
+
+    def take_ready(self) -> Publication | None:
+        """Remove and return the first publication if it has started and is ready."""
+        if not (self._started and self._started[0].ready):
+            return None
+        first = self._started.popleft()
+        self._bytes -= first.size
+        return first
 
     def is_full(self) -> bool:
         """Return True if the queue has exceeded its byte limit, so that the publisher must wait.

@@ -18,7 +18,8 @@ import attrs
 import msgspec
 
 from wampha.errors import Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult
+from wampha.routing.order.link_order import Passed
 from wampha.routing.ports import Cancellable, Clock, Ledger, Ports
 from wampha.routing.realm import Realm
 from wampha.routing.replies import refusal
@@ -43,10 +44,6 @@ from wampha.state.session_updates import End
 _RETRY_S: Final = 0.1  # delay before asking nodes again that did not answer
 
 
-class Passed(Question, frozen=True, tag="Passed"):
-    """Ask a node for an empty answer, which arrives after all messages that the node forwarded earlier."""
-
-
 class FlushBarrier:
     """Waits until the messages that other nodes have already sent to this one have arrived."""
 
@@ -54,11 +51,11 @@ class FlushBarrier:
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
         self._clock: Final = clock
-        cluster_queries.answer(Passed, lambda _: True, answers=bool)
 
     def wait(self, wanted: Callable[[], bool], done: Callable[[], None]) -> None:
         """Call `done` once every message that other nodes have sent to this node so far has arrived.
 
+        This node has then also delivered the stored events that any node had applied.
         Give up without calling `done` if `wanted()` returns False meanwhile.
         """
         self._ask(tuple(self._ledger.tables.up), wanted, done)
@@ -76,7 +73,7 @@ class FlushBarrier:
                 done()
 
         try:
-            self._cluster_queries.ask(Passed(), answered, nodes=nodes)
+            self._cluster_queries.ask(Passed(self._ledger.owner), answered, nodes=nodes)
         except Unavailable:
             self._clock.call_later(_RETRY_S, self._ask, nodes, wanted, done)
 

@@ -1,0 +1,228 @@
+"""Keep the order between stored events, which take the log, and the messages on the links (protocol rules 102, 103).
+
+* Before stored events are proposed, the nodes that got messages from this node confirm their arrival.
+* After stored events, the next message to a node follows a marker with their log index. That node holds the link's
+  messages until it has delivered the events (`relay.py`).
+
+A node that sends only stored events, or none, causes no such message.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from wampha.errors import Unavailable
+from wampha.messages.relayed import Query, QueryReply, Relayed, SessionsReported
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.order.log_delivery import Callback, LogDelivery
+from wampha.routing.ports import Ports
+from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.state.apply_events import FROM_LOG_SINCE
+from wampha.state.changes import EventsStored
+from wampha.state.commands import Owner
+
+_SLOW_LINK_S: Final = 60.0  # only a link that works waits this long; a broken one reports its loss within seconds
+_RETRY_S: Final = 0.1  # delay before asking again if too many queries are pending
+_NO_TRAFFIC: Final = frozenset((Query, QueryReply, SessionsReported))  # no client gets these
+
+
+class Passed(Question, frozen=True, tag="Passed"):
+    """Ask a node for an empty answer, which arrives after all messages that the node forwarded earlier.
+
+    If `asker` is set, the answer also follows the stored events that the node has applied.
+    """
+
+    asker: Owner | None = None
+
+
+class AfterStored(Question, frozen=True, tag="AfterStored"):
+    """A marker: the link's later messages must follow the stored events of the log up to `index`.
+
+    It is sent as a query with the number 0, and needs no answer.
+    """
+
+    index: int
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(AfterStored).decode
+
+
+def marked_index(marker: Query) -> int:
+    """Return the log index in a query with the number 0, or 0 if that query is not an `AfterStored`."""
+    try:
+        return _decode(marker.question).index
+    except (ValueError, RecursionError):
+        return 0
+
+
+class _Asking:
+    """The waits for one node's confirmations. One question is pending at a time."""
+
+    __slots__ = ("current", "is_overdue", "next")
+
+    def __init__(self) -> None:
+        self.current: list[Callback] = []  # the pending question covers these
+        self.next: list[Callback] = []
+        self.is_overdue = False
+
+
+class LinkOrder:
+    """Sends the markers, and finds out when forwarded messages have arrived."""
+
+    def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries, log_delivery: LogDelivery) -> None:
+        self._asking: Final[dict[Owner, _Asking]] = {}
+        self._markers: Final[dict[Owner, int]] = {}  # node -> log index of the marker before its next message
+        self._quiet: Final[set[Owner]] = set()  # nodes that got no traffic since the last question
+        self._ledger: Final = ports.ledger
+        self._limits: Final = ports.limits
+        self._counters: Final = ports.counters
+        self._outbox: Final = ports.outbox
+        self._clock: Final = ports.clock
+        self._node: Final = ports.node
+        self._cluster_queries: Final = cluster_queries
+        self._log_delivery: Final = log_delivery
+        cluster_queries.answer_later(Passed, self._asked, answers=bool)
+
+    # ---- messages after stored events
+
+    def applied(self, entries: Sequence[EventsStored]) -> None:
+        """Make later messages follow these entries' events: this node's on all links, and another's on its link."""
+        own, up = self._ledger.owner, self._ledger.tables.up
+        for entry in entries:
+            if entry.from_log and entry.owner in up:
+                self._mark(up if entry.owner == own else (entry.owner,), entry.index)
+
+    def members_changed(self) -> None:
+        """Forget the nodes that are gone."""
+        up = self._ledger.tables.up
+        self._quiet.intersection_update(up)
+        for owner in self._markers.keys() - up.keys():
+            del self._markers[owner]
+
+    def installed(self) -> None:
+        """Make later messages follow the events that a snapshot has skipped."""
+        self.members_changed()
+        if self._ledger.tables.kept.handled:
+            self._mark(self._ledger.tables.up, self._ledger.applied)
+
+    def _mark(self, owners: Iterable[Owner], index: int) -> None:
+        own, nodes, markers = self._ledger.owner, self._ledger.tables.nodes, self._markers
+        for owner in owners:
+            if owner != own and nodes[owner].reads >= FROM_LOG_SINCE:
+                markers[owner] = max(index, markers.get(owner, 0))
+        if markers:
+            self._outbox.before_forward(self._before_forward)
+
+    def _before_forward(self, owner: Owner, relayed: Relayed) -> None:
+        if owner in self._markers:
+            self._outbox.forward(owner, Query(0, _encode(AfterStored(self._markers.pop(owner)))))
+        if type(relayed) not in _NO_TRAFFIC:
+            self._quiet.discard(owner)
+        if not (self._markers or self._quiet):
+            self._outbox.before_forward(None)
+
+    # ---- stored events after messages
+
+    def is_confirmed(self) -> bool:
+        """Return True if all other nodes are known to have got all traffic from this node."""
+        return len(self._quiet) + 1 >= len(self._ledger.tables.up) and not self._asking
+
+    def confirm(self, owners: Collection[Owner], done: Callback) -> None:
+        """Call `done` once all messages forwarded to these nodes so far have arrived or are lost, possibly at once.
+
+        It never runs if this node stops or is declared dead first.
+        """
+        own, up = self._ledger.owner, self._ledger.tables.up
+        left = 1
+
+        def confirmed() -> None:
+            nonlocal left
+            left -= 1
+            if not left:
+                done()
+
+        for owner in tuple(owners):
+            if owner != own and owner in up:
+                left += 1
+                self._await(owner, confirmed)
+        confirmed()
+
+    def confirm_reachable(self, done: Callback) -> None:
+        """Call `done` like `confirm` for all nodes, but skip those without a link, and limit the wait (rule 102)."""
+        asking, is_linked = self._asking, self._node.is_linked
+        up = [owner for owner in self._ledger.tables.up if is_linked(owner.name)]
+        owners = [owner for owner in up if owner not in asking or not asking[owner].is_overdue]
+        own, timer, is_done = self._ledger.owner, None, False
+
+        def finish() -> None:
+            nonlocal is_done
+            if timer is not None:
+                timer.cancel()
+            if not is_done and own == self._ledger.owner:
+                is_done = True
+                done()
+
+        def expire() -> None:
+            self._counters.add("order_waits_expired")
+            for each in asking.values():
+                each.is_overdue = True
+            finish()
+
+        self.confirm(owners, finish)
+        if not is_done:
+            timer = StallTolerantTimer(self._clock, self._limits.order_wait_s / 2, expire)
+
+    def reset(self) -> None:
+        self._asking.clear()
+        self._markers.clear()
+        self._quiet.clear()
+
+    def _await(self, owner: Owner, callback: Callback) -> None:
+        asking = self._asking.get(owner)
+        if asking is not None:
+            (asking.current if owner in self._quiet else asking.next).append(callback)
+        elif owner in self._quiet:
+            callback()
+        else:
+            asking = self._asking[owner] = _Asking()
+            asking.next.append(callback)
+            self._ask(owner, asking)
+
+    def _ask(self, owner: Owner, asking: _Asking) -> None:
+        if self._asking.get(owner) is not asking:  # this node was declared dead meanwhile
+            return
+        asking.current += asking.next
+        asking.next.clear()
+        nodes = (owner,) if owner in self._ledger.tables.up else ()
+        self._quiet.update(nodes)
+        self._outbox.before_forward(self._before_forward)
+        try:
+            self._cluster_queries.ask(
+                Passed(), partial(self._answered, owner, asking), nodes=nodes, extra_s=_SLOW_LINK_S
+            )
+        except Unavailable:
+            self._clock.call_later(_RETRY_S, self._ask, owner, asking)
+
+    def _answered(self, owner: Owner, asking: _Asking, _: QueryResult) -> None:
+        due, asking.current, asking.is_overdue = asking.current, [], False
+        if asking.next:
+            self._ask(owner, asking)
+        else:
+            del self._asking[owner]
+        for callback in due:
+            callback()
+
+    def _asked(self, question: Passed, answer: Callable[[bool], None]) -> None:
+        index, up = self._ledger.applied, self._ledger.tables.up
+        if question.asker == self._ledger.owner:  # a session moves, and its next messages must follow its events
+            self._mark(up, index)
+            self._log_delivery.when_delivered(index, partial(answer, True))
+            return
+        if question.asker in up:
+            self._mark((question.asker,), index)
+        answer(True)

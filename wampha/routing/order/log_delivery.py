@@ -1,0 +1,114 @@
+"""Deliver stored events to this node's subscribers in the order of the log (protocol rules 100, 101).
+
+Every node applies each stored event, so none needs it from the publisher's node. Many events with many subscribers take
+several event-loop iterations. So anything that must follow them asks `has_delivered`, or uses `when_delivered`.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Callable, Iterable
+from itertools import count
+from typing import Final, Protocol
+
+from wampha.routing.ports import Ports
+from wampha.state.changes import EventsStored
+from wampha.state.stored_event import StoredEvent
+from wampha.state.tables import Tables
+
+_PORTION_S: Final = 0.005  # time for stored events per event-loop iteration; one may have very many subscribers
+_PORTION_EVENTS_MAX: Final = 500
+
+Callback = Callable[[], None]
+
+
+class Subscribers(Protocol):
+    """The `Router` method that reaches this node's subscribers."""
+
+    def deliver_stored(self, realm: str, stored: StoredEvent) -> None: ...
+
+
+class LogDelivery:
+    """The stored events that this node has applied and not delivered yet, and the actions that wait for them."""
+
+    def __init__(self, ports: Ports, *, subscribers: Subscribers) -> None:
+        self._backlog: Final[deque[tuple[str, StoredEvent]]] = deque()  # (realm, event), in log order
+        self._waits: Final[list[tuple[int, int, Callback]]] = []  # a heap of (log index, tie-break, callback)
+        self._tie_breaks: Final = count()
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._subscribers: Final = subscribers
+        self._tables: Tables | None = None  # those of the last snapshot that `installed` has seen
+        self._added = 0  # the stored events up to this log index are delivered or in the backlog
+        self._is_running = False
+        self._is_scheduled = False
+
+    def __repr__(self) -> str:
+        return f"<LogDelivery added={self._added} backlog={len(self._backlog)} waits={len(self._waits)}>"
+
+    def has_delivered(self, index: int) -> bool:
+        """Return True if this node has applied the log up to `index`, and delivered the stored events in it."""
+        if self._backlog:
+            return index < self._backlog[0][1].index
+        if index <= self._added:
+            return True
+        # The ledger runs the callbacks of proposals before it reports the changes of the same entries.
+        tables = self._ledger.tables
+        is_reported = tables.kept.last_index <= self._added and (self._tables is None or self._tables is tables)
+        return is_reported and index <= self._ledger.applied
+
+    def when_delivered(self, index: int, callback: Callback) -> None:
+        """Call `callback` once `has_delivered(index)` holds, possibly at once.
+
+        If it has to wait, it runs before any event of a later entry is delivered. So a message that it sends to a
+        client marks that client's position in the log. It never runs if this node stops or is declared dead first.
+        """
+        if self.has_delivered(index) and not (self._waits and self._waits[0][0] <= index):
+            callback()
+        else:
+            heapq.heappush(self._waits, (index, next(self._tie_breaks), callback))
+
+    def add(self, entries: Iterable[EventsStored]) -> None:
+        """Queue the events of log entries that this node has just applied. `advance` delivers them."""
+        for entry in entries:
+            if entry.index > self._added:
+                self._added = entry.index
+                if entry.from_log:
+                    self._backlog.extend(entry.events)
+
+    def installed(self) -> None:
+        """Continue after the last entry of a snapshot that has replaced the tables."""
+        self._tables, self._added = self._ledger.tables, self._ledger.applied
+
+    def advance(self) -> None:
+        """Deliver a portion of the queued events, and run the callbacks that are due. Call this as the log advances."""
+        if (self._backlog or self._waits) and not (self._is_running or self._is_scheduled):
+            self._is_running = True
+            try:
+                self._deliver_portion()
+            finally:
+                self._is_running = False
+                if self._backlog:
+                    self._is_scheduled = True
+                    self._clock.call_later(0, self._continue)
+
+    def reset(self) -> None:
+        """Drop the queued events and callbacks. Called when this node stops or is declared dead."""
+        self._backlog.clear()
+        self._waits.clear()
+
+    def _continue(self) -> None:
+        self._is_scheduled = False
+        self.advance()
+
+    def _deliver_portion(self) -> None:
+        backlog, waits, now, deliver = self._backlog, self._waits, self._clock.now, self._subscribers.deliver_stored
+        until, left = now() + _PORTION_S, _PORTION_EVENTS_MAX
+        while True:
+            while waits and self.has_delivered(waits[0][0]):
+                heapq.heappop(waits)[2]()
+            if not backlog or left <= 0:
+                return
+            deliver(*backlog.popleft())
+            left = left - 1 if now() < until else 0

@@ -1,0 +1,200 @@
+"""Store a realm's retained and history events, and keep each publisher's order meanwhile (protocol rules 81, 102)."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final, Protocol
+
+from wampha.errors import NodeBehind, WampError
+from wampha.messages.model import Options, Publish, Published
+from wampha.routing import replies
+from wampha.routing.order.kinds import STORE
+from wampha.routing.order.link_order import LinkOrder
+from wampha.routing.order.pipeline import Pipelines
+from wampha.routing.ports import Ports
+from wampha.routing.pubsub.event_store_writer import EventStoreWriter, Kept
+from wampha.routing.pubsub.publisher_queue import Publication, PublisherQueue
+from wampha.routing.pubsub.receiver_filter import ReceiverFilter
+from wampha.routing.pubsub.retention import Retention, no_room
+from wampha.routing.sessions.session import Session
+
+
+class Sender(Protocol):
+    """The `Broker` method for publications that are not delivered from the log."""
+
+    def send_late(self, late: Publication) -> None: ...
+
+
+class LatePublications:
+    """The publications that wait until they, or earlier ones of their publishers, are stored.
+
+    A publisher's later events wait here, without a time limit (P3). Its other messages wait in its pipeline.
+    """
+
+    def __init__(
+        self,
+        ports: Ports,
+        *,
+        broker: Sender,
+        event_store_writer: EventStoreWriter,
+        retention: Retention,
+        pipelines: Pipelines,
+        link_order: LinkOrder,
+    ) -> None:
+        self.queues: Final[dict[Session, PublisherQueue]] = {}  # only publishers with an event being stored
+        self._pipelines: Final = pipelines
+        self._link_order: Final = link_order
+        self._limits: Final = ports.limits
+        self._counters: Final = ports.counters
+        self._counts: Final = ports.counters.values
+        self._failures: Final = ports.failures
+        self._ids: Final = ports.ids
+        self._outbox: Final = ports.outbox
+        self._ledger: Final = ports.ledger
+        self._event_store_writer: Final = event_store_writer
+        self._retention: Final = retention
+        self._broker: Final = broker
+        self._storing: Publication | None = None  # set while a standalone node stores and delivers it
+
+    def queue(
+        self,
+        publisher: Session,
+        publish: Publish,
+        details: Options,
+        receiver_filter: ReceiverFilter | None,
+        *,
+        retain: bool,
+    ) -> None:
+        """Store the publication if it is retained or enters an event history. Send it in the publisher's order.
+
+        Raises NodeBehind if the publisher must wait because a queue is full.
+        """
+        queue = self.queues.get(publisher)
+        if queue is not None and queue.is_full():
+            raise NodeBehind(self._ledger.owner)
+        publication = Publication(publisher, publish, self._ids.publication(), details, receiver_filter, retain)
+        rings = self._retention.rings(publish.topic, publish.options)
+        if rings or retain:
+            self._event_store_writer.check_room()
+            publication.requests = self._retention.prepare(publication, rings)
+            publication.ready = not publication.requests
+        self._counts["publications"] += 1
+        if queue is not None:
+            queue.append(publication)
+        else:
+            starts = not (publication.requests and publisher.sent_to)
+            if starts and self._start_first(publication):
+                self._finish(publication)
+                return
+            queue = self.queues[publisher] = PublisherQueue()
+            queue.append(publication)
+            if starts:
+                queue.start_next()
+        if not publication.ready and (queue.step is None or queue.step.pipeline is None):
+            queue.step = self._pipelines.hold(publisher, STORE)
+        self._advance(publisher, queue)
+
+    def acknowledge_early(self, publisher: Session, publication_id: int) -> None:
+        """On a standalone node, send PUBLISHED before the publisher gets its own event, so that it knows the id."""
+        storing = self._storing
+        if storing is not None and storing.publisher is publisher:
+            storing.id = publication_id
+            self._acknowledge(storing)
+
+    def _start_first(self, publication: Publication) -> bool:
+        """Start to store a publication that no earlier one precedes. Return True if it need not wait."""
+        if publication.requests:
+            self._storing = publication
+            try:
+                self._store(publication)
+            finally:
+                self._storing = None
+        return publication.ready
+
+    def _store(self, publication: Publication) -> None:
+        *deletions, request = publication.requests
+        for deletion in deletions:
+            self._event_store_writer.keep(deletion, lambda _: None)
+        self._event_store_writer.keep(request, partial(self._on_stored, publication))
+
+    def _on_stored(self, publication: Publication, kept: Kept | None) -> None:
+        """Record that a publication is stored, or (None) that the realm's retained events are full."""
+        publication.ready = True
+        if kept is None:
+            publication.refusal = no_room(self._limits)
+        else:
+            publication.index, publication.delivered = kept.index, kept.delivered
+            publication.id = kept.publication or publication.id
+        queue = self.queues.get(publication.publisher)
+        if queue is not None:
+            if queue.step is not None:
+                queue.step.progressed()
+            self._advance(publication.publisher, queue)
+
+    def _on_confirmed(self, publisher: Session, queue: PublisherQueue) -> None:
+        queue.is_confirming = False
+        self._advance(publisher, queue)
+
+    def _advance(self, publisher: Session, queue: PublisherQueue) -> None:
+        """Finish and start, in order, the publisher's queued publications that no longer have to wait."""
+        if queue.is_advancing:
+            return
+        queue.is_advancing = True
+        try:
+            while True:
+                while (ready := queue.take_ready()) is not None:
+                    self._finish(ready)
+                if not (queue.unstarted and self._start_next(publisher, queue)):
+                    break
+        finally:
+            queue.is_advancing = False
+        if not queue:
+            self.queues.pop(publisher, None)
+            if queue.step is not None:
+                queue.step.finish()
+        if queue.has_drained():
+            self._outbox.unblock(self._ledger.owner)
+
+    def _start_next(self, publisher: Session, queue: PublisherQueue) -> bool:
+        """Start the next publication. Return False if the log could overtake an earlier event (rule 102)."""
+        if not queue.unstarted[0].requests:
+            queue.start_next()
+        elif queue.is_confirming or queue.awaits_links():
+            return False
+        elif publisher.sent_to:
+            owners = [owner for owner in self._ledger.tables.up if owner.name in publisher.sent_to]
+            publisher.sent_to.clear()
+            queue.is_confirming = True
+            self._link_order.confirm(owners, partial(self._on_confirmed, publisher, queue))
+        else:
+            self._store(queue.start_next())
+        return True
+
+    def _finish(self, publication: Publication) -> None:
+        if publication.refusal is not None:
+            self._refuse(publication, publication.refusal)
+            return
+        self._acknowledge(publication)
+        if not publication.delivered:
+            self._broker.send_late(publication)
+
+    @staticmethod
+    def _acknowledge(publication: Publication) -> None:
+        publish = publication.publish
+        if publish.options.get("acknowledge") is True and not publication.acknowledged:
+            publication.acknowledged = True
+            publication.publisher.client.send(Published(publish.request, publication.id))
+
+    def _refuse(self, publication: Publication, error: WampError) -> None:
+        """Drop a publication undelivered, because it cannot be retained.
+
+        The publisher gets ERROR if it set `acknowledge`.
+        """
+        self._counters.add("events_not_kept")
+        publish = publication.publish
+        self._failures.add_refusal(publication.publisher, "publish", publish.topic, error)
+        if publish.options.get("acknowledge") is not True:
+            self._counters.add("publishes_refused_silently")
+            return
+        self._counters.add("requests_refused")
+        publication.publisher.client.send(replies.refusal(replies.PUBLISH, publish.request, error))

@@ -88,7 +88,7 @@ def test_megabytes_behind_a_pending_subscribe_are_not_lost_and_cost_little_memor
         other.subscribe(others := fresh())
         before = peak_bytes(leader)
         with paused_follower(cluster):
-            client.connection.send_bytes(frames[:MIB // 8])
+            client.connection.send_bytes(frames[: MIB // 8])
             sending = pool.submit(client.connection.send_bytes, frames[MIB // 8 :])
             other.publish(others, ["meanwhile"], **OWN)
             assert other.next(EVENT)[4] == ["meanwhile"]

@@ -214,7 +214,7 @@ def test_a_foreign_node_is_refused_without_affecting_the_cluster(
     assert not serves(stranger.port)
 
 
-def test_a_voter_with_a_different_voter_list_is_refused_and_the_others_log_the_difference(
+def test_a_voter_whose_list_shares_no_majority_is_refused_and_the_others_log_the_difference(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:
     cluster = fresh_cluster().start()
@@ -222,15 +222,16 @@ def test_a_voter_with_a_different_voter_list_is_refused_and_the_others_log_the_d
     restarted = cluster["c"]
     restarted.stop()
     restarted.settings["cluster"]["voters"] = [
-        *voters,
+        voters[0],
+        voters[2],
+        {"name": "x", "address": "127.0.0.1:3"},
         {"name": "d", "address": "127.0.0.1:1"},
         {"name": "e", "address": "127.0.0.1:2"},
     ]
     restarted.launch()
-    for name in "ab":
-        cluster[name].wait_for_log(
-            r"#warn\] a peer from .* is refused.*'c' has .* 5 voter\(s\): a, b, c, d, e; .* 3 voter\(s\): a, b, c\)"
-        )
+    cluster["a"].wait_for_log(
+        r"#warn\] a peer from .* is refused.*'c' has .* 5 voter\(s\): a, c, x, d, e; .* 3 voter\(s\): a, b, c\)"
+    )
     restarted.wait_for_log(r"#warn\] peer a at .* refuses this node: .*cluster\.voters")
     check_undisturbed(cluster, "a", "b")
     assert not serves(restarted.port)

@@ -56,8 +56,8 @@ class Knowledge:
     def quorum_at(self, host: Host) -> float:
         """Return the latest time at which a majority is known to have been in the cluster."""
         self._refresh(host)
-        voters = host.world.voters
-        return sorted([self._at.get(voter, 0.0) for voter in voters], reverse=True)[len(voters) // 2]
+        lists = host.world.voter_lists.get(host.cluster or 0, [host.world.voters])
+        return max(sorted(self._at.get(voter, 0.0) for voter in each)[(len(each) - 1) // 2] for each in lists)
 
     def _refresh(self, host: Host) -> None:
         cluster = host.cluster
@@ -185,9 +185,11 @@ class Invariants:
     def _check_founded(self, cluster: int) -> None:
         """Check that no earlier cluster still has a majority of members or pledged voters (invariant 7)."""
         for former in self._clusters:
-            held = [host.name for host in self._world.alive if host.is_bound_to(former)]
-            if 2 * len(held) > len(self._world.voters):
-                self.violated(f"a cluster was founded while {held} could decide in its predecessor")
+            bound = [host for host in self._world.alive if host.is_bound_to(former)]
+            if any(could_decide(host, bound) for host in bound):
+                self.violated(
+                    f"a cluster was founded while {[host.name for host in bound]} could decide in its predecessor"
+                )
 
     def _check_lease(self, host: Host, cluster: int | None, applied: int, leads: bool) -> None:
         """Check invariants 2, 3 and 8 for a node that serves at this instant."""
@@ -255,6 +257,15 @@ class Invariants:
     def _is_live(self, row: Acknowledged) -> bool:
         want = row.want
         return want.host.alive and want.owner not in self.buried and row.cluster not in self._ended
+
+
+def could_decide(host: Host, others: Iterable[Host]) -> bool:
+    """Return True if `others` include a majority of the host's voters that would not make it adopt a newer list."""
+    own = host.voter_list
+    agreeing = {
+        each.name for each in others if (each.voter_list.term, each.voter_list.number) <= (own.term, own.number)
+    }
+    return 2 * len(agreeing.intersection(own.names())) > len(own.voters)
 
 
 def _index_of(host: Host, want: Want) -> Any:

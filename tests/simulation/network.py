@@ -8,11 +8,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from tests.simulation.clock import VirtualClock
+from wampha.ledger.frames import Listed
 
 if TYPE_CHECKING:
     from tests.simulation.world import Host
 
 KEEP_S = 0.1  # interval for opening and timing out connections
+_LISTED = bytes([Listed.__struct_config__.tag])  # the second byte of such a frame
 
 Message = tuple[bytes, Any]  # (frame, what the sender knew when it sent it)
 
@@ -145,7 +147,10 @@ class Network:
         sender, host = connection.ends
         if sender.name == receiver:
             sender, host = host, sender
-        arrival = max(self.clock.time + self._delay(sender.name, receiver), connection.ready[receiver])
+        # Until an operator changes a list, its reports draw no delay. The recorded seeds rely on that.
+        is_instant = not sender.world.configured and message[0][1:2] == _LISTED
+        delay_s = 0.0 if is_instant else self._delay(sender.name, receiver)
+        arrival = max(self.clock.time + delay_s, connection.ready[receiver])
         connection.ready[receiver] = arrival
         self._in_flight += 1
         self.clock.call_later(arrival - self.clock.time, self._land, host, (connection, host, message))

@@ -6,14 +6,15 @@ A seed always gives the same run, regardless of PYTHONHASHSEED.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 import msgspec
 
 from tests.simulation.clock import SkewedClock, Timer, VirtualClock
-from tests.simulation.invariants import Invariants, Knowledge
+from tests.simulation.invariants import Invariants, Knowledge, could_decide
 from tests.simulation.network import Network
+from wampha.ledger.frames import VoterList
 from wampha.ledger.journal import Journal
 from wampha.ledger.pysyncobj_adapter import Options
 from wampha.ledger.raft import RaftLedger
@@ -106,6 +107,21 @@ class SimulatedIncarnationLog:
         self.add = world.incarnations.setdefault(name, []).append
 
 
+class SimulatedVoterStore:
+    """Replaces the file in which a node stores the voters that are in effect."""
+
+    def __init__(self, world: World) -> None:
+        self._lists = world.voter_lists
+        self.loaded: VoterList | None = None
+
+    def save(self, voters: VoterList) -> None:
+        self._lists.setdefault(voters.cluster, set()).add(tuple(voters.names()))
+        self.loaded = voters
+
+    def close(self) -> None:
+        """Do nothing, because `save` has finished."""
+
+
 class Host:
     """A simulated process with a ledger and a reconciler. It records the ledger's notifications."""
 
@@ -127,7 +143,7 @@ class Host:
         )
         self.ledger = RaftLedger(
             name=name,
-            voters=world.voters,
+            voters={voter: f"{voter}:9000" for voter in world.configured.get(name, world.voters)},
             address=f"{name}:9000",
             machine_factory=lambda _: WatchedMachine(self),
             clock=HostClock(self, world.machine_clock(name)),
@@ -139,6 +155,7 @@ class Host:
             incarnations=SimulatedIncarnationLog(world, name),
             options=Options(**options),
             journal=world.open_journal(name),
+            voter_store=world.voter_stores.setdefault(name, SimulatedVoterStore(world)),
         )
         self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=world.machine_clock(name))
 
@@ -149,6 +166,12 @@ class Host:
 
     def identity_changed(self) -> None:
         self.world.network.drop_all_of(self)
+
+    def set_voters(self, voters: Mapping[str, str]) -> None:
+        """Do nothing, because the simulated network connects all nodes."""
+
+    def exchanges_voters(self, peer: str) -> bool:
+        return True
 
     # ---- the process
 
@@ -275,7 +298,12 @@ class Host:
     def remembers(self) -> bool:
         """True if this node counts towards a quorum of its cluster."""
         member = self.ledger._cluster_identity.member
-        return self.alive and member is not None and self.name in self.world.voters and not member.engine.recovering
+        return self.alive and member is not None and bool(self.ledger._bootstrap) and not member.engine.recovering
+
+    @property
+    def voter_list(self) -> VoterList:
+        """The voters that are in effect on this node."""
+        return self.ledger._roster.current
 
     def is_bound_to(self, cluster: int) -> bool:
         """Return True if this node counts towards a quorum of the cluster, or is pledged to it."""
@@ -312,6 +340,9 @@ class World:
         self.clock = VirtualClock()
         self.network = Network(self.clock, self.chance)
         self.voters = tuple(f"v{number}" for number in range(voters))
+        self.configured: dict[str, tuple[str, ...]] = {}  # node -> its `cluster.voters`, if that is not `voters`
+        self.voter_lists: dict[int, set[tuple[str, ...]]] = {}  # cluster -> all lists that were in effect in it
+        self.voter_stores: dict[str, SimulatedVoterStore] = {}  # by machine
         self.options = options
         self.drift = drift
         self.clocks: dict[str, SkewedClock] = {}  # by machine: it outlives processes
@@ -386,8 +417,10 @@ class World:
 
     def has_memory(self) -> bool:
         """Return True if a majority of the voters has the state of one cluster, so that no new cluster is needed."""
-        clusters = [host.cluster for host in self.alive if host.remembers]
-        return any(2 * clusters.count(cluster) > len(self.voters) for cluster in clusters)
+        remembering = [host for host in self.alive if host.remembers]
+        return any(
+            could_decide(host, [each for each in remembering if each.cluster == host.cluster]) for host in remembering
+        )
 
     def commands(self) -> list[bytes]:
         """Return all commands that any node has applied, in log order."""

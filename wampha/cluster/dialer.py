@@ -131,8 +131,8 @@ class Dialer:
 class Contacts:
     """Tracks the addresses of peers, and runs a dialer for each peer and channel that this node must dial.
 
-    `Membership.dials` decides which node dials. The control channel is always dialled, and the data channel only while
-    the control link is up.
+    `Membership.dials` decides which node dials the control channel. That node dials the data channel while the control
+    link is up. When the voters change, an open link keeps its direction.
 
     After a node restarts at a new address, DNS may cache the old address, or a negative answer, for up to 30 s. So a
     node that waits to be dialled sends a dial request: it connects to the peer, which refuses the connection and dials
@@ -151,12 +151,14 @@ class Contacts:
     _refusals: RefusalLog
     _active: bool = attrs.field(init=False, default=False)
     _addresses: dict[str, str] = attrs.field(init=False)  # peer -> host:port
+    _announced: dict[str, str] = attrs.field(init=False, factory=dict)  # member -> the address in the tables
     _dialers: dict[tuple[str, Channel], Dialer] = attrs.field(init=False, factory=dict)
     # peer -> source host of its dial request, until a connection to it fails or closes
     _requested_from: dict[str, str] = attrs.field(init=False, factory=dict)
     # peer that must dial this node -> ticks without a link
     _awaited: dict[str, int] = attrs.field(init=False, factory=dict)
     _own_requests: set[defer.Deferred[Any]] = attrs.field(init=False, factory=set)  # dial requests in progress
+    _accepted: set[str] = attrs.field(init=False, factory=set)  # peers that dialled the current control link
 
     _last_addresses: LastAddresses = attrs.field(init=False)
 
@@ -194,10 +196,27 @@ class Contacts:
         for request in tuple(self._own_requests):
             request.cancel()
 
-    def keep_connected(self, name: str, channel: Channel = Channel.CONTROL) -> None:
+    def keep_connected(self, name: str) -> None:
         """Dial the peer now and after each disconnect. Do nothing if the peer is the side that dials."""
         own = self._membership
-        if not self._active or name == own.name or not own.dials(own.name, name):
+        if name != own.name and own.dials(own.name, name) and name not in self._accepted:
+            self._start_dialer(name, Channel.CONTROL)
+
+    def on_control_link(self, name: str, *, dialled: bool) -> None:
+        """Dial the data channel if this node has `dialled` the new control link. Otherwise stop dialling the peer."""
+        if dialled:
+            self._start_dialer(name, Channel.DATA)
+        else:
+            self._accepted.add(name)
+            self.pause(name, Channel.CONTROL)
+
+    def on_control_lost(self, name: str) -> None:
+        """Stop dialling the peer's data channel, until the control link reconnects."""
+        self._accepted.discard(name)
+        self.pause(name, Channel.DATA)
+
+    def _start_dialer(self, name: str, channel: Channel) -> None:
+        if not self._active or name not in self._addresses:
             return
         dialer = self._dialers.get((name, channel))
         if dialer is None:
@@ -217,11 +236,14 @@ class Contacts:
         Call this every 0.5 s. Requests go out after 2, 4 and 8 seconds without a link, and then every 8 seconds.
         """
         own = self._membership
-        self._awaited = {
-            name: self._awaited.get(name, 0) + 1
-            for name in self._addresses
-            if name != own.name and name not in linked and not own.dials(own.name, name)
-        }
+        unlinked = [name for name in self._addresses if name != own.name and name not in linked]
+        self._awaited = {name: self._awaited.get(name, 0) + 1 for name in unlinked if not own.dials(own.name, name)}
+        for name in unlinked:  # a change of the voters may have reversed the direction
+            dialer = self._dialers.get((name, Channel.CONTROL))
+            if name in self._awaited:
+                self.pause(name, Channel.CONTROL)
+            elif dialer is None or dialer.state is DialerState.IDLE:
+                self.keep_connected(name)
         for name, ticks in tuple(self._awaited.items()):
             due = ticks in (_DIAL_REQUEST_TICKS, 2 * _DIAL_REQUEST_TICKS) or ticks % _DIAL_REQUEST_INTERVAL_TICKS == 0
             if due and self._active:
@@ -243,9 +265,15 @@ class Contacts:
             self._dial_again(name)
 
     def readdress(self, voters: Mapping[str, str]) -> None:
-        """Update the voters' addresses, and redial disconnected voters whose address changed. Links stay open."""
+        """Update the voters, and redial disconnected ones whose address changed. Links stay open.
+
+        A removed voter is an observer from now on, and is forgotten unless it is a member.
+        """
+        removed, self._voters = self._voters.keys() - voters.keys(), voters
+        for name in sorted(removed):
+            self.set_address(name, self._announced.get(name))
         for name, address in voters.items():
-            if self._addresses[name] != address:
+            if self._addresses.get(name) != address:
                 self._addresses[name] = address
                 self._requested_from.pop(name, None)
                 if self._is_dialling(name):
@@ -254,7 +282,7 @@ class Contacts:
     def _is_dialling(self, name: str) -> bool:
         """Return True if this node must dial the peer and has no control connection to it."""
         dialer = self._dialers.get((name, Channel.CONTROL))
-        return self._active and dialer is not None and dialer.state is not DialerState.CONNECTED
+        return self._active and dialer is not None and dialer.state in (DialerState.CONNECTING, DialerState.WAITING)
 
     def _dial_again(self, name: str) -> None:
         dialer = self._dialers[name, Channel.CONTROL]
@@ -267,7 +295,7 @@ class Contacts:
         self._refusals.log_error(name, f"{self._addresses.get(name)} cannot be reached: {failure.getErrorMessage()}")
 
     def pause(self, name: str, channel: Channel) -> None:
-        """Stop dialling this peer and channel until the next `keep_connected`."""
+        """Stop dialling this peer and channel for now."""
         if (name, channel) in self._dialers:
             self._dialers[name, channel].stop()
 
@@ -285,6 +313,9 @@ class Contacts:
 
         For a voter, `address` is ignored: it keeps its configured address, and dialling never stops.
         """
+        self._announced.pop(name, None)
+        if address is not None:
+            self._announced[name] = address
         if name in self._membership.voters:
             self.keep_connected(name)
         elif address is None:
@@ -298,5 +329,6 @@ class Contacts:
     def retain(self, names: Collection[str]) -> None:
         """Forget and stop dialling all observers that are not in `names`."""
         for name in [name for name in self._addresses if name not in names]:
+            self._announced.pop(name, None)
             if name not in self._membership.voters:
                 self.set_address(name, None)

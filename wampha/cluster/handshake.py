@@ -25,7 +25,7 @@ import hmac
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
@@ -33,10 +33,12 @@ from wampha.cluster.frames import framed
 from wampha.cluster.tenure import Tenure
 from wampha.errors import LinkRefused
 from wampha.names.hosts import canonical_host
+from wampha.names.voters import share_majority
 from wampha.names.workers import node_of
 
-VERSIONS: Final = (3, 5)  # the oldest and newest link protocol versions that this release supports
+VERSIONS: Final = (3, 6)  # the oldest and newest link protocol versions that this release supports
 BATCHES_SINCE: Final = 5  # the first version with `frames.Batch`
+VOTER_LISTS_SINCE: Final = 6  # the first version in which nodes exchange their voters, and can change them
 HANDSHAKE_FRAME_BYTES_MAX: Final = 4096  # a hello takes less than 1 KiB
 NONCE_BYTES: Final = 32
 _TERMS_CHARACTERS_MAX: Final = 255
@@ -126,6 +128,9 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag="wampha-hello"):
     cluster_id: _Number | None = None
     first_lease_age_ms: _Number = 0
     last_lease_age_ms: _Number = 0
+    # The parts of `configuration`, so that nodes whose voters differ can link during a change (protocol rule 90).
+    timing: bytes = b""  # the digest of `configuration_hash` without the voters
+    voters: tuple[_Name, ...] = ()
 
     @property
     def tenure(self) -> Tenure | None:
@@ -153,10 +158,10 @@ _decode: Final = msgspec.msgpack.Decoder(_Frame).decode
 
 
 def configuration_hash(cluster: str, voters: Sequence[str], constants: Mapping[str, float]) -> bytes:
-    """Hash the settings that all nodes must share. Nodes with different hashes refuse each other.
+    """Hash the settings that all nodes must share. Earlier releases refuse each node with a different hash.
 
     `voters` lists the voters' names in configured order. `constants` holds the shared timing (protocol section 2).
-    Never add a value that may change in a running cluster.
+    Never add a value, because that would stop rolling upgrades.
     """
     text = json.dumps([cluster, list(voters), sorted(constants.items())], ensure_ascii=True, separators=(",", ":"))
     return hashlib.sha256(text.encode("ascii")).digest()
@@ -166,6 +171,13 @@ def configuration_terms(voters: Sequence[str], election_timeout_s: float) -> str
     """Describe the hashed settings in at most 255 characters, so that an operator can find a mismatch."""
     terms = f"election_timeout_s {election_timeout_s:g} and {len(voters)} voter(s): {', '.join(voters)}"
     return terms if len(terms) <= _TERMS_CHARACTERS_MAX else terms[: _TERMS_CHARACTERS_MAX - 3] + "..."
+
+
+class SharedSettings(NamedTuple):
+    """The cluster settings besides the voters that all nodes must share."""
+
+    election_timeout_s: float
+    constants: Mapping[str, float]  # as for `configuration_hash`
 
 
 def refusal(reason: Refusal) -> bytes:
@@ -182,7 +194,7 @@ def is_certified(name: str, dns_names: Collection[str]) -> bool:
 
 @dataclass(kw_only=True)
 class Membership:
-    """This node's name and cluster settings, for handshakes with other nodes. A reload changes only `secrets`."""
+    """This node's name and cluster settings, for handshakes with other nodes. The secrets and voters can change."""
 
     cluster: str
     name: str
@@ -190,8 +202,15 @@ class Membership:
     configuration: bytes
     address: str
     secrets: Sequence[bytes] = field(repr=False)  # one or more; a secret may be empty only on loopback or with TLS
+    timing: bytes = b""  # as in `Hello`
     terms: str = ""
     versions: tuple[int, int] = VERSIONS
+
+    def set_voters(self, names: Sequence[str], shared: SharedSettings) -> None:
+        self.voters = frozenset(names)
+        self.configuration = configuration_hash(self.cluster, names, shared.constants)
+        self.timing = configuration_hash(self.cluster, (), shared.constants)
+        self.terms = configuration_terms(names, shared.election_timeout_s)
 
     def dials(self, dialer: str, acceptor: str) -> bool:
         """Return True if the node `dialer` must open the connection to the node `acceptor`, and not the reverse.
@@ -306,7 +325,8 @@ class Handshake:
             raise HandshakeRefused(Refusal.VERSION, f"this node supports {own.versions}, the peer {theirs}")
         if hello.cluster != own.cluster:
             raise HandshakeRefused(Refusal.CLUSTER, f"this node has {own.cluster!r}, the peer {hello.cluster!r}")
-        if hello.configuration != own.configuration:
+        is_changing = own.timing and hello.timing == own.timing and share_majority(hello.voters, own.voters)
+        if hello.configuration != own.configuration and not is_changing:
             peer_terms = f"{hello.name!r} has {hello.terms or 'unknown settings'}"
             raise HandshakeRefused(Refusal.CONFIGURATION, f"{peer_terms}; this node has {own.terms}")
 
@@ -323,12 +343,21 @@ class Handshake:
             return
         if hello.expects != own:
             raise HandshakeRefused(Refusal.EXPECTED, f"{hello.name!r} dialled {hello.expects!r}, but this is {own!r}")
-        if not self._membership.dials(hello.name, own):
+        if not (self._membership.dials(hello.name, own) or self._may_dial_anyway(hello)):
             if self._certified is not None:
                 raise DialRequested(hello.name)
             raise HandshakeRefused(Refusal.DIRECTION, f"{hello.name!r} dials {own!r}")
         if hello.channel not in (Channel.CONTROL.value, Channel.DATA.value):
             raise HandshakeRefused(Refusal.CHANNEL, f"{hello.channel!r}")
+
+    def _may_dial_anyway(self, hello: Hello) -> bool:
+        """Return True if a change of the voters may explain why the wrong node dials.
+
+        Nodes with different lists disagree on the direction. A data link follows the direction of its control link,
+        which may be older than the change.
+        """
+        differs = set(hello.voters) != self._membership.voters
+        return bool(hello.timing) and (differs or hello.channel == Channel.DATA.value)
 
     def _hello(self) -> bytes:
         own = self._membership
@@ -346,6 +375,8 @@ class Handshake:
             address=own.address,
             nonce=self._nonce,
             terms=own.terms,
+            timing=own.timing,
+            voters=tuple(sorted(own.voters)),
             **(self.tenure._asdict() if self.tenure else {}),
         )
         self._own_hello = framed(_encode(hello))

@@ -25,13 +25,13 @@ from wampha.cluster.encryption import Encryption
 from wampha.cluster.flapping import Flapping
 from wampha.cluster.handshake import (
     BATCHES_SINCE,
+    VOTER_LISTS_SINCE,
     Channel,
     DialRequested,
     HandshakeRefused,
     Membership,
     Refusal,
-    configuration_hash,
-    configuration_terms,
+    SharedSettings,
 )
 from wampha.cluster.link import TICK_S, Link, State
 from wampha.cluster.refusal_log import RefusalLog
@@ -61,8 +61,6 @@ class LinkOwner(MessageReceiver, Identified, Members, Protocol):
         """Tell the ledger that a peer's control link is lost. `hung_up` is True if the peer closed it or has exited."""
 
 
-__all__ = ("Links", "configuration_hash", "configuration_terms")
-
 _LASTED_TICKS: Final = 2  # a link that stayed open this long resets the dialer's backoff
 _ESCAPE: Final = codecs.getencoder("unicode_escape")  # loaded now, because no file descriptor may be free later
 _EARLY_S: Final = 0.1  # an idle ledger ticks every 0.1 to 0.15 s
@@ -91,8 +89,7 @@ class Links:
         advertise: str,
         limits: Limits,
         counters: Counters,
-        config_hash: bytes,
-        config_terms: str = "",
+        shared: SharedSettings,
         rng: random.Random | None = None,
         endpoints: TcpEndpoints | None = None,
         encryption: Encryption | None = None,
@@ -104,14 +101,10 @@ class Links:
         """
         self._clock: Final = ReactorClock(reactor)
         self._membership: Final = Membership(
-            cluster=cluster,
-            name=name,
-            voters=frozenset(voters),
-            configuration=config_hash,
-            terms=config_terms,
-            address=advertise,
-            secrets=secrets,
+            cluster=cluster, name=name, voters=frozenset(), configuration=b"", address=advertise, secrets=secrets
         )
+        self._membership.set_voters(list(voters), shared)
+        self._shared: Final = shared
         self._identity: Final = node.identity
         self._counters: Final = counters
         self._node: Final = node
@@ -204,9 +197,15 @@ class Links:
         """
         self._contacts.set_address(name, address)
 
-    def readdress(self, voters: Mapping[str, str]) -> None:
-        """Apply the voters' addresses from a reloaded configuration. The voters' names must be unchanged."""
+    def set_voters(self, voters: Mapping[str, str]) -> None:
+        """Use these voters, as name -> `host:port`, for dialling and handshakes from now on. Open links stay open."""
+        self._membership.set_voters(list(voters), self._shared)
         self._contacts.readdress(voters)
+
+    def exchanges_voters(self, name: str) -> bool:
+        """Return True if the peer is connected, and its release can change the voters."""
+        link = self._current.get((name, Channel.CONTROL))
+        return link is not None and link.handshake.version >= VOTER_LISTS_SINCE
 
     def set_secrets(self, secrets: Sequence[bytes]) -> None:
         """Apply `cluster.secret` from a reloaded configuration.
@@ -373,7 +372,7 @@ class Links:
         else:
             self._control.on_open(name, link)
             self._refusals.clear_errors(name, link.host)
-            self._contacts.keep_connected(name, Channel.DATA)
+            self._contacts.on_control_link(name, dialled=bool(link.handshake.expects))
         self._report_up(name, link)
 
     def _report_up(self, name: str, link: Link) -> None:
@@ -411,7 +410,7 @@ class Links:
             return
         self._control.on_closed(name)
         self._round_trips.pop(name, None)
-        self._contacts.pause(name, Channel.DATA)  # until the control link reconnects
+        self._contacts.on_control_lost(name)
         if self._up.pop(name, self) is None:
             self._node.on_down(name, hung_up)
 

@@ -26,7 +26,7 @@ _ENTRIES: Final[tuple[Path, ...]] = (("listeners", _EACH), ("listeners", _EACH, 
 # Paths that a reload can change, with everything below them. All other changes need a restart.
 LIVE: Final[tuple[Path, ...]] = (
     ("node", "drain"),
-    ("cluster", "voters", _EACH, "address"),
+    ("cluster", "voters"),
     ("cluster", "secret"),
     ("cluster", "tls", "mode"),
     ("realms",),

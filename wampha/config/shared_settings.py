@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from wampha.config.schema import ClusterSettings, Settings
+from wampha.names.voters import share_majority
 
 _PAGE: Final = "docs/guide/operations.md"
 _GUIDE: Final = f'See {_PAGE}, "Change settings that all nodes share"'
@@ -22,6 +23,16 @@ def with_linking_secrets(before: Settings, after: Settings) -> Settings:
     return after.model_copy(update={"cluster": new.model_copy(update={"secret": old.secret})})
 
 
+def with_reachable_voters(before: Settings, after: Settings) -> Settings:
+    """Return `after`, but with the names of `before`'s voters if a running cluster cannot change to the new ones."""
+    old, new = before.cluster, after.cluster
+    if old is None or new is None or share_majority(_names(old), _names(new)):
+        return after
+    readdressed = {voter.name: voter for voter in new.voters}
+    voters = tuple(readdressed.get(voter.name, voter) for voter in old.voters)
+    return after.model_copy(update={"cluster": new.model_copy(update={"voters": voters})})
+
+
 def with_cluster_change(current: Settings, wanted: Settings) -> Settings:
     """Return a standalone node's `current` settings, with the `cluster` section added or removed as in `wanted`.
 
@@ -35,7 +46,7 @@ def with_cluster_change(current: Settings, wanted: Settings) -> Settings:
 
 def _founding_obstacle(running: Settings, cluster: ClusterSettings) -> str | None:
     name = running.node.name
-    if name in [voter.name for voter in cluster.voters]:
+    if name in _names(cluster):
         return None
     return (
         f'cluster.voters: warning: this node runs as "{name}", and only a voter can create a cluster without a '
@@ -55,10 +66,14 @@ def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
         return [obstacle] if obstacle else []
     changed = {
         "name": old.name != new.name,
-        "voters": [voter.name for voter in old.voters] != [voter.name for voter in new.voters],
         "election_timeout_s": old.election_timeout_s != new.election_timeout_s,
     }
     remedies = {key: "Stop all nodes, and then start them" for key, differs in changed.items() if differs}
+    if not share_majority(_names(old), _names(new)):
+        remedies["voters"] = (
+            "The running cluster would lose its majority, because too few voters are in both lists. Change fewer "
+            "voters at a time. Or stop all nodes, and then start them"
+        )
     if set(old.secrets).isdisjoint(new.secrets):
         remedies["secret"] = "Reload all nodes with `secret: [NEW, OLD]`, and then with `secret: NEW`"
     if abs(_TLS_STEPS.index(_tls_mode(old)) - _TLS_STEPS.index(_tls_mode(new))) > 1:
@@ -67,6 +82,10 @@ def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
         f"cluster.{key}: warning: nodes with the old and the new value refuse each other. {remedy}. {_GUIDE}"
         for key, remedy in remedies.items()
     ]
+
+
+def _names(cluster: ClusterSettings) -> list[str]:
+    return [voter.name for voter in cluster.voters]
 
 
 def _tls_mode(cluster: ClusterSettings) -> str | None:

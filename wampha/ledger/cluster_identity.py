@@ -9,14 +9,16 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
 from wampha.ledger.bootstrap import Bootstrap
 from wampha.ledger.context import LedgerContext
-from wampha.ledger.frames import AnyFrame, Raft, RaftBody, Reply, encode
+from wampha.ledger.frames import AnyFrame, Raft, RaftBody, Reply, VoterList, encode
 from wampha.ledger.incarnation_lock import IncarnationLog
+from wampha.ledger.journal import Journal
 from wampha.ledger.member import RaftMember
+from wampha.ledger.roster import Roster, RosterLinks
 from wampha.ledger.storage import Storage
 from wampha.ledger.stored_data import StoredData
 from wampha.logger import Logger
@@ -27,7 +29,7 @@ SUPERSEDED: Final = "this node left its cluster, which failed or was replaced by
 PREDECESSORS_MAX: Final = 20  # dead incarnations that `Up` lists; the leader removes older ones by rule 26
 
 
-class ControlLinks(Protocol):
+class ControlLinks(RosterLinks, Protocol):
     """The links to the other nodes, as the ledger uses them."""
 
     def send_control(self, name: str, data: bytes, /) -> bool:
@@ -79,6 +81,7 @@ class ClusterIdentity:
         events: IdentityEvents,
         incarnations: IncarnationLog | None,
         storage: Storage,
+        roster: Roster,
     ) -> None:
         self._context: Final = context
         self._name: Final = context.name
@@ -86,7 +89,8 @@ class ClusterIdentity:
         self._links: Final = links
         self._events: Final = events
         self._incarnations: Final = incarnations
-        self.storage: Final = storage
+        self.storage = storage  # replaced when this node becomes a voter or an observer
+        self.roster: Final = roster
         self.connected: Final[dict[str, int]] = {}  # connected peer -> its life id; `Peers` keeps it up to date
         self._empty_machine: Final = machine_factory(None)  # used while this node is in no cluster
         self.life = context.rng.getrandbits(63)
@@ -94,7 +98,8 @@ class ClusterIdentity:
         dead = incarnations.predecessors if incarnations else ()
         self.predecessors = list(dead[-PREDECESSORS_MAX:])  # this node's incarnations that are known to be dead
         self.member: RaftMember | None = None
-        self.bootstrap = self._new_bootstrap(context.clock.now()) if context.name in context.voters else None
+        self.bootstrap: Bootstrap | None = None  # exists on a voter, and on a node that wants to become one
+        self._update_role()
         self.leaving = False  # the node is shutting down and joins no cluster again
         self.refused: str | None = None  # the reason why this process can never join a cluster
 
@@ -116,6 +121,58 @@ class ClusterIdentity:
     def recovering(self) -> bool:
         """True for a voter with lost or no Raft state that may not vote yet (protocol rule 40). False for observers."""
         return self.bootstrap is not None and self.bootstrap.recovering
+
+    @property
+    def is_voter(self) -> bool:
+        return self._name in self.roster.names
+
+    @property
+    def is_prepared(self) -> bool:
+        """True if this node has the right to vote, and its journal has the cluster's data (protocol rule 94)."""
+        member = self.member
+        return member is not None and self.bootstrap is not None and not self.recovering and self.storage.has(member)
+
+    # ---- the voters
+
+    def want_voters(self, wanted: Mapping[str, str], journal: Journal | None) -> None:
+        """Apply a reloaded `cluster.voters`. It takes effect at once only if no cluster is known (protocol rule 93).
+
+        An observer that is to become a voter takes over the `journal`.
+        """
+        if journal and self.bootstrap is None:
+            self.storage = Storage(journal)
+        elif journal:
+            journal.close()
+        current, changed = self.roster.current, wanted.keys() != self.roster.wanted.keys()
+        self.roster.want(wanted)
+        if changed and not current.cluster:
+            self.use_voters(VoterList(0, 0, current.number + 1, tuple(wanted.items())))
+        self._update_role()
+
+    def use_voters(self, voters: VoterList) -> None:
+        """Put a list of voters into effect (protocol rule 92)."""
+        if not self.roster.use(voters):
+            return
+        if self.bootstrap and self.recovering and self.bootstrap.pledge is not None:
+            self.drop_life()  # the pledge was for other voters
+        self._update_role()
+        if self.member:
+            self.member.on_voters_changed(self.connected)
+        if self.bootstrap:
+            for peer in self.connected:
+                self.bootstrap.on_link_lost(peer)  # the voters exchange their states again
+
+    def _update_role(self) -> None:
+        """Let a new or future voter start to recover (protocol rule 97). A former voter closes its journal."""
+        stands = self.is_voter or self._name in self.roster.wanted or self.storage.growth is not None
+        if stands == (self.bootstrap is not None):
+            return
+        if self.member:
+            self.member.engine.recovering, self.member.engine.on_applied = stands, None
+        if self.storage.journal and not stands:
+            self.storage.journal.close()
+            self.storage = Storage(None)
+        self.bootstrap = self._new_bootstrap(self._context.clock.now()) if stands else None
 
     # ---- changes
 
@@ -144,7 +201,7 @@ class ClusterIdentity:
             return  # a pledge is exclusive; it times out soon if no `Go` arrives
         if bootstrap and (member or not bootstrap.recovering):
             self.drop_life()
-        self._enter(reply.cluster, recovering=bootstrap is not None, held_until=-math.inf)
+        self._enter(reply.cluster, held_until=-math.inf)
 
     def refuse(self, reason: str) -> None:
         """Leave the cluster until this process ends, because this release is too old to read its log or snapshot."""
@@ -186,7 +243,7 @@ class ClusterIdentity:
 
     def on_founded(self, cluster: int, held_until: float, data: StoredData | None) -> None:
         self._log.info("{name} is a founding member of a new cluster", name=self._name)
-        self._enter(cluster, recovering=False, held_until=held_until, data=data)
+        self._enter(cluster, held_until=held_until, data=data)
 
     def drop_life(self, reason: str = SUPERSEDED) -> None:
         """Discard all Raft state, leave the cluster, and choose a new random id (`life`) for the empty state.
@@ -203,12 +260,13 @@ class ClusterIdentity:
             self.fence("this standalone node could not form a cluster, because the other voters failed meanwhile")
         self._links.identity_changed()
 
-    def _enter(self, cluster: int, *, recovering: bool, held_until: float, data: StoredData | None = None) -> None:
+    def _enter(self, cluster: int, *, held_until: float, data: StoredData | None = None) -> None:
         self._exit()
+        self.use_voters(self.roster.list_of(cluster))
         machine = self._machine_factory(cluster)
         machine.report_for(self._context.name)
         self.member = RaftMember(
-            self._context, self, machine, cluster=cluster, recovering=recovering, held_until=held_until
+            self._context, self, machine, cluster=cluster, recovering=self.recovering, held_until=held_until
         )
         if data:
             machine.install(data.tables)

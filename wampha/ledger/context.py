@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from random import Random
 from typing import Protocol
 
@@ -17,7 +18,7 @@ from wampha.routing.ports import Clock
 @attrs.frozen(eq=False, kw_only=True)
 class LedgerContext:
     name: str  # of this node; a node that is not among the voters is an observer
-    voters: tuple[str, ...]
+    voters: Sequence[str]  # the names of the voters in effect; it changes in place (`Roster.names`)
     timing: Timing
     clock: Clock
     rng: Random

@@ -75,6 +75,6 @@ class Election:
         return self._round_started_at is not None and self._now() - self._round_started_at < self._timing.pre_vote_s[1]
 
     def _campaign_if_majority(self) -> None:
-        if 2 * len(self._granted) > len(self._voters):
+        if 2 * sum(voter in self._granted for voter in self._voters) > len(self._voters):
             self._round_started_at = None
             self._engine.campaign(max(self._granted.values()))

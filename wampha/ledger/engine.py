@@ -57,7 +57,7 @@ class Engine:
 
     def __init__(self, context: LedgerContext, sender: RaftSender, machine: StateMachine, *, recovering: bool) -> None:
         check_library()
-        name, voters, options = context.name, context.voters, context.options
+        options = context.options
         self._timing: Final = context.timing
         self._now: Final = context.clock.now
         self._rng: Final = context.rng
@@ -76,8 +76,8 @@ class Engine:
         self.applying = True  # if False, committed entries wait
         self.batching_term = -1  # the term whose leader accepts several commands in one message
         self._candidate_since = -NEVER_S
-        self._me: Final = Peer(name) if name in voters else None
-        self._others: Final = {voter: Peer(voter) for voter in voters if voter != name}
+        self._context: Final = context
+        self._me, self._others = _voters_of(context)
         self._transport: Final = LinkTransport(self._me, self._others.values(), self._outgoing)
         self._install_clock()
         self._lib: Final = Library(
@@ -88,6 +88,7 @@ class Engine:
         self._leader: Final = Leader(context, sender, self._replica, self._transport)
         self._follower: Final = Follower(context, sender, self._replica, self._transport, self._snapshots)
         self.acknowledge: Final = self._follower.acknowledge
+        self.majority_has: Final = self._replica.majority_has
         self.trim: Final = self._snapshots.trim
         self.send_entries: Final = self._leader.send_entries
         self._handlers: Final[dict[type[RaftBody], Callable[[Peer, Any, bool], None]]] = {
@@ -242,6 +243,14 @@ class Engine:
             self._replica.lose_leader()
             self.postpone(*self._timing.failover_s, at_most=True)
 
+    def on_voters_changed(self) -> None:
+        """Count the new `LedgerContext.voters` from now on. A candidate gives up its votes (protocol rule 92)."""
+        self._me, self._others = _voters_of(self._context)
+        self._transport.voters = frozenset(self._others.values())
+        self._replica.set_voters(self._me, set(self._others.values()), self._now())
+        if not (self.is_leader or self._replica.is_follower):
+            self.step_down()
+
     def reset_match_index(self, name: str) -> None:
         """Forget which entries a peer has acknowledged, because it has lost its state (protocol rule 40)."""
         self._leader.reset_match_index(self._peer(name))
@@ -309,7 +318,7 @@ class Engine:
         return [name for name, peer in self._others.items() if self._leader.is_caught_up(peer)]
 
     def step_down(self) -> None:
-        """Give up leadership, because no majority of the voters has answered this leader for too long (rule 17)."""
+        """Give up leadership or candidacy, as when no majority has answered this leader for too long (rule 17)."""
         self._install_clock()
         self._replica.become_follower()
         self._replica.election_deadline = self._now() + self.election_timeout()
@@ -392,6 +401,12 @@ class Engine:
         several engines with different clocks can run in one process.
         """
         pysyncobj.syncobj.monotonicTime = self._now
+
+
+def _voters_of(context: LedgerContext) -> tuple[Peer | None, dict[str, Peer]]:
+    """Return this node, or None if it is an observer, and the other voters by name."""
+    voters = {name: Peer(name) for name in context.voters}
+    return voters.pop(context.name, None), voters
 
 
 assert pysyncobj_adapter.loads is pysyncobj.pickle.loads, "pysyncobj still uses pickle"

@@ -12,6 +12,7 @@ import msgspec
 
 Count = Annotated[int, msgspec.Meta(ge=0)]
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
+Voters = Annotated[tuple[tuple[str, str], ...], msgspec.Meta(min_length=1, max_length=9)]  # (name, host:port) of each
 Entry = tuple[bytes, Count, Count]  # command including its type byte, index, term
 
 
@@ -215,7 +216,27 @@ class Go(Frame, frozen=True, tag=7):
     hold: Seconds
 
 
-AnyFrame = Raft | Ping | Reply | Claim | State | Found | Go
+class VoterList(msgspec.Struct, frozen=True, array_like=True):
+    """A version of a cluster's voters (protocol rule 91). With `cluster` 0, it is only a node's configuration."""
+
+    cluster: Count
+    term: Count  # of the leader that created this version; 0 for the list with which the cluster was founded
+    number: Count  # rises with each version
+    voters: Voters
+
+    def names(self) -> list[str]:
+        return [name for name, _ in self.voters]
+
+
+class Listed(Frame, frozen=True, tag=8):
+    """A node's report of the voters in effect, and of those in its configuration. Earlier releases cannot read it."""
+
+    voters: VoterList
+    wanted: Voters
+    ready: bool  # the sender wants a change, has the right to vote, and has stored the cluster's data (rule 94)
+
+
+AnyFrame = Raft | Ping | Reply | Claim | State | Found | Go | Listed
 
 _DECODER: Final = msgspec.msgpack.Decoder(AnyFrame)
 

@@ -13,7 +13,7 @@ Voters never refuse a vote to protect the old leader, and safety does not depend
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Final
 
 from wampha.ledger.context import LedgerContext, RaftSender
@@ -25,7 +25,10 @@ from wampha.ledger.lease import LeaseBook
 class LeadershipTransfer:
     """An attempt to transfer leadership. It ends when this node stops leading, or after `Timing.hand_over_s`."""
 
-    def __init__(self, context: LedgerContext, sender: RaftSender, engine: Engine, now: float) -> None:
+    def __init__(
+        self, context: LedgerContext, sender: RaftSender, engine: Engine, now: float, preferred: Container[str] = ()
+    ) -> None:
+        self._preferred: Final = preferred
         self._engine: Final = engine
         self._timing: Final = context.timing
         self._send: Final = sender.send_raft
@@ -38,8 +41,8 @@ class LeadershipTransfer:
     def advance(self, book: LeaseBook | None, now: float) -> bool:
         """Ask a voter with the whole log to start an election. Return False once the transfer is done or timed out.
 
-        At most one request goes out per `hand_over_step_s`. Voters are asked in rotation, starting with the one that
-        the leader has heard from most recently.
+        At most one request goes out per `hand_over_step_s`. Voters are asked in rotation, starting with the
+        `preferred` one that the leader has heard from most recently.
         """
         engine = self._engine
         if book is None or not engine.is_leader or engine.term != self._term or now >= self._deadline:
@@ -47,7 +50,7 @@ class LeadershipTransfer:
             return False
         ready = engine.caught_up_voters()
         if ready and now >= self._next_request_at:
-            voter = min(ready, key=lambda name: (self._asked[name], -book.echo(name), name))
+            *_, voter = min((self._asked[name], name not in self._preferred, -book.echo(name), name) for name in ready)
             self._asked[voter] += 1
             self._next_request_at = now + self._timing.hand_over_step_s
             self._send(voter, TimeoutNow(self._term))

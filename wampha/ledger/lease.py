@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -36,7 +36,7 @@ class LeaseBook:
         *,
         timing: Timing,
         name: str,
-        voters: tuple[str, ...],
+        voters: Sequence[str],
         term: int,
         now: float,
         held_until: float,
@@ -50,8 +50,9 @@ class LeaseBook:
         """
         self._timing: Final = timing
         self._held_until: Final = held_until
-        # Other voter -> the latest of this leader's timestamps that it has echoed in this term.
-        self._echoes: Final = {voter: -math.inf for voter in voters if voter != name}
+        self._name: Final = name
+        self._voters: Final = voters
+        self._echoes: Final[dict[str, float]] = {}  # peer -> this leader's latest timestamp that it has echoed
         self._echoed_by_majority = self._majority_of_echoes()
         self.records: Final[dict[Owner, LeaseRecord]] = {}
         self.dying: Final[set[Owner]] = set()
@@ -68,14 +69,19 @@ class LeaseBook:
 
     # ---- quorum
 
-    def record_echo(self, voter: str, stamp: float, now: float) -> None:
-        """Record that `voter` sent back this leader's timestamp `stamp`, and so still followed it at that time.
+    def record_echo(self, peer: str, stamp: float, now: float) -> None:
+        """Record that a peer sent back this leader's timestamp `stamp`, and so still followed it at that time.
 
-        Never call this for a voter that has lost its Raft state and may not vote yet (protocol rule 11).
+        Never call this for a voter that has lost its Raft state and may not vote yet (protocol rule 11). An observer's
+        echo counts only if it becomes a voter.
         """
-        if voter in self._echoes and stamp <= now:
-            self._echoes[voter] = max(stamp, self._echoes[voter])
-            self._echoed_by_majority = self._majority_of_echoes()
+        if stamp <= now:
+            self._echoes[peer] = max(stamp, self._echoes.get(peer, stamp))
+            if peer in self._voters:
+                self._echoed_by_majority = self._majority_of_echoes()
+
+    def on_voters_changed(self) -> None:
+        self._echoed_by_majority = self._majority_of_echoes()
 
     def echo(self, voter: str) -> float:
         """Return this leader's latest timestamp that the voter has sent back in this term, or minus infinity."""
@@ -90,7 +96,8 @@ class LeaseBook:
 
         The leader counts toward the majority. If it is the only voter, the result is infinity.
         """
-        return sorted([math.inf, *self._echoes.values()], reverse=True)[(len(self._echoes) + 1) // 2]
+        echoes = [math.inf if voter == self._name else self._echoes.get(voter, -math.inf) for voter in self._voters]
+        return sorted(echoes)[(len(echoes) - 1) // 2]
 
     def quorate(self, now: float) -> bool:
         return self.quorum_time(now) + self._timing.lease_s > now

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Container, Iterable
 from typing import Any, Final
 
 import attrs
@@ -197,9 +197,21 @@ class RaftMember:
         """Add a ping's round-trip time, or on the leader its timer's delay, to the moving average `late_s`."""
         self.late_s += (seconds - self.late_s) / _DELAY_SAMPLES
 
-    def leadership_transfer(self) -> LeadershipTransfer:
-        """Start to transfer leadership to another voter. `LeadershipTransfer.advance` continues the transfer."""
-        return LeadershipTransfer(self._context, self._sender, self.engine, self._now())
+    def leadership_transfer(self, preferred: Container[str]) -> LeadershipTransfer:
+        """Start to transfer leadership to another voter, if possible a `preferred` one. `advance` continues it."""
+        return LeadershipTransfer(self._context, self._sender, self.engine, self._now(), preferred)
+
+    def on_voters_changed(self, peers: Iterable[str]) -> None:
+        """Count the new `LedgerContext.voters` from now on. `peers` are the connected nodes."""
+        self.engine.on_voters_changed()
+        if self.book:
+            self.book.on_voters_changed()
+        for peer in sorted(peers):
+            self.engine.peer_up(peer)  # an observer has ignored the other observers so far
+
+    def step_down(self) -> None:
+        self.engine.step_down()
+        self.sync_lease_book()
 
     def sync_lease_book(self) -> None:
         """Start a record of granted leases if this node now leads, and discard it if it no longer does (rule 12).
@@ -247,8 +259,7 @@ class RaftMember:
             return False
         self._leader_at = now
         if book.must_step_down(now):
-            self.engine.step_down()
-            self.sync_lease_book()
+            self.step_down()
             return False
         self.lease_end = max(self.lease_end, book.own_lease_end(now))
         return book.advance(own, self.engine.applied, self.tables, now) and self.raise_safe(book.claim)
@@ -324,7 +335,7 @@ class RaftMember:
         )
 
     def _life_to_restore(self, book: LeaseBook, voter: str, ping: Ping, now: float) -> int | None:
-        if not (ping.wants_open and voter in self._context.voters):
+        if not ping.wants_open:
             return None
         return book.voter_recoveries.on_request(
             voter,

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from wampha.ledger.cluster_identity import ClusterIdentity, IdentityEvents
 from wampha.ledger.context import LedgerContext
-from wampha.ledger.frames import AnyFrame, Claim, Found, Go, Piece, Ping, Raft, Reply, State, Taken
+from wampha.ledger.frames import AnyFrame, Claim, Found, Go, Listed, Piece, Ping, Raft, Reply, State, Taken
 from wampha.ledger.initial_data import FOUNDING_TERM
 from wampha.ledger.member import RaftMember
 from wampha.state.commands import Owner
@@ -28,6 +28,7 @@ class Peers:
         self._now: Final = context.clock.now
         self._timing: Final = context.timing
         self._identity: Final = cluster_identity
+        self._roster: Final = cluster_identity.roster
         self._send: Final = cluster_identity.send
         self._events: Final = events
         self.connected: Final = cluster_identity.connected
@@ -39,6 +40,7 @@ class Peers:
             State: self._on_state,
             Found: self._on_found,
             Go: self._on_go,
+            Listed: self._on_listed,
         }
         self._last_life: Final[dict[str, int]] = {}  # every peer ever connected -> its latest life id
         self.hung_up: Final[dict[str, float]] = {}  # peer that closed its link and has not reconnected -> since when
@@ -54,6 +56,7 @@ class Peers:
         self.down(name, hung_up=False)
         self.hung_up.pop(name, None)
         self.connected[name] = life
+        self._roster.on_up(name)
         member = self._identity.member
         if member:
             if self._last_life.get(name, life) != life:
@@ -70,6 +73,7 @@ class Peers:
         self._unanswered.pop(name, None)
         if self.connected.pop(name, None) is None:
             return False
+        self._roster.on_down(name)
         if hung_up:
             self.hung_up[name] = self._now()
         if self._identity.member:
@@ -125,7 +129,7 @@ class Peers:
             self._send(name, reply)
 
     def _on_reply(self, name: str, reply: Reply) -> None:
-        if name not in self._voters:
+        if name not in self._voters and not self._roster.may_lead(name):
             return
         identity = self._identity
         member = identity.member
@@ -154,13 +158,22 @@ class Peers:
 
     def _on_found(self, name: str, found: Found) -> None:
         bootstrap = self._identity.bootstrap
-        if bootstrap and name in self._voters:
+        if bootstrap and name in self._voters and self._name in self._voters:
             bootstrap.on_found(name, found, self._identity.cluster, self._now())
 
     def _on_go(self, name: str, go: Go) -> None:
         bootstrap = self._identity.bootstrap
         if bootstrap and name in self._voters:
             bootstrap.on_go(go, self._now())
+
+    def _on_listed(self, name: str, listed: Listed) -> None:
+        """Record a peer's report, and adopt its list of voters if that is newer (protocol rule 92)."""
+        identity, member = self._identity, self._identity.member
+        self._roster.on_listed(name, listed)
+        if self._roster.is_newer(listed.voters, identity.cluster):
+            if member and member.engine.is_leader:
+                member.step_down()  # another leader created that list
+            identity.use_voters(listed.voters)
 
     # ---- outgoing frames
 
@@ -204,6 +217,5 @@ class Peers:
         probe = Ping(
             None, 0, identity.owner.incarnation, identity.life, now, None, 0, identity.bootstrap is not None, False
         )
-        for voter in self._voters:
-            if voter in self.connected:
-                self._send(voter, probe)
+        for peer in filter(self._roster.may_lead, sorted(self.connected)):
+            self._send(peer, probe)

@@ -103,6 +103,7 @@ FIELDS: Final = (
     "__commandsWaitingReply",
     "__conf",
     "__connectedNodes",
+    "__lastResponseTime",
     "__newAppendEntriesTime",
     "__otherNodes",
     "__raftCommitIndex",
@@ -113,6 +114,9 @@ FIELDS: Final = (
     "__raftLog",
     "__raftMatchIndex",
     "__raftNextIndex",
+    "__raftState",
+    "__readonlyNodes",
+    "__selfNode",
     "__serializer",
 )
 SERIALIZER_FIELDS: Final = ("_Serializer__pid",)

@@ -40,7 +40,7 @@ class LinkTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
 
     def __init__(self, me: Peer | None, voters: Iterable[Peer], outgoing: Callable[[Peer, RaftBody], bool]) -> None:
         super().__init__(None, me, list(voters))
-        self._voters: Final = frozenset(voters)
+        self.voters = frozenset(voters)  # the other voters
         self._outgoing: Final = outgoing
         self._connected: Final[dict[str, Peer]] = {}
 
@@ -56,11 +56,11 @@ class LinkTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
         if peer.name in self._connected:
             return
         self._connected[peer.name] = peer
-        (self._onNodeConnected if peer in self._voters else self._onReadonlyNodeConnected)(peer)
+        (self._onNodeConnected if peer in self.voters else self._onReadonlyNodeConnected)(peer)
 
     def disconnected(self, peer: Peer) -> None:
         if self._connected.pop(peer.name, None):
-            (self._onNodeDisconnected if peer in self._voters else self._onReadonlyNodeDisconnected)(peer)
+            (self._onNodeDisconnected if peer in self.voters else self._onReadonlyNodeDisconnected)(peer)
 
     def receive(self, peer: Peer, body: Append | Piece | Answer | RequestVote | Vote) -> None:
         self._onMessageReceived(peer, _to_message(body))

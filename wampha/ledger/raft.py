@@ -18,7 +18,8 @@ leader restores its vote, about 1.2 s after its start (protocol rules 40-44).
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -38,11 +39,14 @@ from wampha.ledger.member import Proposals, RaftMember
 from wampha.ledger.membership import MembershipProposals
 from wampha.ledger.peers import Peers
 from wampha.ledger.pysyncobj_adapter import Options, check_library
+from wampha.ledger.roster import Roster, VoterListStore
 from wampha.ledger.storage import Storage
 from wampha.ledger.suspension import Suspension
 from wampha.ledger.timing import Timing
+from wampha.ledger.voter_change import VoterChange
 from wampha.logger import Logger
 from wampha.metrics import Counters
+from wampha.problems import Problem
 from wampha.routing.ports import Cancellable, Clock, LedgerEvents
 from wampha.state.commands import Command, Outcome, Owner
 from wampha.state.machine import Machine
@@ -61,7 +65,7 @@ class RaftLedger:
         self,
         *,
         name: str,
-        voters: tuple[str, ...],
+        voters: Mapping[str, str],
         address: str,
         machine_factory: Callable[[int | None], Machine],
         clock: Clock,
@@ -75,13 +79,15 @@ class RaftLedger:
         options: Options | None = None,
         journal: Journal | None = None,
         growth: Growth | None = None,
+        voter_store: VoterListStore | None = None,
     ) -> None:
         """Create the ledger. Raises StartError if the installed pysyncobj is not the supported version.
 
-        A node whose name is not among `voters` is an observer. `machine_factory` takes a cluster id, or None, and
-        returns an empty state machine. `incarnations` knows which earlier incarnations of this node are dead (protocol
-        rule 27). A voter with a `journal` keeps the stored data on disk, and closes the journal in `stop`. Pass
-        `growth` to turn a running standalone node into the first member of the cluster.
+        `voters` maps the names in `cluster.voters` to their addresses. `voter_store` keeps the list that is in effect
+        for this node's next process. A node that is not in that list is an observer. `machine_factory` takes a cluster
+        id, or None, and returns an empty state machine. `incarnations` knows which earlier incarnations of this node
+        are dead (protocol rule 27). A voter with a `journal` keeps the stored data on disk, and closes the journal in
+        `stop`. Pass `growth` to turn a running standalone node into the first member of the cluster.
         """
         check_library()
         self._name: Final = name
@@ -89,9 +95,10 @@ class RaftLedger:
         self._events: Final = events
         self._counters: Final = counters
         self._timing: Final = timing or Timing.of()
+        self._roster: Final = Roster(voters, links, voter_store)
         context = LedgerContext(
             name=name,
-            voters=voters,
+            voters=self._roster.names,
             timing=self._timing,
             clock=clock,
             rng=random,
@@ -105,7 +112,10 @@ class RaftLedger:
             events=self,
             incarnations=incarnations,
             storage=Storage(journal, growth),
+            roster=self._roster,
         )
+        self._voter_change: Final = VoterChange(context, self._cluster_identity)
+        counters.problems.watch(self._problems)
         self._peers: Final = Peers(context, self._cluster_identity, self)
         self._apply_lag = ApplyLag(counters)  # replaced when the cluster changes
         self._suspension: Final = Suspension(self._timing)
@@ -172,7 +182,7 @@ class RaftLedger:
 
     @property
     def recovering(self) -> bool:
-        return self._cluster_identity.recovering
+        return self._cluster_identity.recovering and self._cluster_identity.is_voter
 
     def voters_with_data(self) -> list[str]:
         """Return the names of the voters that are already in a cluster, or have newer stored data than this node.
@@ -213,11 +223,26 @@ class RaftLedger:
 
     def start(self) -> None:
         self._running = True
+        self._roster.start()
         self._tick()
+
+    @property
+    def only_observes(self) -> bool:
+        """True if this node is no voter, and does not want to become one. It then has no journal."""
+        return self._bootstrap is None
+
+    def want_voters(self, voters: Mapping[str, str], journal: Journal | None = None) -> None:
+        """Apply a reloaded `cluster.voters`. The leader changes the voters once all of the new list want that.
+
+        Pass a `journal` if this node `only_observes`, and `voters` names it.
+        """
+        self._cluster_identity.want_voters(voters, journal)
+        self._schedule_processing()
 
     def transfer_leadership(self, done: Callable[[], None]) -> None:
         member = self._member
-        begin = member.leadership_transfer if member and member.engine.is_leader else None
+        staying = [name for name, report in self._roster.heard.items() if name in dict(report.wanted)]
+        begin = partial(member.leadership_transfer, staying) if member and member.engine.is_leader else None
         self._leadership_transfers.request(done, begin)
         self._schedule_processing()
 
@@ -239,6 +264,7 @@ class RaftLedger:
         if self._processing_call is not None:
             self._processing_call.cancel()
         self._membership.stop()
+        self._roster.stop()
         if self._member:
             self._member.stop()
         if journal := self._cluster_identity.storage.journal:
@@ -354,9 +380,22 @@ class RaftLedger:
     def _run_tick(self) -> None:
         self.ticking = True
         self._guarded(self._cluster_identity.tick_journal)
+        if self._roster.ready or not self._roster.agreed:
+            self._guarded(self._change_voters)
         self._guarded(self._work)
         self._guarded(self._events.ticked)
         self.ticking = False
+
+    def _change_voters(self) -> None:
+        version = self._roster.current
+        if self._voter_change.tick() and not self._leadership_transfers.pending:
+            self.transfer_leadership(lambda: None)
+        if self._roster.current is not version:
+            self._schedule_processing()
+
+    def _problems(self) -> Iterator[Problem]:
+        if self._running and (message := self._voter_change.problem()):
+            yield Problem("voters_changing", message)
 
     def _set_timer(self) -> None:
         """Schedule the next tick, normally in 50 ms.
@@ -397,7 +436,7 @@ class RaftLedger:
             return
         self._peers.discount_pause(paused_s, now)
         if self._ping_is_due(now) and not self._cluster_identity.refused:
-            if self._bootstrap:
+            if self._bootstrap and self._cluster_identity.is_voter:
                 leaderless_s = self._member.leaderless_s() if self._member else math.inf
                 self._bootstrap.tick(self._cluster_identity.cluster, leaderless_s, now)
             self._peers.ping()
@@ -427,7 +466,7 @@ class RaftLedger:
             and self._is_idle()
             and not self._proposals.pending
             and not self._leadership_transfers.pending
-            and (self._bootstrap is None or self._bootstrap.settled)
+            and (self._bootstrap is None or self._bootstrap.settled or not self._cluster_identity.is_voter)
         )
 
     def _ping_is_due(self, now: float) -> bool:
@@ -576,9 +615,10 @@ class RaftLedger:
         return {
             "name": self._name,
             "refused": self._cluster_identity.refused,
-            "role": "voter" if self._bootstrap else "observer",
+            "role": "voter" if self._cluster_identity.is_voter else "observer",
+            "voters": list(self._roster.names),
             "cluster": self._cluster_identity.cluster,
-            "recovering": engine.recovering if engine and self._bootstrap else self._bootstrap is not None,
+            "recovering": self.recovering,
             "storage": self._cluster_identity.storage.status(),
             "founding": self._bootstrap.waiting_reason(now) if self._bootstrap and not member else None,
             "data_from": origin[0] if origin and any(origin[1:]) else None,  # whose stored data founded the cluster

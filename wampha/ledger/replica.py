@@ -80,6 +80,10 @@ class Replica:
         """Set the current term, and the id of the peer that this node has voted for in it."""
         self._lib._SyncObj__setCurrentTerm(term, vote)
 
+    @property
+    def is_follower(self) -> bool:
+        return bool(self._lib._SyncObj__raftState == FOLLOWER)
+
     def become_follower(self) -> None:
         self._lib._SyncObj__setState(FOLLOWER)
         self._lib._SyncObj__raftLeader = None
@@ -132,6 +136,21 @@ class Replica:
         index = held[(len(held) - 1) // 2]  # a majority has at least this index
         committed: int = lib._SyncObj__raftCommitIndex
         return index if index > committed and log[index - log[0][1]][2] == lib._SyncObj__raftCurrentTerm else committed
+
+    def majority_has(self, index: int) -> bool:
+        """Return True if a majority of the voters is known to have this leader's log up to `index`."""
+        others = self._lib._SyncObj__otherNodes
+        return 2 * (1 + sum(self.match_index[peer] >= index for peer in others)) > 1 + len(others)
+
+    def set_voters(self, me: Peer | None, others: set[Peer], now: float) -> None:
+        """Count these voters from now on, and treat all other connected peers as observers. `me` is None on one."""
+        lib = self._lib
+        lib._SyncObj__selfNode, lib._SyncObj__otherNodes = me, others
+        lib._SyncObj__readonlyNodes = lib._SyncObj__connectedNodes - others
+        for peer in others:
+            self.match_index.setdefault(peer, 0)
+            self.next_index.setdefault(peer, self.log_end[1] + 1)
+            lib._SyncObj__lastResponseTime.setdefault(peer, now)
 
     def replace(self, entries: Iterable[Entry], applied: int) -> None:
         """Replace the whole log with `entries`, and mark it as applied up to the index `applied`."""

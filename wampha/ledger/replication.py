@@ -213,7 +213,7 @@ class Follower:
         transport: LinkTransport,
         snapshots: Snapshots,
     ) -> None:
-        self._voters: Final = set(context.voters) - {context.name}  # the nodes that this one may follow
+        self._voters: Final = context.voters  # the nodes that this one may follow
         self._replica: Final = replica
         self._snapshots: Final = snapshots
         self._transport: Final = transport

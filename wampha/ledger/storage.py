@@ -78,6 +78,10 @@ class Storage:
         """A value that changes with each finished disk operation, and when the voter stops waiting for its disk."""
         return self.journal.progress if self.journal else 0, self.writing
 
+    def has(self, member: RaftMember) -> bool:
+        """Return True if the journal has this node's tables in the cluster, or if there is no working journal."""
+        return (self.journal is None or self.journal.tables is member.tables) and not self.writing
+
     def accepts(self, generation: int, position: Position) -> bool:
         """Return True if this voter may promise to join a proposed new cluster (protocol rule 64).
 

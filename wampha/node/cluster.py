@@ -16,7 +16,8 @@ from wampha.cluster.authorities import Admission
 from wampha.cluster.channels import StreamLink
 from wampha.cluster.dialer import TcpEndpoints
 from wampha.cluster.encryption import Encryption
-from wampha.cluster.links import LinkOwner, Links, configuration_hash, configuration_terms
+from wampha.cluster.handshake import SharedSettings
+from wampha.cluster.links import LinkOwner, Links
 from wampha.cluster.streams import Gap
 from wampha.config.schema import ClusterSettings, Settings
 from wampha.ledger.base import NodeLedger
@@ -27,12 +28,14 @@ from wampha.ledger.journal import Journal, VoterRecord
 from wampha.ledger.local import LocalLedger
 from wampha.ledger.pysyncobj_adapter import Options
 from wampha.ledger.raft import RaftLedger
+from wampha.ledger.roster import first_list
 from wampha.ledger.timing import Timing
+from wampha.ledger.voter_list_file import VoterListFile
 from wampha.limits import Limits
 from wampha.logger import Logger
 from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
-from wampha.names.workers import node_of
+from wampha.names.workers import has_workers, node_of
 from wampha.routing.ports import Clock, LedgerEvents
 from wampha.routing.router import Router
 from wampha.state.changes import Change, LeaderChanged, NodeGone, NodeUp
@@ -272,6 +275,7 @@ class ClusterLayer:
     def __attrs_post_init__(self) -> None:
         self._name, self._data_dir = self._settings.node.name, self._settings.node.data_dir
         self.files = ClusterFiles()
+        self._next_journal: Journal | None = None  # opened by a reload that makes this observer a voter
         self.links: Links | None = None
         self.raft: RaftLedger | None = None  # also exists while a standalone node waits for other voters
         self.ledger: LocalLedger | RaftLedger
@@ -314,20 +318,25 @@ class ClusterLayer:
         self.files, self.links, self.raft = ClusterFiles(), None, None
 
     def prepare_links(self, settings: Settings) -> Callable[[], None]:
-        """Read the certificates for links again, as part of a reload.
+        """Read the certificates for links again, as part of a reload. An observer that is listed opens its journal.
 
-        Return a function that makes the links use those certificates, and the voter addresses and cluster secrets in
+        Return a function that makes the links use those certificates, and the voters and cluster secrets in
         `settings`.
         """
-        cluster, links, encryption = settings.cluster, self.links, self.files.encryption
-        assert cluster is not None and links is not None
+        cluster, links, raft, encryption = settings.cluster, self.links, self.raft, self.files.encryption
+        assert cluster is not None and links is not None and raft is not None
         use_certificates = encryption.prepare(cluster.tls, Admission.of(settings)) if encryption else None
+        becomes_voter = raft.only_observes and self._name in _voters(cluster)
+        if becomes_voter and self._next_journal is None:  # a reload that failed later may have opened it
+            self._next_journal = self._open_journal(Machine(Counters()), VoterRecord(cluster.name, self._name))
 
         def apply() -> None:
             if use_certificates:
                 use_certificates()
                 _log.info("the links between nodes reloaded their certificates")
-            links.readdress({voter.name: voter.address for voter in cluster.voters})
+            raft.want_voters(_voters(cluster), self._next_journal if becomes_voter else None)
+            if becomes_voter:
+                self._next_journal = None
             links.set_secrets(cluster.secrets)
 
         return apply
@@ -348,19 +357,17 @@ class ClusterLayer:
         return self.links is None or members.issubset(self.links.connected())
 
     def _make_links(self, cluster: ClusterSettings) -> Links:
-        voters = {voter.name: voter.address for voter in cluster.voters}
         return Links(
             reactor=self._reactor,
             name=self._name,
             cluster=cluster.name,
-            voters=voters,
+            voters=_voters(cluster),
             secrets=cluster.secrets,
             node=LinkMessageDispatcher(self._name, self._parts),
             advertise=cluster.advertise,
             limits=self._limits,
             counters=self._counters,
-            config_hash=configuration_hash(cluster.name, list(voters), _shared_times(cluster)),
-            config_terms=configuration_terms(list(voters), cluster.election_timeout_s),
+            shared=SharedSettings(cluster.election_timeout_s, _shared_times(cluster)),
             rng=self._rng,
             encryption=self.files.encryption,
             endpoints=self._endpoints,
@@ -392,7 +399,10 @@ class ClusterLayer:
         return self._parts.delivery.write_batcher.in_chunk or (self.raft is not None and self.raft.ticking)
 
     def _raft(self, cluster: ClusterSettings, links: Links, growth: Growth | None) -> RaftLedger:
-        voters = tuple(voter.name for voter in cluster.voters)
+        voters, directory = _voters(cluster), self._data_dir or self._settings.node.run_dir
+        has_choice = directory and len(voters) > 1 and not has_workers(voters)
+        store = VoterListFile(Path(directory or ""), self._name, cluster.name, load=not growth) if has_choice else None
+        stands = self._name in (*voters, *first_list(voters, store).names())
         record = VoterRecord(cluster.name, self._name)
         return RaftLedger(
             name=self._name,
@@ -408,8 +418,9 @@ class ClusterLayer:
             incarnations=self.files.incarnation_lock,
             timing=Timing.of(cluster.election_timeout_s),
             options=self._options,
-            journal=self._open_journal(Machine(Counters()), record) if self._name in voters and not growth else None,
+            journal=self._open_journal(Machine(Counters()), record) if stands and not growth else None,
             growth=growth,
+            voter_store=store,
         )
 
     def _make_machine(self, cluster: int | None) -> Machine:
@@ -421,6 +432,10 @@ class ClusterLayer:
         if self._fresh_ids and cluster is not None:
             machine.set_id_offset(_ID_OFFSET_MIN + cluster % _ID_OFFSETS)
         return machine
+
+
+def _voters(cluster: ClusterSettings) -> dict[str, str]:
+    return {voter.name: voter.address for voter in cluster.voters}
 
 
 def _flush_both(ledger: NodeLedger, links: Links) -> None:

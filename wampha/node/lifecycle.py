@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, Final
 
 import attrs
@@ -38,7 +37,6 @@ class Lifecycle(LedgerListener):
     _log = Logger(namespace="wampha.node")
 
     _name: str
-    _voters: Sequence[str]  # empty for a standalone node
     _links: Links | None
     _ledger: NodeLedger
     _lease_gate: LeaseGate
@@ -77,12 +75,12 @@ class Lifecycle(LedgerListener):
         """Start a timer that logs every `WARNING_INTERVAL_S` why this node does not serve, unless it serves."""
         self._warning_timer = self._clock.call_later(WARNING_INTERVAL_S, self._warn_if_waiting)
 
-    def on_handed_over(self, links: Links, voters: Sequence[str]) -> None:
+    def on_handed_over(self, links: Links) -> None:
         """Act as a cluster member from now on, and pause the clients until the new cluster lets this node serve.
 
         Called when this standalone node has passed its state to the cluster that it has created.
         """
-        self._links, self._voters = links, voters
+        self._links = links
         self.start()
         self.serving_changed(False)
 
@@ -135,12 +133,14 @@ class Lifecycle(LedgerListener):
         """
         if self._links is None:
             return None
-        if founding := self._ledger.status().get("founding"):
+        status = self._ledger.status()
+        if founding := status.get("founding"):
             return str(founding)
-        missing = set(self._voters) - {self._name, *self._links.connected()}
+        voters = status.get("voters", ())
+        missing = set(voters) - {self._name, *self._links.connected()}
         if not missing:
             links = self._links.status()
-            faults = (links[voter]["fault"] for voter in self._voters if voter != self._name)
+            faults = (links[voter]["fault"] for voter in voters if voter != self._name)
             return next(filter(None, faults), "the voters have no leader yet")
         refusal = self._links.refusal()
         return f"no link to {', '.join(sorted(missing))}" + (f"; it {refusal}" if refusal else "")

@@ -290,7 +290,7 @@ class Node:
         self.on_links_changed()
         self.monitor.on_handed_over(self.links, _cluster_fields(cluster))
         self.router.on_clustered()
-        self.lifecycle.on_handed_over(self.links, _voters(cluster))
+        self.lifecycle.on_handed_over(self.links)
 
     def is_linked(self, name: str) -> bool:
         return self.links is not None and name in self.links.connected()
@@ -410,7 +410,6 @@ class Node:
     def _make_lifecycle(self) -> Lifecycle:
         return Lifecycle(
             name=self.settings.node.name,
-            voters=_voters(self.settings.cluster),
             links=self.links,
             ledger=self.ledger,
             lease_gate=self.lease_gate,
@@ -485,12 +484,8 @@ class Node:
         )
 
 
-def _voters(cluster: ClusterSettings | None) -> list[str]:
-    return [voter.name for voter in cluster.voters] if cluster else []
-
-
 def _cluster_fields(cluster: ClusterSettings | None) -> dict[str, Any]:
-    return {"cluster": cluster.name if cluster else None, "voters": _voters(cluster)}
+    return {"cluster": cluster.name if cluster else None}
 
 
 def _fingerprints(settings: Settings) -> tuple[Mapping[str, str], Mapping[str, str]]:

@@ -16,7 +16,12 @@ from wampha.config.consistency import missing_roles
 from wampha.config.difference import Difference, differences, merged
 from wampha.config.load import ConfigFile
 from wampha.config.schema import Settings
-from wampha.config.shared_settings import shared_setting_warnings, with_cluster_change, with_linking_secrets
+from wampha.config.shared_settings import (
+    shared_setting_warnings,
+    with_cluster_change,
+    with_linking_secrets,
+    with_reachable_voters,
+)
 from wampha.errors import ConfigError, StartError
 from wampha.logger import Logger
 from wampha.metrics import Counters
@@ -119,7 +124,7 @@ class Reloader:
         assert self._file is not None, "`_start` checked this"
         try:
             loaded, before = self._file.read(), self._node.settings
-            settings = with_linking_secrets(before, merged(before, loaded.settings))
+            settings = with_reachable_voters(before, with_linking_secrets(before, merged(before, loaded.settings)))
             if self._growth.standalone:
                 settings = with_cluster_change(settings, loaded.settings)
             # `read` validated the file, but not its mix with old settings that await a restart.

@@ -136,7 +136,7 @@ class Monitor:
         recent_events: RecentEvents,
         clock: Clock,
     ) -> None:
-        """`static_fields` go into `/status`: node name, version, cluster name and voters.
+        """`static_fields` go into `/status`: node name, version and cluster name.
 
         `page` is the URL of this node's dashboard. With `show_clients` and no `monitoring.auth`, the port shows the
         lists of sessions, topics and procedures to everyone.
@@ -184,7 +184,7 @@ class Monitor:
         """Turns this process's reading into the whole node's. A node with several workers replaces this function."""
 
     def on_handed_over(self, links: RoundTrips, static_fields: Mapping[str, Any]) -> None:
-        """Include the cluster's name, voters and links in the status and metrics from now on.
+        """Include the cluster's name and links in the status and metrics from now on.
 
         Called when this standalone node has become the first member of a new cluster.
         """
@@ -215,12 +215,12 @@ class Monitor:
 
     def cluster_fields(self) -> Mapping[str, Any]:
         status = self.report()
-        leadership = {"leader": status.get("leader"), "term": status.get("term")}
+        leadership = {"voters": status.get("voters", []), "leader": status.get("leader"), "term": status.get("term")}
         return {**self._static, **leadership, "dead": self._history.dead_nodes(), "at_ms": self._clock.wall_ms()}
 
     def _known_nodes(self) -> set[str]:
         """Return the names of the voters and of the nodes that ran within the last day."""
-        return {*self._static.get("voters", ()), *self._history.node_names()}
+        return {*self.report().get("voters", ()), *self._history.node_names()}
 
     def _public_routes(self) -> Routes:
         """Return the routes that never need a login: the dashboard's files, the health checks and the metrics."""

@@ -20,9 +20,9 @@ from tests.support.reactors import in_reactor, reactor
 from tests.unit.cluster.harness import forward
 from wampha.certs import CA, Authority, write
 from wampha.cluster.encryption import EncryptedTransport, Encryption
-from wampha.cluster.handshake import Channel
+from wampha.cluster.handshake import Channel, SharedSettings
 from wampha.cluster.link import Link
-from wampha.cluster.links import Links, configuration_hash
+from wampha.cluster.links import Links
 from wampha.config.tls import ClusterTls
 from wampha.errors import StartError
 from wampha.limits import Limits
@@ -52,7 +52,7 @@ class RealPeer:
             "advertise": "",
             "limits": Limits(),
             "counters": self.counters,
-            "config_hash": configuration_hash("demo", ("n1", "n2", "n3"), {}),
+            "shared": SharedSettings(0.5, {}),
         }
         node = SimpleNamespace(
             identity=lambda: (1, self.owner.incarnation),

@@ -16,8 +16,16 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from wampha.cluster.frames import FrameReader, Resume, encode_frame
-from wampha.cluster.handshake import Channel, Handshake, Membership, RefusedByPeer, Stage
-from wampha.cluster.links import Links, configuration_hash
+from wampha.cluster.handshake import (
+    Channel,
+    Handshake,
+    Membership,
+    RefusedByPeer,
+    SharedSettings,
+    Stage,
+    configuration_hash,
+)
+from wampha.cluster.links import Links
 from wampha.limits import Limits
 from wampha.messages.payload import Family, Payload
 from wampha.messages.relayed import Forward, Originator
@@ -215,7 +223,7 @@ class Peer:
             "advertise": VOTERS.get(name, f"{name}:1"),
             "limits": Limits(),
             "counters": self.counters,
-            "config_hash": configuration_hash("demo", tuple(VOTERS), {"F": 1.5}),
+            "shared": SharedSettings(0.5, {"F": 1.5}),
             "rng": random.Random(name),
             "endpoints": network.of(name),
         }

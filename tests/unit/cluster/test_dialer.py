@@ -12,7 +12,7 @@ from twisted.internet.error import DNSLookupError
 from tests.unit.cluster.harness import VOTERS, Peer, settle
 from wampha.clock import ReactorClock
 from wampha.cluster.dialer import Contacts
-from wampha.cluster.handshake import Channel, Membership
+from wampha.cluster.handshake import Membership
 from wampha.cluster.last_addresses import ADDRESSES_MAX, SHORT_WAIT_S, LastAddresses
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.state.commands import Owner
@@ -51,7 +51,7 @@ def test_a_voter_is_dialled_at_once_at_its_reloaded_address(network):
     Peer(network, "n2").start()
     settle(network.clock, 5)  # the backoff has reached its maximum
     assert three.links.connected() == ["n2"]
-    three.links.readdress({"n1": "elsewhere:1", "n2": "nowhere:1", "n3": "three:1"})
+    three.links.set_voters({"n1": "elsewhere:1", "n2": "nowhere:1", "n3": "three:1"})
     settle(network.clock, 0.01)
     assert three.links.connected() == ["n1", "n2"]
     assert "nowhere:1" not in network.dials
@@ -141,7 +141,7 @@ def test_a_dial_request_overrides_the_address_until_dialling_fails(contacts, clo
     assert [address for address, _ in attempts] == ["one:1"]  # an old address, which does not answer
     made.on_dial_request("n1", "10.0.0.7")
     assert [address for address, _ in attempts] == ["one:1", "[10.0.0.7]:1"]
-    made.keep_connected("n1", Channel.DATA)
+    made.on_control_link("n1", dialled=True)
     assert attempts.pop()[0] == "[10.0.0.7]:1"
     attempts[1][1].errback(ConnectionRefusedError())
     clock.advance(1)
@@ -171,7 +171,7 @@ def test_a_peer_is_dialled_at_its_last_address_only_while_dns_fails(contacts, cl
 def test_attempts_alternate_between_a_short_and_a_full_wait_for_dns(contacts, clock):
     made, attempts = contacts("n2")
     made.on_linked("n1", "10.0.0.7")
-    made.keep_connected("n1", Channel.DATA)
+    made.on_control_link("n1", dialled=True)
     clock.advance(SHORT_WAIT_S)
     assert [address for address, _ in attempts[1:]] == ["one:1", "[10.0.0.7]:1"]
     attempts[-1][1].errback(ConnectionRefusedError())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.cluster.harness import Network, Peer, Puppet, Wire, forward, settle
-from wampha.cluster.handshake import Refusal, configuration_hash
+from wampha.cluster.handshake import Refusal
 from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import Family, Payload
@@ -159,7 +159,7 @@ def test_both_observers_report_a_link_that_never_came_up(network, clock):
 
 @pytest.mark.parametrize(("old", "new"), [("n1", "n2"), ("n2", "n1")], ids=["it is dialled", "it would dial"])
 def test_a_node_with_another_voter_list_reports_the_nodes_that_it_refuses(network, clock, old, new):
-    alone = Peer(network, old, voters={old: "unused:1"}, config_hash=configuration_hash("demo", (old,), {})).start()
+    alone = Peer(network, old, voters={old: "unused:1"}).start()
     refused = Peer(network, new).start()
     for _ in range(6):
         settle(clock, 10)

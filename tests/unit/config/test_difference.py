@@ -88,13 +88,13 @@ LIVE_CHANGES = [
     (("listeners", 3, "tls", "certificate"), "b.pem", "listeners[tcp:8443].tls.certificate"),
     (("limits", "session_subscriptions_max"), 5, "limits.session_subscriptions_max"),
     (("cluster", "voters", 1, "address"), "127.0.0.1:9", "cluster.voters[b].address"),
+    (("cluster", "voters"), list(reversed(BEFORE["cluster"]["voters"])), "cluster.voters"),
     (("cluster", "secret"), "another secret of the cluster", "cluster.secret"),
 ]  # fmt: skip
 CHANGES_FOR_A_RESTART = [
     (("node", "name"), "b", "node.name"),
     (("node", "run_dir"), "/run", "node.run_dir (added)"),
     (("cluster",), None, "cluster (removed)"),
-    (("cluster", "voters"), list(reversed(BEFORE["cluster"]["voters"])), "cluster.voters"),
     (("listeners", 4), {"endpoint": "tcp:8081"}, "listeners[tcp:8081] (added)"),
     (("listeners", 3), None, "listeners[tcp:8443] (removed)"),
     (("listeners", 3, "tls"), None, "listeners[tcp:8443].tls (removed)"),

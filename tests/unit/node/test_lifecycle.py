@@ -27,12 +27,11 @@ class FakeNode:
         self.clock = FakeClock()
         self.counters = Counters()
         self.recent_events = RecentEvents(FakeClock())
-        self.status: Any = dict[str, str]
+        self.status: Any = lambda: {"voters": voters}
         self.owner = Owner("a", 2)
         self.tables = SimpleNamespace(up={self.owner: 9})
         self.lifecycle = Lifecycle(
             name="a",
-            voters=voters,
             links=cast(
                 Any,
                 SimpleNamespace(

@@ -1,0 +1,159 @@
+"""Keep the list of voters that is in effect, and exchange it with the other nodes (protocol rules 90-93).
+
+`cluster.voters` only says which voters a node *wants*. Elections, commits, leases and foundings count the list *in
+effect*. That list has a version, and each node adopts the newest one that it hears. `voter_change.py` creates versions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Protocol
+
+from wampha.ledger.frames import Listed, VoterList, encode
+from wampha.logger import Logger
+from wampha.names.voters import share_majority
+
+
+class RosterLinks(Protocol):
+    def send_control(self, name: str, data: bytes, /) -> bool: ...
+
+    def set_voters(self, voters: Mapping[str, str], /) -> None:
+        """Use these voters, as name -> `host:port`, for dialling and handshakes from now on. Open links stay open."""
+
+    def exchanges_voters(self, name: str, /) -> bool:
+        """Return True if the peer is connected, and its release reads `Listed` frames."""
+
+
+class VoterListStore(Protocol):
+    @property
+    def loaded(self) -> VoterList | None:
+        """The list that this node's previous process saved last."""
+
+    def save(self, voters: VoterList) -> None:
+        """Store the list for this node's next process. Never block or raise."""
+
+    def close(self) -> None:
+        """Wait briefly until the last list is stored."""
+
+
+class Roster:
+    """One node's knowledge of the voters: those in effect, and those that it and each connected peer want."""
+
+    _log = Logger(namespace="wampha.ledger")
+
+    def __init__(self, wanted: Mapping[str, str], links: RosterLinks, store: VoterListStore | None) -> None:
+        """`wanted` maps the names in `cluster.voters` to their addresses."""
+        self._links: Final = links
+        self._store: Final = store
+        self.wanted = dict(wanted)
+        self.current = first_list(wanted, store)
+        self.names: Final = self.current.names()  # changes in place, because all parts of the ledger share it
+        self.heard: Final[dict[str, Listed]] = {}  # connected peer -> its last report
+        self.ready = False  # as last reported; see `Listed`
+        self.agreed = True  # this node and all connected peers want the voters in effect
+        self._peers: Final[set[str]] = set()  # the connected peers that get this node's reports
+
+    def start(self) -> None:
+        self._publish()
+
+    def stop(self) -> None:
+        if self._store:
+            self._store.close()
+
+    @property
+    def addresses(self) -> dict[str, str]:
+        """The address of each voter in effect. This node's configuration overrules the list."""
+        return {name: self.wanted.get(name, address) for name, address in self.current.voters}
+
+    def may_lead(self, peer: str) -> bool:
+        """Return True if the peer is a voter by this node's list or by its own, which may be of another cluster."""
+        return peer in self.names or (peer in self.heard and peer in self.heard[peer].voters.names())
+
+    def is_newer(self, voters: VoterList, cluster: int | None) -> bool:
+        """Return True if a node in `cluster`, or in none, must adopt this list (protocol rule 92)."""
+        return cluster in (None, voters.cluster) and _rank(voters) > _rank(self.current)
+
+    def list_of(self, cluster: int) -> VoterList:
+        """Return the newest known list of a cluster that this node enters.
+
+        A new cluster has none yet, and earlier releases send none. Its voters are then those that this node knows.
+        """
+        known = (self.current, *(each.voters for each in self.heard.values()))
+        first = VoterList(cluster, 0, 0, tuple(self.addresses.items()))
+        return max((each for each in known if each.cluster == cluster), key=_rank, default=first)
+
+    # ---- changes
+
+    def use(self, voters: VoterList) -> bool:
+        """Put a list into effect, store it, and report it to all peers. Return True if it has other names."""
+        if voters == self.current:
+            return False
+        changed = set(voters.names()) != set(self.names)
+        self.current, self.names[:] = voters, voters.names()
+        if changed:
+            self._log.info("the voters are now {names}", names=", ".join(self.names))
+        if self._store and voters.cluster:
+            self._store.save(voters)
+        self._publish()
+        return changed
+
+    def want(self, wanted: Mapping[str, str]) -> None:
+        """Apply a reloaded `cluster.voters`."""
+        self.wanted = dict(wanted)
+        self._publish()
+
+    def set_ready(self, ready: bool) -> None:
+        if ready != self.ready:
+            self.ready = ready
+            self._report(*self._peers)
+
+    # ---- peers
+
+    def on_up(self, peer: str) -> None:
+        """Report the list to a peer. Call this before anything else is sent over a new link (protocol rule 91)."""
+        if self._links.exchanges_voters(peer):
+            self._peers.add(peer)
+            self._report(peer)
+
+    def on_down(self, peer: str) -> None:
+        self._peers.discard(peer)
+        self.heard.pop(peer, None)
+        self._compare()
+
+    def on_listed(self, peer: str, listed: Listed) -> None:
+        self.heard[peer] = listed
+        self._compare()
+
+    def own_report(self) -> Listed:
+        return Listed(self.current, tuple(self.wanted.items()), self.ready)
+
+    def _publish(self) -> None:
+        self._links.set_voters(self.addresses)
+        self._report(*self._peers)
+        self._compare()
+
+    def _report(self, *peers: str) -> None:
+        data = encode(self.own_report())
+        for peer in sorted(peers):
+            self._links.send_control(peer, data)
+
+    def _compare(self) -> None:
+        reports = (self.own_report(), *self.heard.values())
+        self.agreed = all(dict(each.wanted).keys() == set(self.names) for each in reports)
+
+
+def first_list(wanted: Mapping[str, str], store: VoterListStore | None) -> VoterList:
+    """Return the list with which a process starts: the stored one, or else its configuration (protocol rule 93).
+
+    A running cluster never changes to a list without a common majority. If `wanted` is one, the operator has stopped
+    all nodes, and the stored list no longer counts.
+    """
+    stored = store.loaded if store else None
+    if stored and share_majority(stored.names(), wanted):
+        return stored
+    return VoterList(0, 0, 0, tuple(wanted.items()))
+
+
+def _rank(voters: VoterList) -> tuple[int, int, int, int, list[str]]:
+    """Order lists by version. Configured lists have equal versions, so all nodes settle on the shortest one."""
+    return voters.cluster, voters.term, voters.number, -len(voters.voters), sorted(voters.names())

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from wampha.routing.ports import Cancellable, Clock
+from wampha.twisted_internals import call_soon
 
 _EARLY_S: Final = 0.001  # a timer may fire this much too early
 _MARGIN: Final = 1.5  # the next interval between calls of `PostponedTimer.set` may be this many times the last one
@@ -45,6 +46,9 @@ class ReactorClock:
 
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> _Timer:
         return _Timer(self._reactor.callLater(delay_s, call, *args))
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        call_soon(self._reactor, call)
 
 
 class PostponedTimer:

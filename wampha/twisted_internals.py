@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import select
 import time
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from heapq import heappop
@@ -18,7 +19,7 @@ from typing import Any, Final, cast
 from twisted.internet import defer, tcp, unix
 from twisted.internet.abstract import FileDescriptor
 from twisted.protocols.tls import TLSMemoryBIOProtocol
-from twisted.python import reflect
+from twisted.python import log, reflect
 from twisted.python.failure import Failure
 
 # ---- the reactor
@@ -61,6 +62,17 @@ def skip_cancelled_timers(reactor: Any) -> bool:
     return True
 
 
+def call_soon(reactor: Any, call: Callable[[], None]) -> None:
+    """Run `call` once the sockets of this event-loop iteration are handled.
+
+    With `use_fast_polling`, this needs no timer and no further poll. So `call` must never schedule itself in this way.
+    """
+    try:
+        reactor.calls_soon.append(call)
+    except AttributeError:
+        reactor.callLater(0, call)
+
+
 def use_fast_polling(reactor: Any) -> bool:
     """Speed up the reactor: skip Twisted's log context, and poll again at once while no timer or call is due.
 
@@ -69,15 +81,21 @@ def use_fast_polling(reactor: Any) -> bool:
     if reflect.qual(reactor.__class__) != _EPOLL:  # by name, because only Linux can import the class
         return False
     selectables, handle = reactor._selectables, reactor._doReadOrWrite
+    soon = reactor.calls_soon = deque[Callable[[], None]]()
 
     def iterate(timeout: float | None) -> None:
         """Poll like `doPoll`, repeatedly, until the main loop has other work. `handle` logs errors itself."""
-        wait_s = -1 if timeout is None else timeout
+        wait_s = 0 if soon else -1 if timeout is None else timeout
         while True:
             for descriptor, event in reactor._poller.poll(wait_s, len(selectables)):
                 selectable = selectables.get(descriptor)
                 if selectable is not None:  # otherwise an earlier handler has closed it
                     handle(selectable, descriptor, event)
+            while soon:
+                try:
+                    soon.popleft()()
+                except Exception:  # as Twisted does for a timer
+                    log.err()  # type: ignore[no-untyped-call]  # untyped in Twisted
             timers = reactor._pendingTimedCalls
             if not wait_s or reactor._newTimedCalls or reactor.threadCallQueue or not timers:
                 return

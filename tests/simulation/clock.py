@@ -38,6 +38,9 @@ class VirtualClock:
         heapq.heappush(self._queue, (self.time + delay_s if delay_s > 0 else self.time, self._sequence, timer))
         return timer
 
+    def call_soon(self, call: Callable[[], None]) -> None:
+        self.call_later(0, call)
+
     def pending(self) -> int:
         return sum(not timer.cancelled for _, _, timer in self._queue)
 
@@ -82,3 +85,6 @@ class SkewedClock:
 
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> Timer:
         return self._world.call_later(delay_s / self._rate, call, *args)
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        self.call_later(0, call)

@@ -412,6 +412,7 @@ class TestLeaving:
             host.ledger.stop()
             host.alive = False
         world.network.stop()
+        world.run(0)  # a call for the end of the iteration cannot be cancelled, but does nothing
         assert world.clock.pending() == world.network.in_flight()
 
 

@@ -50,6 +50,9 @@ class HostClock:
         timer.args = (call, args, timer)
         return timer
 
+    def call_soon(self, call: Callable[[], None]) -> None:
+        self.call_later(0, call)
+
 
 class WatchedMachine(Machine):
     """A state machine that compares each applied entry with what other nodes applied at that index."""

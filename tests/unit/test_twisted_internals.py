@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.error import ConnectionDone
+from twisted.internet.task import Clock
 from twisted.logger import globalLogPublisher
 
-from wampha.twisted_internals import skip_cancelled_timers, use_fast_polling
+from wampha.twisted_internals import call_soon, skip_cancelled_timers, use_fast_polling
 
 
 class Reader:
@@ -135,6 +136,36 @@ def test_scheduled_work_runs_before_the_next_poll(reactor: EPollReactor, connect
     overdue.cancel()
     assert (len(reader.read), done[0], done[-1]) == (100, other, "stop")
     assert len(turns) < 20
+
+
+def test_calls_for_soon_run_in_order_after_all_sockets_of_the_iteration(reactor: EPollReactor, connect: Open) -> None:
+    done: list[str] = []
+
+    def first() -> None:
+        done.append("first")
+        call_soon(reactor, lambda: done.append("second"))
+
+    for _ in range(2):
+        connect(lambda: done.append("read") or call_soon(reactor, first))
+    reactor.doIteration(0)
+    assert done == ["read", "read", "first", "first", "second", "second"]
+
+
+@pytest.mark.logs_errors
+def test_a_call_for_soon_waits_for_no_input_and_survives_a_failing_one(reactor: EPollReactor) -> None:
+    done: list[str] = []
+    call_soon(reactor, lambda: done.remove("absent"))
+    call_soon(reactor, lambda: done.append("ran"))
+    reactor.doIteration(None)
+    assert done == ["ran"]
+
+
+def test_another_reactor_runs_a_call_for_soon_as_a_timer() -> None:
+    clock, done = Clock(), list[str]()
+    call_soon(clock, lambda: done.append("ran"))
+    assert not done
+    clock.advance(0)
+    assert done == ["ran"]
 
 
 def test_cancelled_timers_do_not_wake_the_process(reactor: EPollReactor) -> None:

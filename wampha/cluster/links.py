@@ -452,7 +452,7 @@ class Links:
     def schedule_flush(self) -> None:
         if not self._flush_due and not self._flush_follows():
             self._flush_due = True
-            self._clock.call_later(0, self._scheduled_flush)
+            self._clock.call_soon(self._scheduled_flush)
 
     # ---- time
 

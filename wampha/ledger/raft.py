@@ -28,7 +28,7 @@ from wampha.ledger.apply_lag import ApplyLag
 from wampha.ledger.bootstrap import Bootstrap
 from wampha.ledger.cluster_identity import ClusterIdentity, ControlLinks
 from wampha.ledger.context import LedgerContext
-from wampha.ledger.frames import Answer, Append, BadFrameError, Ping, Raft, Reply, State, decode
+from wampha.ledger.frames import Answer, AnyFrame, Append, BadFrameError, Claim, Ping, Raft, Reply, State, decode
 from wampha.ledger.growth import Growth
 from wampha.ledger.incarnation_lock import IncarnationLog
 from wampha.ledger.invariants import Invariants
@@ -47,7 +47,7 @@ from wampha.ledger.voter_change import VoterChange
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.problems import Problem
-from wampha.routing.ports import Cancellable, Clock, LedgerEvents
+from wampha.routing.ports import Clock, LedgerEvents
 from wampha.state.commands import Command, Outcome, Owner
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
@@ -130,7 +130,8 @@ class RaftLedger:
         )
         self._ticker: Final = PostponedTimer(clock, self._tick)
         self._apply_pause: Final = PostponedTimer(clock, self._resume_applying)
-        self._processing_call: Cancellable | None = None
+        self._processing_due = False
+        self._in_processing = False
         self._running = False
         self._leadership_transfers: Final = LeadershipTransfers()
         self._invariants = Invariants()  # replaced when the cluster changes
@@ -261,8 +262,6 @@ class RaftLedger:
         self._running = self._settled = False
         self._ticker.cancel()
         self._apply_pause.cancel()
-        if self._processing_call is not None:
-            self._processing_call.cancel()
         self._membership.stop()
         self._roster.stop()
         if self._member:
@@ -292,7 +291,17 @@ class RaftLedger:
             return
         if name not in self._peers.connected or not self._running or self._cluster_identity.refused:
             return
-        kind = type(frame.body) if isinstance(frame, Raft) else type(frame)
+        body = frame.body if type(frame) is Raft else frame
+        if type(body) is not Claim or body.index > self.applied:  # a claim leaves nothing to process
+            may_be_heartbeat = (self._idle or self._settled) and type(body) in _HEARTBEATS
+            if may_be_heartbeat and not (type(body) is Append and body.entries):
+                self._on_heartbeat(name, data, frame, type(body))
+                return
+            self._schedule_processing()  # first, so that its frames and the answer to this one share a write
+        self._guarded(self._peers.received, name, frame)
+
+    def _on_heartbeat(self, name: str, data: bytes, frame: AnyFrame, kind: type) -> None:
+        """Handle a frame that an idle cluster exchanges, and schedule more work only if it has brought news."""
         self.ticking = kind is Append and self._ticks_with_leader()
         self._guarded(self._peers.received, name, frame)
         if self._settled and kind is Answer:
@@ -305,7 +314,7 @@ class RaftLedger:
         self.ticking = False
         if self._settled and kind in _LEASE_FRAMES:
             return
-        if kind not in _HEARTBEATS or not self._is_idle():
+        if not self._is_idle():
             self._schedule_processing()
 
     def _note_heartbeat(self, name: str, data: bytes, frame: Raft) -> None:
@@ -462,7 +471,7 @@ class RaftLedger:
         all voters must also have told each other that they are in the same cluster.
         """
         return (
-            self._processing_call is None
+            not self._processing_due
             and self._is_idle()
             and not self._proposals.pending
             and not self._leadership_transfers.pending
@@ -498,14 +507,22 @@ class RaftLedger:
         return True
 
     def _schedule_processing(self) -> None:
-        """Run `_process` in the next event-loop iteration, once for any number of calls."""
+        """Run `_process` after this event-loop iteration's input, once for any number of calls."""
         self._settled = False
-        if self._running and self._processing_call is None:
-            self._processing_call = self._clock.call_later(0, self._process_scheduled)
+        if self._running and not self._processing_due:
+            self._processing_due = True
+            if self._in_processing:  # clients and peers go first
+                self._clock.call_later(0, self._process_scheduled)
+            else:
+                self._clock.call_soon(self._process_scheduled)
 
     def _process_scheduled(self) -> None:
-        self._processing_call = None
+        self._processing_due = False
+        if not self._running:
+            return
+        self._in_processing = True
         self._guarded(self._process)
+        self._in_processing = False
         if self._idle and self._running and not self._is_idle():
             self._set_timer()
 
@@ -597,6 +614,7 @@ class RaftLedger:
 
     def on_safe_advanced(self) -> None:
         self._settled = False
+        self._apply_lag.update(self.applied, self.safe)
         self._guarded(self._events.on_safe_advanced)
 
     def _guarded(self, call: Callable[..., Any], *args: Any) -> None:

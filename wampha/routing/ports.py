@@ -167,6 +167,12 @@ class Clock(Protocol):
 
     def call_later(self, delay_s: float, call: Callable[..., None], *args: Any) -> Cancellable: ...
 
+    def call_soon(self, call: Callable[[], None]) -> None:
+        """Run `call` after the input of this event-loop iteration, which is cheaper than a timer.
+
+        Work that must let other input go first, such as the next portion of a long task, needs `call_later`.
+        """
+
 
 class Audit(Protocol):
     def record(self, kind: str, fields: Mapping[str, Any]) -> None:

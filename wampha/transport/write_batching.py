@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol
 
 from wampha.limits import KIB
 from wampha.transport.backpressure import InputSource, Reactor
+from wampha.twisted_internals import call_soon
 
 _CLIENTS_MAX: Final = 2000  # clients written per iteration: about 20 ms of system time
 _FRESH_MAX: Final = 1000  # share for newly queued clients, so that a large fan-out does not delay other traffic
@@ -52,7 +53,7 @@ class WriteBatcher:
         self._postponed: Final[deque[Queued]] = deque()  # clients left over from earlier iterations, oldest first
         self._written = 0  # clients written since `_continue` last ran; a large write counts as several
         self._room = _CLIENTS_MAX  # limit for `_written`, above which large writes are postponed
-        self._flush_timer: Any = None
+        self._flush_due = False
         self._continuation: Any = None  # the scheduled call of `_continue`
         self.in_chunk = False  # a chunk is being handled, and `flush` will follow
         self.had_input = False  # a chunk was handled since the node last cleared this
@@ -69,8 +70,9 @@ class WriteBatcher:
     def mark(self, client: Queued) -> None:
         """Schedule a write for a client. Call this when its empty queue gets a frame."""
         self._dirty.append(client)
-        if not self.in_chunk and self._flush_timer is None:
-            self._flush_timer = self._reactor.callLater(0, self._flush_on_timer)
+        if not self.in_chunk and not self._flush_due:
+            self._flush_due = True
+            call_soon(self._reactor, self._scheduled_flush)
 
     def reached(self, receivers: int) -> None:
         """Count an event's receivers. Above 20,000 for one read, pause the sender until that output is written."""
@@ -143,8 +145,8 @@ class WriteBatcher:
         self._postponed.extend(clients[count:])
         self._continue_later()
 
-    def _flush_on_timer(self) -> None:
-        self._flush_timer = None
+    def _scheduled_flush(self) -> None:
+        self._flush_due = False
         self.flush()
 
     # ---- the next iteration

@@ -32,7 +32,7 @@ PROCEDURES: Final = (
     *(f"wamp.session.{name}" for name in ("count", "list", "get", "kill", "kill_by_authid", "kill_by_authrole")),
     *(f"wamp.session.{name}" for name in ("kill_all", "modify_details", "add_testament", "flush_testaments")),
     *("wampha.cluster.nodes", "wampha.cluster.status", "wampha.retained.clear", "wampha.retained.list"),
-    "wampha.authorizer.purge",
+    *("wampha.authorizer.purge", "wampha.history.resume", "wampha.history.position"),
 )
 _STRANGE: Final = (
     *(None, True, False, 0, -1, 1, 2**31, 2**53, 2**53 + 1, 2**63, 2**64 - 1, 2**64, -(2**63), -(2**63) - 1, 10**300),
@@ -160,7 +160,7 @@ OPTIONS: Final[Mapping[int, Mapping[str, Made]]] = {
         **dict.fromkeys(("acknowledge", "exclude_me", "disclose_me", "retain"), _BOOL),
         **dict.fromkeys(("exclude", "eligible"), _IDS),
         **dict.fromkeys(("exclude_authid", "exclude_authrole", "eligible_authid", "eligible_authrole"), _TEXTS),
-        "transaction_hash": _TEXT,
+        **dict.fromkeys(("transaction_hash", "_key"), _TEXT),
         **_PASSTHRU,
         **_ANYWHERE,
     },
@@ -219,7 +219,11 @@ def _args(chance: Random) -> Any:
 
 def _kwargs(chance: Random) -> Any:
     names = ("k", "match", "reason", "message", "scope", "publish_options", "limit", "from_time", "topic", "")
-    return {name: _value(chance, 1) for name in chance.sample(names, chance.randrange(4))}
+    kwargs = {name: _value(chance, 1) for name in chance.sample(names, chance.randrange(4))}
+    if chance.random() < 0.1:  # for `wampha.history.resume`
+        kwargs["after"] = chance.choice((2**52, 2**52 + 4096 * chance.randrange(99), *_STRANGE[:20]))
+        kwargs["epoch"] = chance.choice((f"{'0' * 8}-{'0' * 16}", f"{'1' * 8}-{'0' * 16}", _value(chance, 1)))
+    return kwargs
 
 
 def _options(code: int) -> Made:

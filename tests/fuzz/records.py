@@ -13,8 +13,13 @@ from wampha.state.commands import (
     AddRegistration,
     AddRoute,
     Command,
+    DeclareOrdered,
     Down,
     Entrusted,
+    Expire,
+    ExtendedEntrusted,
+    ExtendedKeep,
+    ExtendedRing,
     Keep,
     KeptEvent,
     Lead,
@@ -89,11 +94,14 @@ def commands(data: bytes) -> bool:
 def _some() -> list[Command]:
     event = KeptEvent(1, "a.topic", 10, 5, False, b"", b"", 1, 1, b"[1]")
     ring = Ring("prefix", "a.", 10, 1000)
+    ordered = ExtendedEntrusted("realm1", event, False, (ExtendedRing("prefix", "a.", 10, 1000, True, 1),), b"key")
     return [
         AddRoute(_A, 1, "realm1", "exact", "a.topic"),
         AddRoute(_B, 1, "realm1", "wildcard", "a..b"),
         AddRegistration(_A, 2, "realm1", "exact", "a.procedure", "roundrobin", 5, 0, 0, False, False, 0, None),
         Keep(_A, 3, 1, 1, (Entrusted("realm1", event, True, (ring,)),)),
+        DeclareOrdered(_A, 1, (b"history",), "epoch"),
+        ExtendedKeep(_B, 1, 1, 1, (ordered, ordered, Expire("realm1", "prefix", "a.", 11, 1))),
         RemoveRoute(_B, 2, "realm1", "wildcard", "a..b"),
         Up(Owner("b", 7), (2,), "127.0.0.1:2", "0"),
         Lead(2, "b"),

@@ -71,11 +71,15 @@ class FakeLocalNode:
     """A serving node. It has links to all nodes except those in `unlinked`."""
 
     def __init__(self) -> None:
+        self.cluster: str | None = "test"
         self.unlinked: set[str] = set()
         self.config_differences: list[Differing] = []
 
     def status(self) -> dict[str, Any]:
         return {"stage": "serving", "ready": True, "counters": {}}
+
+    def cluster_name(self) -> str | None:
+        return self.cluster
 
     def is_linked(self, name: str) -> bool:
         return name not in self.unlinked

@@ -21,7 +21,7 @@ from wampha.config.yaml_document import Document, PathInFile, read
 from wampha.errors import ConfigError, InvalidUri, NotAuthorized
 from wampha.limits import Limits
 from wampha.names.patterns import PatternIndex
-from wampha.names.uri import EXACT, MATCHES, UriRules, is_reserved
+from wampha.names.uri import EXACT, MATCHES, OPEN_PROCEDURES, UriRules, is_reserved
 from wampha.routing.access.permissions import ACTIONS, Permission, Permissions, verdict_of
 from wampha.routing.realm_rules import rules_of
 
@@ -177,6 +177,8 @@ def _decide(
     """Return (allowed, lines that explain why) for an action, from the role's static permissions."""
     if action in ("register", "publish") and is_reserved(pattern):
         return False, ["URIs that start with wamp. or wampha. are reserved for the router"]
+    if action == "call" and match == EXACT and pattern in OPEN_PROCEDURES:
+        return True, ["this procedure needs no permission, because it serves only the caller's own subscriptions"]
     configured = [Permission.of(each) for each in entry.role.permissions]
     permissions = Permissions(configured)
     allowed, deciding = permissions.judge(action, match, pattern)

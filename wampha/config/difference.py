@@ -191,6 +191,7 @@ _NODE_SPECIFIC_LIMITS: Final = frozenset(
 _LATER: Final[Mapping[str, frozenset[str]]] = {
     "Limits": frozenset(("authenticator_wait_s", "busy_timeout_s", "logins_waiting_max", "order_wait_s")),
     "Realm": frozenset(("pattern_subscriptions", "session_details")),
+    "HistorySettings": frozenset(("age_s", "ordered", "topic_limit")),
     "Auth": frozenset(("reasons",)),
     "Anonymous": frozenset(("authid",)),
     "CookieAuth": frozenset(("login", "authmethod")),
@@ -199,6 +200,7 @@ _LATER: Final[Mapping[str, frozenset[str]]] = {
 _LATEST: Final[Mapping[str, frozenset[str]]] = {
     "Limits": frozenset(("authenticator_wait_s", "order_wait_s")),
     "Realm": frozenset(("session_details",)),
+    "HistorySettings": frozenset(("age_s", "ordered", "topic_limit")),
     "CookieAuth": frozenset(("authmethod",)),
 }
 # Changed defaults: key -> (current, first release). The current default was not a valid value in the first release.

@@ -15,7 +15,7 @@ from pydantic_core import ErrorDetails
 
 from wampha.cluster import authorities
 from wampha.cluster.encryption import link_context
-from wampha.config import access_warnings, consistency, error_messages, lookalikes, precedence
+from wampha.config import access_warnings, consistency, error_messages, history_warnings, lookalikes, precedence
 from wampha.config.archives import archive_problems
 from wampha.config.components import Program, startup_problems
 from wampha.config.crossbar.file import NAMES, is_node, is_node_file
@@ -108,6 +108,7 @@ def check(document: Document, directory: Path, *, converted: bool = False) -> Lo
     document.raise_problems()
     assert settings is not None
     access_warnings.report(document, settings)  # it needs consistent settings
+    history_warnings.report(document, settings)
     refusal = authorities.refusal(settings) if settings.cluster and settings.cluster.tls else None
     refusals = (document.error_line(("cluster", "tls", "certificate"), refusal),) if refusal else ()
     return Loaded(settings, document.warning_lines(), frozenset(document.files), private=private, refusals=refusals)

@@ -302,7 +302,7 @@ class HistorySettings(Section):
     limit: int = Field(
         1000,
         ge=1,
-        le=100_000,
+        le=1_000_000,
         description="maximum number of events in this history, for all its topics together; the oldest are dropped "
         "first",
     )
@@ -310,7 +310,23 @@ class HistorySettings(Section):
         4 * MIB,
         ge=128 * KIB,
         le=1024 * MIB,
-        description="maximum total size of the events in this history, in bytes; the oldest are dropped first",
+        description="maximum total size of the events in this history, in bytes; the oldest are dropped first. An "
+        "event counts as 300 bytes plus its topic, options and payload",
+    )
+    topic_limit: int | None = Field(
+        None,
+        ge=1,
+        le=1_000_000,
+        description="maximum number of events of one topic, so that a busy topic does not displace the others; its "
+        "oldest are dropped first",
+    )
+    age_s: float | None = Field(
+        None, ge=1, le=10 * 365 * 86400, description="maximum age of an event, in seconds; older ones are dropped"
+    )
+    ordered: bool = Field(
+        False,
+        description="number the events, so that subscribers can continue with `wampha.history.resume`, and publishers "
+        "can repeat an event with a key. Once this, `topic_limit` or `age_s` is in use, earlier releases cannot join",
     )
 
     @model_validator(mode="before")

@@ -48,6 +48,12 @@ def overlap(match: str, uri: str, other_match: str, other: str) -> bool:
     return common(match, uri, other_match, other) is not None
 
 
+def covers(match: str, uri: str, other_match: str, other: str) -> bool:
+    """Return True if the first pattern matches every URI that the other one matches."""
+    example = common(other_match, other, other_match, other, uri.count(".") + 1)
+    return example is not None and matcher(match, uri)(example)
+
+
 def common(match: str, uri: str, other_match: str, other: str, depth: int = 1) -> str | None:
     """Return an example URI that matches both patterns and is as unspecific as possible, or None if there is none.
 

@@ -22,6 +22,12 @@ _RESERVED: Final = {"wamp": "the protocol", "wampha": "the router"}  # first com
 _KNOWN_MAX: Final = 10_000  # valid URIs cached per realm; the cache is cleared when it is full
 
 
+HISTORY_RESUME: Final = "wampha.history.resume"
+HISTORY_POSITION: Final = "wampha.history.position"
+# Every session may call these, because they only return what its own subscriptions deliver.
+OPEN_PROCEDURES: Final = frozenset((HISTORY_RESUME, HISTORY_POSITION))
+
+
 def _grammar(character: str) -> dict[str, re.Pattern[str]]:
     """Return the regular expression for valid URIs under each match policy.
 

@@ -292,6 +292,10 @@ class Node:
         self.router.on_clustered()
         self.lifecycle.on_handed_over(self.links)
 
+    def cluster_name(self) -> str | None:
+        cluster = self._compared(self.settings).cluster
+        return cluster.name if cluster else None
+
     def is_linked(self, name: str) -> bool:
         return self.links is not None and name in self.links.connected()
 

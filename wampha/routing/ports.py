@@ -275,6 +275,9 @@ class LocalNode(Protocol):
     def status(self) -> Mapping[str, Any]:
         """Return the status that the node shows to its operator."""
 
+    def cluster_name(self) -> str | None:
+        """Return `cluster.name`, or None for a standalone node, even one with several workers."""
+
     def is_linked(self, name: str) -> bool:
         """Return True if this node's cluster connection (link) to the named node is up."""
 
@@ -285,6 +288,9 @@ class LocalNode(Protocol):
 class _NoNode:
     def status(self) -> Mapping[str, Any]:
         return {}
+
+    def cluster_name(self) -> str | None:
+        return None
 
     def is_linked(self, name: str) -> bool:
         return True

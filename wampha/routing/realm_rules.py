@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
@@ -12,7 +13,7 @@ from wampha.routing.access.auth_procedures import AuthProcedure, find
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
 from wampha.routing.sessions.client_features import Undeclared
 from wampha.routing.sessions.slow_policy import SlowPolicy
-from wampha.state.commands import Ring
+from wampha.state.commands import ExtendedRing, Ring
 
 _TIMEOUT_UNITS_S: Final[Mapping[str, float | None]] = {"ms": 0.001, "s": 1.0, "library": None}
 
@@ -65,7 +66,7 @@ class RealmRules:
             roles=roles,
             strict_uris=realm.uri_check == "strict",
             slow_clients=SlowPolicy(realm.slow_clients),
-            histories=tuple(Ring(each.match, each.uri, each.limit, each.bytes_max) for each in realm.history),
+            histories=tuple(map(_ring, realm.history)),
             history_as_list=realm.history_answer == "list",
             sessions_like_crossbar=realm.session_details == "crossbar",
             undeclared=Undeclared(realm.undeclared_features),
@@ -94,6 +95,13 @@ class RealmTemplate:
     def named(self, name: str) -> RealmRules:
         """Return the rules for one realm of this template. All its realms share the role objects and their caches."""
         return replace(self.rules, name=name, template=self.rules.name)
+
+
+def _ring(history: Any) -> Ring:
+    """Convert a `config.schema.HistorySettings`."""
+    common = (history.match, history.uri, history.limit, history.bytes_max)
+    extended = (history.ordered, history.topic_limit or 0, math.ceil((history.age_s or 0) * 1000))
+    return ExtendedRing(*common, *extended) if any(extended) else Ring(*common)
 
 
 def rules_of(settings: Any, components: Iterable[Any]) -> tuple[list[RealmRules], list[RealmTemplate]]:

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from wampha.state.stored_event import Order, StoredEvent, order_of
+from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent, order_of
 
 _PART_MAX: Final = 1000  # events per list, which limits how many a removal moves
 
@@ -67,10 +67,12 @@ class SortedEvents(msgspec.Struct, eq=False, gc=False):
         if backwards:
             places = range(bisect_left(part, before, key=order_of) - 1, -1, -1)
             earlier = chain.from_iterable(reversed(parts[each]) for each in range(at - 1, -1, -1))
-            return takewhile(lambda each: order_of(each) > after, chain(map(part.__getitem__, places), earlier))
+            events = chain(map(part.__getitem__, places), earlier)
+            return events if after == FIRST else takewhile(lambda each: order_of(each) > after, events)
         places = range(bisect_right(part, after, key=order_of), len(part))
         later = chain.from_iterable(parts[each] for each in range(at + 1, len(parts)))
-        return takewhile(lambda each: order_of(each) < before, chain(map(part.__getitem__, places), later))
+        events = chain(map(part.__getitem__, places), later)
+        return events if before == LAST else takewhile(lambda each: order_of(each) < before, events)
 
     def _find(self, stored: StoredEvent) -> tuple[int, int]:
         """Return the index of the list that has the event, and the event's index in that list."""

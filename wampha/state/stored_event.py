@@ -11,6 +11,7 @@ from wampha.state.commands import KeptEvent
 
 LARGE_BYTES: Final = 64 * 1024  # larger events are also counted separately, so that they displace no small ones
 OVERHEAD_BYTES: Final = 300  # the approximate size of an event without its strings and payload
+NUMBER_BYTES: Final = 25  # numbering adds at most this much to an event, for the detail `_publication`
 PLACES: Final = 4096  # a log entry has at most this many events
 POSITION_MIN: Final = 1 << 52  # positions are WAMP ids, so they stay below 2^53
 

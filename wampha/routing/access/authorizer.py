@@ -24,7 +24,7 @@ from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
 from wampha.errors import AuthorizationFailed, AwaitingAuthorization, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.metrics import Counters
-from wampha.names.uri import EXACT
+from wampha.names.uri import EXACT, OPEN_PROCEDURES
 from wampha.routing.access.auth_calls import AuthCall, AuthCalls
 from wampha.routing.access.permissions import PLAIN, Authorizer, Verdict
 from wampha.routing.ports import Audit, Client, Clock, Outbox
@@ -104,6 +104,8 @@ class Authorization:
 
     def require(self, action: str, uri: str, options: Options = NO_OPTIONS) -> Verdict:
         """Like `Permissions.require`, but raise AwaitingAuthorization until the authorizer has answered."""
+        if uri in OPEN_PROCEDURES and action == "call":
+            return PLAIN
         return self._require(_Key(action, EXACT, uri), options)
 
     def may_receive(self, _: str) -> bool:

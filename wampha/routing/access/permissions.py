@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 from wampha.errors import NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.names.patterns import PatternIndex, common
-from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
+from wampha.names.uri import EXACT, OPEN_PROCEDURES, PREFIX, WILDCARD, is_reserved
 
 ACTIONS: Final = ("call", "register", "publish", "subscribe")
 _VERBS: Final = {"publish": "publish to", "subscribe": "subscribe to"}  # for error messages
@@ -184,6 +184,8 @@ class Permissions:
 
     def _decide(self, action: str, uri: str) -> Verdict:
         verdict = self._everywhere.get(action) or verdict_of(self._index.narrowest(uri), action)
+        if uri in OPEN_PROCEDURES and action == "call":
+            verdict = PLAIN
         verdicts = self._verdicts[action]
         if len(verdicts) >= _VERDICTS_MAX:
             verdicts.clear()

@@ -17,21 +17,20 @@ from wampha.errors import (
 from wampha.messages.cbor_items import split
 from wampha.messages.payload import Payload, Untranscodable
 from wampha.messages.values import Family, dump
-from wampha.names.patterns import matcher
 from wampha.names.timestamps import read_instant
 from wampha.names.uri import EXACT
 from wampha.routing.meta.dates import iso
+from wampha.routing.meta.history_reader import HistoryReader
 from wampha.routing.meta.procedures import MetaCall
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import details_of, lists_of, payload_of
 from wampha.routing.realm import Realm
 from wampha.routing.sessions.session import Session
-from wampha.state.stored_event import StoredEvent
+from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent
 from wampha.state.tables import Route
 
 GET_EVENTS: Final = "wamp.subscription.get_events"
-_order: Final = operator.attrgetter("index", "place")  # a StoredEvent's position in the log
 _CROSSBAR_LIMIT: Final = 10  # the default limit in Crossbar's format
 
 _TIMES: Final[Mapping[str, Callable[[float, float], bool]]] = {
@@ -40,12 +39,12 @@ _TIMES: Final[Mapping[str, Callable[[float, float], bool]]] = {
     "before_time": operator.lt,
     "until_time": operator.le,
 }
-# Argument name -> function that narrows the range [first, end) to one side of a publication.
-_PUBLICATIONS: Final[Mapping[str, Callable[[int, int, int], tuple[int, int]]]] = {
-    "from_publication": lambda first, end, place: (max(first, place), end),
-    "after_publication": lambda first, end, place: (max(first, place + 1), end),
-    "before_publication": lambda first, end, place: (first, min(end, place)),
-    "until_publication": lambda first, end, place: (first, min(end, place + 1)),
+# Argument name -> function that narrows the open range (after, before) to one side of the event at (index, place).
+_PUBLICATIONS: Final[Mapping[str, Callable[[Order, Order, int, int], tuple[Order, Order]]]] = {
+    "from_publication": lambda after, before, index, place: (max(after, (index, place - 1)), before),
+    "after_publication": lambda after, before, index, place: (max(after, (index, place)), before),
+    "before_publication": lambda after, before, index, place: (after, min(before, (index, place))),
+    "until_publication": lambda after, before, index, place: (after, min(before, (index, place + 1))),
 }
 
 
@@ -69,16 +68,17 @@ class HistoryApi:
         call.caller.permissions.require_pattern("subscribe", route.match, route.topic)
         if not self._retention.has_history_of(route.match, route.topic):
             raise HistoryUnavailable(f"No history is configured for topics that match {route.match} {route.topic!r}.")
-        events = _selected(call, self._events(route))
         backwards = call.optional(-1, "reverse", bool, "true or false")
-        if self._live_realm.rules.history_as_list if backwards is None else backwards:
-            events.reverse()
+        if backwards is None:
+            backwards = self._live_realm.rules.history_as_list
+        reader = HistoryReader(self._ledger.tables.kept.of(self._realm), self._retention, route)
+        events = _selected(call, reader, backwards=backwards)
         limit = call.optional(1, "limit", int, "a positive integer")
         if limit is not None and limit < 1:
             raise InvalidArgument(f"{GET_EVENTS}: limit must be a positive integer.")
         if limit is None and self._live_realm.rules.history_as_list:
             limit = _CROSSBAR_LIMIT
-        self._answer(call, route, islice((stored for stored in events if _may_see(call.caller, stored)), limit))
+        self._answer(call, route, islice((stored for stored in events if may_see(call.caller, stored)), limit))
 
     def _answer(self, call: MetaCall, route: Route, events: Iterator[StoredEvent]) -> None:
         """Answer with as many events as the limits for one answer allow, but at least one if there is any."""
@@ -92,7 +92,7 @@ class HistoryApi:
                 self._counters.add("history_answers_cut")
                 more = {"more": True}
                 break
-            described = _describe(route, stored, in_cbor=in_cbor)
+            described = describe(route, stored, in_cbor=in_cbor)
             answered.append(_as_crossbar(stored, described) if self._live_realm.rules.history_as_list else described)
         args: list[Any] = [answered] if self._live_realm.rules.history_as_list else answered
         call.answer_with(Payload.of_cbor(args, more) if in_cbor else Payload.of(args, more))
@@ -103,58 +103,35 @@ class HistoryApi:
             raise NoSuchSubscription(f"There is no subscription {subscription} in this realm.")
         return route
 
-    def _events(self, route: Route) -> list[StoredEvent]:
-        """Return the stored events that match the subscription, each once and in log order.
 
-        An event of a removed history counts only if a configured history has its topic, as after a change of pattern.
-        """
-        archive = self._ledger.tables.kept.of(self._realm)
-        if archive is None:
-            return []
-        matches = matcher(route.match, route.topic)
-        found: list[list[StoredEvent]] = []
-        for (match, topic), history in archive.histories.items():
-            if (match, topic) == (route.match, route.topic):
-                events = list(history.events)
-            elif match != EXACT or matches(topic):
-                events = [stored for stored in history.events if matches(stored.event.topic)]
-            else:
-                continue
-            if not self._retention.is_configured(match, topic):
-                topics = {stored.event.topic for stored in events}
-                still_kept = {each for each in topics if self._retention.has_history_of(EXACT, each)}
-                events = [stored for stored in events if stored.event.topic in still_kept]
-            if events:
-                found.append(events)
-        if len(found) < 2:
-            return found[0] if found else []
-        by_order = {
-            order: stored for events in found for order, stored in zip(map(_order, events), events, strict=True)
-        }
-        return [by_order[order] for order in sorted(by_order)]
-
-
-def _selected(call: MetaCall, events: list[StoredEvent]) -> list[StoredEvent]:
-    """Return the events that match the filter arguments of `get_events`: publication id range, times and topic."""
-    first, end = 0, len(events)
+def _selected(call: MetaCall, reader: HistoryReader, *, backwards: bool) -> Iterator[StoredEvent]:
+    """Iterate over the events that match the filter arguments of `get_events`: publication ids, times and topic."""
+    after, before = FIRST, LAST
     for name, narrow in _PUBLICATIONS.items():
         publication = call.kwargs.get(name)
         if publication is None:
             continue
         if type(publication) not in (int, float):  # JavaScript clients encode large ids in CBOR as floats
             raise InvalidArgument(f"{GET_EVENTS}: {name} must be a publication id.")
-        place = next((place for place, stored in enumerate(events) if stored.event.publication == publication), None)
-        if place is None:
+        found = reader.find(publication)
+        if found is None:
             raise InvalidArgument(f"{GET_EVENTS}: {name}: {publication} is not in this history, or not any more.")
-        first, end = narrow(first, end, place)
-    events = events[first:end]
+        after, before = narrow(after, before, *found.order)
+    times = []
     for name, compare in _TIMES.items():
         text = call.optional(-1, name, str, "an RFC 3339 timestamp")
         if text is not None:
-            instant = _instant(name, text)
-            events = [stored for stored in events if compare(stored.event.time_ms, instant)]
-    topic = call.optional(-1, "topic", str, "a topic")
-    return events if topic is None else [stored for stored in events if stored.event.topic == topic]
+            times.append((compare, _instant(name, text)))
+    events = reader.events(after, before, backwards=backwards, topic=call.optional(-1, "topic", str, "a topic"))
+    for compare, instant in times:
+        events = _in_time(events, compare, instant)
+    return events
+
+
+def _in_time(
+    events: Iterator[StoredEvent], compare: Callable[[float, float], bool], instant: float
+) -> Iterator[StoredEvent]:
+    return (stored for stored in events if compare(stored.event.time_ms, instant))
 
 
 def _instant(name: str, text: str) -> float:
@@ -164,7 +141,7 @@ def _instant(name: str, text: str) -> float:
         raise InvalidArgument(f"{GET_EVENTS}: {name} must be an RFC 3339 timestamp: {error}.") from None
 
 
-def _may_see(session: Session, stored: StoredEvent) -> bool:
+def may_see(session: Session, stored: StoredEvent) -> bool:
     """Return True if the session's permissions and the event's `exclude*` and `eligible*` lists let it see the event.
 
     The lists hold only authids and roles: an event with session ids in its lists never enters an event history.
@@ -175,7 +152,7 @@ def _may_see(session: Session, stored: StoredEvent) -> bool:
     return lists is None or bool(ReceiverFilter(lists).select((session,)))
 
 
-def _describe(route: Route, stored: StoredEvent, *, in_cbor: bool) -> dict[str, Any]:
+def describe(route: Route, stored: StoredEvent, *, in_cbor: bool) -> dict[str, Any]:
     event = stored.event
     details = details_of(event)
     if route.match != EXACT:

@@ -69,6 +69,9 @@ class TestamentApi:
         realm = self._realms.get(change.member.realm)
         if realm is not None and not (isinstance(change, SessionLeft) and is_silent(change)):
             for each in change.testaments:
+                if realm.retention.is_ordered(each.topic):  # it was added before the topic became ordered
+                    self._counters.add("testaments_refused")
+                    continue
                 realm.broker.publish_here(each.topic, each.publication, each.payload, each.details, each.options)
 
     # ---- one testament
@@ -81,6 +84,10 @@ class TestamentApi:
         realm.uris.check(topic)
         check_not_reserved(topic)
         verdict = session.permissions.require("publish", topic)
+        if realm.retention.is_ordered(topic):
+            raise InvalidArgument(
+                f"{call.procedure}: {topic!r} has an ordered history, which cannot store testaments. Use another topic."
+            )
         options = self._publish_options(call)
         try:
             payload = Payload.of(args, kwargs)

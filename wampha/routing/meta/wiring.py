@@ -17,6 +17,7 @@ from wampha.routing.meta.authorizers import AuthorizerApi
 from wampha.routing.meta.cluster import ClusterApi
 from wampha.routing.meta.event_fence import EventFence
 from wampha.routing.meta.events import GET_EVENTS, HistoryApi
+from wampha.routing.meta.history_resume import ResumeApi
 from wampha.routing.meta.registrations import RegistrationApi
 from wampha.routing.meta.retained import RetainedApi
 from wampha.routing.meta.sessions import ON_JOIN, ON_LEAVE, SessionApi
@@ -28,6 +29,7 @@ from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.order.request_fence import Fence, RequestFence
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.declarations import Declarations
 from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
 from wampha.routing.readindex import ReadIndex
@@ -95,6 +97,7 @@ class MetaApis:
         log_waits: LogWaits,
         slices: Slices,
         retained_clears: RetainedClears,
+        declarations: Declarations,
         log_delivery: LogDelivery,
     ) -> None:
         self._log_delivery: Final = log_delivery
@@ -115,6 +118,7 @@ class MetaApis:
             realms=realms.by_name, cluster_queries=cluster_queries, policy_reload=policy_reload
         )
         self._testaments: Final = TestamentApi(ports, realms=realms.by_name, session_updates=session_updates)
+        self._resume: Final = ResumeApi(ports, declarations=declarations, log_delivery=log_delivery)
         self._event_fence: Final = EventFence(ports, publisher=self)
         self._request_fence: Final = RequestFence(
             ports, pipelines=pipelines, log_waits=log_waits, cluster_queries=cluster_queries, publisher=self
@@ -142,6 +146,7 @@ class MetaApis:
         self._cluster.offer(realm.procedures)
         history = HistoryApi(self._ports, realm=realm)
         realm.procedures.add(GET_EVENTS, history.get_events, kind=STORE_QUERY)
+        self._resume.offer(realm)
         RetainedApi(self._ports, realm=realm, slices=self._slices, clears=self._retained_clears).offer()
         for api in (self._subscriptions, self._registrations, self._sessions, self._testaments, self._authorizers):
             api.offer(realm)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -22,8 +22,8 @@ from wampha.routing.ports import Ports
 from wampha.routing.pubsub.large_events import retained_bytes_max
 from wampha.state.apply_events import FROM_LOG_SINCE
 from wampha.state.changes import EventsStored
-from wampha.state.commands import Clear, Command, Entrusted, Keep
-from wampha.state.stored_event import weight
+from wampha.state.commands import Clear, Command, Entrusted, Expire, ExtendedEntrusted, ExtendedKeep, Keep
+from wampha.state.stored_event import PLACES, position_at, weight
 
 _KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
 _PATTERN_BYTES: Final = 40  # size of a deletion, or of each history that an event enters, without the URIs
@@ -40,7 +40,8 @@ class Kept(msgspec.Struct, frozen=True, gc=False):
 
 
 OnStored = Callable[[Kept | None], None]  # gets None if the realm's store is full
-StoreRequest = Entrusted | Clear
+StoreRequest = Entrusted | Clear | Expire
+_EXTENDED: Final = frozenset((ExtendedEntrusted, Expire))  # the requests that only `ExtendedKeep` can carry
 
 
 class _Write(NamedTuple):
@@ -60,7 +61,7 @@ class EventStoreWriter(LogWriter[_Write]):
     """Writes retained and history events to the replicated log in batches, in order of arrival."""
 
     def __init__(self, ports: Ports, *, log_delivery: LogDelivery, link_order: LinkOrder) -> None:
-        super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX)
+        super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX, facts_max=PLACES)
         self._waiting_bytes = 0
         self._log_delivery: Final = log_delivery
         self._link_order: Final = link_order
@@ -125,7 +126,9 @@ class EventStoreWriter(LogWriter[_Write]):
         self._waiting_bytes -= sum(map(self._size, batch))
         limits, requests = self._limits, tuple(write.request for write in batch)
         bytes_max = retained_bytes_max(limits, self._ledger.tables.kept, requests)
-        return Keep(self._ledger.owner, self._number, limits.retained_topics_max, bytes_max, requests)
+        kind: Any = Keep if _EXTENDED.isdisjoint(map(type, requests)) else ExtendedKeep
+        command: Keep = kind(self._ledger.owner, self._number, limits.retained_topics_max, bytes_max, requests)
+        return command
 
     def _write(self) -> bool:
         return not self._is_forwarding and super()._write()
@@ -145,9 +148,13 @@ class EventStoreWriter(LogWriter[_Write]):
         handled = tables.kept.handled_of(own)
         older = (owner for owner, node in tables.nodes.items() if node.reads < FROM_LOG_SINCE)
         from_log = not any(tables.up[owner] < handled.index for owner in older)
-        self.applied(
-            (EventsStored(handled.index, own, handled.number, from_log, (), handled.refused, handled.repeated),)
-        )
+        ids = {
+            place: position_at(handled.index, place)
+            for place, (request, _) in enumerate(self._batch)
+            if isinstance(request, ExtendedEntrusted) and any(ring.ordered for ring in request.rings)
+        }
+        known = tuple((ids | dict(handled.repeated)).items())
+        self.applied((EventsStored(handled.index, own, handled.number, from_log, (), handled.refused, known),))
 
     def _applied_number(self) -> int:
         return 0 if self._entry is None else self._entry.number
@@ -156,7 +163,9 @@ class EventStoreWriter(LogWriter[_Write]):
         entry = self._entry
         assert entry is not None, "`_applied_number` has seen the entry"
         index, refused = entry.index, frozenset(entry.refused)
-        self._counters.add("events_kept", len(batch) - len(refused))
+        repeated = len(self._ledger.tables.kept.handled_of(entry.owner).repeated)
+        self._counters.add("events_kept", len(batch) - len(refused) - repeated)
+        self._counters.add("events_repeated", repeated)
         ids = {stored.place: stored.event.publication for _, stored in entry.events} | dict(entry.repeated)
         deleted, stored = Kept(index, 0, False), Kept(index, 0, entry.from_log)
         results: deque[tuple[OnStored, Kept | None]] = deque()
@@ -238,7 +247,7 @@ def _ignore(_: Kept | None) -> None:
 
 def _weight(request: StoreRequest) -> int:
     """Return an upper bound for the size of a request in the log, in bytes."""
-    if isinstance(request, Clear):
+    if not isinstance(request, Entrusted):
         return _PATTERN_BYTES + len((request.realm + request.topic).encode())
     event = request.event
     names = "".join((request.realm, event.topic, *(ring.topic for ring in request.rings)))

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from wampha.limits import Limits
-from wampha.state.commands import OLDEST_LARGE, Clear, Entrusted, KeptEvent, Ring
+from wampha.state.apply_histories import first_with_key
+from wampha.state.commands import OLDEST_LARGE, Clear, Entrusted, ExtendedEntrusted, KeptEvent, Ring
 from wampha.state.event_table import Archive, EventTable, large_weights
 from wampha.state.history import History
-from wampha.state.stored_event import LARGE_BYTES, weight
+from wampha.state.stored_event import LARGE_BYTES, NUMBER_BYTES, weight
 
 
 def can_retain(limits: Limits, archive: Archive | None, event: KeptEvent) -> bool:
@@ -29,7 +32,7 @@ def can_retain(limits: Limits, archive: Archive | None, event: KeptEvent) -> boo
     return has_topic and used + weight(event) <= limits.retained_bytes_max
 
 
-def retained_bytes_max(limits: Limits, kept: EventTable, requests: Iterable[Entrusted | Clear]) -> int:
+def retained_bytes_max(limits: Limits, kept: EventTable, requests: Iterable[object]) -> int:
     """Return the limit on a realm's retained bytes for the command that carries these requests."""
     if not _has_own_budgets(limits):
         return limits.retained_bytes_max
@@ -46,6 +49,10 @@ def with_room(limits: Limits, archive: Archive | None, request: Entrusted) -> tu
     if not request.rings or not _has_own_budgets(limits):
         return (request,)
     added = _own_weight(limits, request.event)
+    if isinstance(request, ExtendedEntrusted) and added:
+        if archive is not None and first_with_key(archive, request):
+            return (request,)  # it will not be stored, so it must displace nothing
+        added += NUMBER_BYTES
     deletions: list[Clear] = []
     rings: list[Ring] = []
     for ring in request.rings:
@@ -56,8 +63,8 @@ def with_room(limits: Limits, archive: Archive | None, request: Entrusted) -> tu
                 break
             large_bytes -= weight(oldest.event)
             deletions.append(Clear(request.realm, OLDEST_LARGE + ring.match, ring.topic))
-        rings.append(Ring(ring.match, ring.topic, ring.events_max, ring.bytes_max + large_bytes))
-    return (*deletions, Entrusted(request.realm, request.event, request.retain, tuple(rings)))
+        rings.append(replace(ring, bytes_max=ring.bytes_max + large_bytes) if large_bytes else ring)
+    return (*deletions, replace(request, rings=tuple(rings)))
 
 
 def _has_own_budgets(limits: Limits) -> bool:

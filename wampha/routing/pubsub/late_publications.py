@@ -67,10 +67,10 @@ class LatePublications:
     ) -> None:
         """Store the publication if it is retained or enters an event history. Send it in the publisher's order.
 
-        Raises NodeBehind if the publisher must wait because a queue is full.
+        Raises NodeBehind if the publisher must wait because a queue is full, or for this node's declaration.
         """
         queue = self.queues.get(publisher)
-        if queue is not None and queue.is_full():
+        if self._retention.holds or (queue is not None and queue.is_full()):
             raise NodeBehind(self._ledger.owner)
         publication = Publication(publisher, publish, self._ids.publication(), details, receiver_filter, retain)
         rings = self._retention.rings(publish.topic, publish.options)

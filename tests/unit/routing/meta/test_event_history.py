@@ -368,13 +368,13 @@ def test_a_long_history_is_checked_only_as_far_as_it_is_returned(monkeypatch: py
     place.publish(*range(100))
     subscription = place.subscribed("com.log", match="prefix")
     judged = []
-    may_have = events._may_see
+    may_have = events.may_see
 
     def counted(session: Session, kept: StoredEvent) -> bool:
         judged.append(kept)
         return may_have(session, kept)
 
-    monkeypatch.setattr(events, "_may_see", counted)
+    monkeypatch.setattr(events, "may_see", counted)
     assert place.events(subscription, reverse=True, limit=5) == [99, 98, 97, 96, 95]
     assert len(judged) == 5
     assert place.events(subscription) == list(range(20))

@@ -1,0 +1,439 @@
+"""Ordered histories: `wampha.history.resume` and `position`, limits per topic, ages, keys and refusals."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import cbor2
+import msgspec
+import pytest
+
+from tests.support.core import ALL, Cluster, Node, Peer, Reconnect
+from wampha.auth.steps import Grant, Proved
+from wampha.errors import NodeBehind
+from wampha.limits import Limits
+from wampha.messages.model import Error, Event, Publish, Published, Result
+from wampha.messages.payload import NOTHING, Payload
+from wampha.messages.values import Family
+from wampha.routing.access.permissions import Authorizer, Permission, Permissions
+from wampha.routing.meta import history_resume
+from wampha.routing.pubsub import history_expiry
+from wampha.routing.pubsub.event_keys import key_of
+from wampha.routing.realm_rules import RealmRules, RealmTemplate
+from wampha.state.commands import ExtendedRing, Lead, Leave, Owner, Ring, Up, version_of
+
+RESUME, POSITION = "wampha.history.resume", "wampha.history.position"
+DOCS = ExtendedRing("prefix", "doc.", 100, 10**6, ordered=True)
+PLAIN = Ring("prefix", "log.", 100, 10**6)
+
+
+def docs(**changes: Any) -> ExtendedRing:
+    return msgspec.structs.replace(DOCS, **changes)
+
+
+class Place:
+    """A publisher on node a, and a subscriber on node b."""
+
+    def __init__(self, *rings: Ring, **options: Any) -> None:
+        self.cluster = Cluster("a", "b", histories=rings or (DOCS, PLAIN), **options)
+        self.run()
+        self.publisher, self.client = self.cluster["a"].join(), self.cluster["b"].join()
+
+    def run(self, ticks: int = 2, seconds: float = 0.05) -> None:
+        for _ in range(ticks):
+            for node in self.cluster.nodes.values():
+                node.tick(seconds)
+            self.cluster.settle()
+
+    def configure(self, name: str, *rings: Ring) -> None:
+        self.cluster[name].router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL])}, histories=rings)])
+        self.run()
+
+    def publish(self, value: Any, topic: str = "doc.1", peer: Peer | None = None, **options: Any) -> Any:
+        """Return the publication id, or the ERROR."""
+        peer = peer or self.publisher
+        peer.publish(topic, Payload.of([value]), acknowledge=True, **options)
+        self.cluster.settle()
+        (answer,) = (each for each in peer.take() if isinstance(each, Published | Error))
+        return answer.publication if isinstance(answer, Published) else answer
+
+    def subscribed(self, topic: str = "doc.1", **options: Any) -> int:
+        self.client.subscribe(topic, **options)
+        self.cluster.settle()
+        subscription: int = self.client.take()[-1].subscription
+        return subscription
+
+    def ask(self, procedure: str, *args: Any, **kwargs: Any) -> Any:
+        """Return the result's only argument, or the ERROR."""
+        self.client.ask(procedure, *args, **kwargs)
+        return self.answer()
+
+    def answer(self) -> Any:
+        self.cluster.settle()
+        for _ in range(5):
+            for each in self.client.take():
+                if isinstance(each, Result | Error):
+                    return each.payload.args()[0] if isinstance(each, Result) else each
+            self.run(1)
+        return None
+
+    def resume(self, subscription: int, start: dict[str, Any]) -> Any:
+        """Return the values of the events after the position in `start`, or "missed"."""
+        page = self.ask(RESUME, subscription, start["position"], start["epoch"])
+        assert not page["more"]
+        assert not (page["missed"] and page["events"])
+        return "missed" if page["missed"] else [event["args"][0] for event in page["events"]]
+
+
+@pytest.fixture
+def place() -> Place:
+    return Place()
+
+
+def test_a_client_continues_in_a_history_that_was_empty(place: Place) -> None:
+    subscription = place.subscribed()
+    start = place.ask(RESUME, subscription)
+    assert (start["events"], start["more"], start["missed"]) == ([], False, False)
+    ids = [place.publish(1), place.publish("other", "doc.2"), place.publish(2, disclose_me=True)]
+    assert start["position"] < ids[0] < ids[1] < ids[2] < 2**53
+    live = [(event.publication, event.details["_publication"]) for event in place.client.take()]
+    assert live == [(ids[0], ids[0]), (ids[2], ids[2])]
+    page = place.ask(RESUME, subscription, float(start["position"]), start["epoch"])
+    assert [(event["publication"], event["args"]) for event in page["events"]] == [(ids[0], [1]), (ids[2], [2])]
+    assert ["publisher" in event["details"] for event in page["events"]] == [False, True]
+    assert place.resume(subscription, {**start, "position": ids[0]}) == [2]
+    assert place.resume(subscription, page) == []
+    assert place.ask(POSITION) == {"position": page["position"], "epoch": start["epoch"]}
+    assert place.cluster["b"].counters["history_resumes"] == 4
+
+
+def test_the_position_follows_all_earlier_events(place: Place) -> None:
+    place.subscribed()
+    for number in range(1500):
+        place.publisher.publish(f"doc.{number % 2}", Payload.of([number]))
+        if number % 150 == 149:
+            for _ in range(2):
+                place.cluster["a"].ledger.commit()
+                place.cluster["a"].ledger.claim()
+    place.cluster["b"].ledger.apply()
+    place.client.ask(POSITION)
+    place.run(5)
+    messages = place.client.take()
+    (at,) = (at for at, each in enumerate(messages) if isinstance(each, Result))
+    position = messages[at].payload.args()[0]["position"]
+    assert len(messages) == 751
+    assert all(each.publication > position for each in messages[at + 1 :])
+
+
+@pytest.mark.parametrize("ring", [docs(events_max=5), docs(topic_events_max=5), docs(bytes_max=2000)])
+def test_only_a_topic_that_lost_events_has_missed_them(ring: ExtendedRing) -> None:
+    place = Place(ring)
+    busy, quiet, both = place.subscribed("doc.busy"), place.subscribed(), place.subscribed("doc.", match="prefix")
+    place.publish("seen")
+    start = place.ask(POSITION)
+    for number in range(20):
+        place.publish(number, "doc.busy")
+    place.publish("new")
+    assert [place.resume(each, start) for each in (busy, quiet, both)] == ["missed", ["new"], "missed"]
+    assert place.cluster["b"].counters["history_resumes_missed"] == 2
+
+
+def test_a_busy_topic_does_not_displace_a_quiet_one_with_a_limit_per_topic() -> None:
+    place = Place(docs(events_max=10, topic_events_max=2))
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    place.publish("quiet")
+    for number in range(30):
+        place.publish(number, "doc.busy")
+    assert place.resume(subscription, start) == ["quiet"]
+
+
+def test_a_quiet_history_expires_on_all_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history_expiry, "DROPS_MAX", 2)
+    monkeypatch.setattr(history_expiry, "_HISTORIES_MAX", 1)
+    place = Place(docs(age_ms=60_000), ExtendedRing("exact", "unordered", 9, 10**6, age_ms=60_000))
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    for number in range(5):
+        place.publish(number)
+    assert place.publish("x", "unordered") // 4096 != 2**40 + place.cluster["a"].ledger.applied
+    middle = place.ask(POSITION)
+    place.run(1, 30)
+    place.publish("young")
+    place.run(1, 29)
+    assert len(place.resume(subscription, start)) == 6
+    place.run(5, 1)
+    assert (place.resume(subscription, start), place.resume(subscription, middle)) == ("missed", ["young"])
+    assert [node.counters["history_events_expired"] for node in place.cluster.nodes.values()] == [6, 6]
+
+
+def test_results_are_limited_and_continue_without_a_gap(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history_resume, "_EXAMINED_MAX", 7)
+    place = Place(limits=Limits(history_events_answered_max=4, history_bytes_answered_max=1024))
+    subscription, page = place.subscribed(), place.ask(POSITION)
+    values = [*range(10), "x" * 700, "y" * 2000, "z" * 700]
+    for value in values:
+        place.publish(value)
+    for _ in range(20):
+        place.publish("hidden", eligible_authrole=["other"])
+    assert len(place.ask(RESUME, subscription, page["position"], page["epoch"], limit=2)["events"]) == 2
+    pages = []
+    while page.get("more", True):
+        page = place.ask(RESUME, subscription, page["position"], page["epoch"])
+        pages.append([event["args"][0] for event in page["events"]])
+    assert [len(each) for each in pages] == [4, 4, 3, 1, 1, 0, 0]
+    assert [value for each in pages for value in each] == values
+
+
+def test_resuming_needs_only_the_permission_to_subscribe_and_replays_only_visible_events() -> None:
+    may = [Permission("doc.", "prefix", frozenset(("subscribe",))), Permission("doc.secret", "exact", frozenset())]
+    place = Place(roles={"reader": Permissions(may, filtered=True), "asked": Authorizer("com.authorize")})
+    place.client = place.cluster["b"].join(role="asked")
+    start = place.ask(POSITION)
+    place.client = place.cluster["b"].join(role="reader")
+    subscription = place.subscribed("doc.", match="prefix")
+    place.publish(1, "doc.secret")
+    place.publish(2, exclude_authrole=["reader"])
+    place.publish(3, eligible_authid=["somebody"])
+    place.publish(4, eligible_authid=[place.client.authid])
+    assert place.resume(subscription, start) == [4]
+    assert place.ask("wamp.subscription.get_events", subscription).error == "wamp.error.not_authorized"
+
+
+def test_a_replay_includes_the_callers_own_events(place: Place) -> None:
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    place.publish("own", peer=place.client)
+    assert place.resume(subscription, start) == ["own"]
+
+
+@pytest.mark.parametrize("family", Family)
+def test_every_serializer_gets_binary_values_and_exact_positions(place: Place, family: Family) -> None:
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    publication = place.publish(b"\xff")
+    given = Payload.of([subscription, start["position"], start["epoch"]])
+    place.client.take()
+    place.client.call(RESUME, Payload(family, given.count, given.data_in(family)))
+    answer = place.client.one().payload
+    (page,) = Payload(family, answer.count, answer.data_in(family)).args()
+    assert [(event["publication"], event["args"]) for event in page["events"]] == [(publication, [b"\xff"])]
+    if family is Family.CBOR:
+        assert cbor2.loads(answer.data)[0]["epoch"] == start["epoch"]
+
+
+def test_a_lagging_node_waits_instead_of_calling_a_position_the_future(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(history_resume, "_RETRIED_MAX", 1)
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    a, b = place.cluster["a"], place.cluster["b"]
+    place.cluster.log.append(Lead(1, "a"))
+    a.ledger.apply()
+    ahead = 2**52 + a.ledger.applied * 4096
+    other = b.join()
+    other.subscribe("doc.1")
+    for peer in (place.client, other):
+        peer.ask(RESUME, subscription, ahead, start["epoch"])
+    for _ in range(10):
+        place.cluster.hear("b")
+        b.tick()
+    assert not place.client.take()
+    page = place.answer()
+    assert (page["missed"], page["events"], page["position"]) == (False, [], ahead + 4095)
+    place.run()
+    assert isinstance(other.take()[-1], Result)
+
+
+def test_a_position_that_a_silent_node_may_have_is_not_the_future(place: Place) -> None:
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    place.cluster.hold("a")
+    place.client.ask(RESUME, subscription, start["position"] + 4096, start["epoch"])
+    place.run(100, 0.25)
+    assert place.client.one().error == "wamp.error.unavailable"
+
+
+def test_each_bad_input_has_its_own_error(place: Place) -> None:
+    own, start = place.subscribed(), place.ask(POSITION)
+    position, epoch = start["position"], start["epoch"]
+    place.publisher.subscribe("doc.2")
+    place.cluster.settle()
+    cases = [
+        ((own, position + 10**6, epoch), "wampha.error.future_position", "in the future"),
+        ((own, position, "1234abcd" + epoch[8:]), "wampha.error.foreign_position", "another name"),
+        *(((own, bad, epoch), "wamp.error.invalid_argument", "must be an integer") for bad in ("1", True, 1.5, [])),
+        *(((own, bad, epoch), "wamp.error.invalid_argument", "is no position") for bad in (0, -1, 2**53 + 1)),
+        *(((own, position, bad), "wamp.error.invalid_argument", "epoch must be") for bad in (None, 7, "x" * 999)),
+        ((own, position, epoch, 0), "wamp.error.invalid_argument", "limit must be"),
+        ((), "wamp.error.invalid_argument", "lacks argument 1"),
+        ((place.publisher.one().subscription,), "wamp.error.no_such_subscription", "Subscribe first"),
+        ((place.subscribed("do", match="prefix"),), "wampha.error.subscription_outside_history", "partly outside"),
+        ((place.subscribed(".1", match="wildcard"),), "wampha.error.subscription_outside_history", "partly outside"),
+        ((place.subscribed("log.1"),), "wampha.error.history_not_ordered", "`ordered: true`"),
+        ((place.subscribed("none"),), "wamp.error.history_unavailable", "`ordered: true`"),
+    ]
+    for args, uri, words in cases:
+        error = place.ask(RESUME, *args)
+        assert (error.error, words in error.payload.args()[0]) == (uri, True), args
+    assert place.resume(place.subscribed("doc..x", match="wildcard"), start) == []
+    assert "`ordered: true`" in Place(PLAIN).ask(POSITION).payload.args()[0]
+
+
+def test_a_position_from_an_earlier_cluster_with_the_same_name_has_missed_events(place: Place) -> None:
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    for origin in (start["epoch"][:8], "0" * 8):
+        assert place.resume(subscription, {"position": 2**53, "epoch": f"{origin}-{'0' * 16}"}) == "missed"
+
+
+# ---- changes of the configuration and of the members
+
+
+@pytest.mark.parametrize("meanwhile", [(), (Ring("prefix", "doc.", 100, 10**6),)], ids=["removed", "unordered"])
+def test_a_time_in_which_one_node_did_not_order_the_topic_counts_as_missed(
+    place: Place, meanwhile: tuple[Ring, ...]
+) -> None:
+    start = place.ask(RESUME, place.subscribed())
+    place.configure("a", *meanwhile)
+    assert isinstance(place.client.take()[-1], Reconnect)  # its live events would have no positions
+    place.client = place.cluster["b"].join()
+    subscription = place.subscribed()
+    assert "node a has a configuration without" in place.ask(RESUME, subscription).payload.args()[0]
+    place.run(1, 61)
+    assert [problem.kind for problem in place.cluster["b"].counters.problems.current()] == ["history_settings_unused"]
+    place.configure("a", DOCS)
+    assert place.resume(subscription, start) == "missed"
+    assert not place.cluster["b"].counters.problems.current()
+
+
+def test_other_changes_of_configuration_and_members_cause_no_gap(place: Place) -> None:
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    place.publish(1)
+    for name in "ab":
+        place.configure(name, docs(events_max=50), docs(topic="more."))
+    place.cluster.add("c")
+    place.run()
+    place.publish(2, peer=place.cluster["c"].join())
+    place.cluster.die("a")
+    place.run()
+    assert place.resume(subscription, start) == [1, 2]
+
+
+def test_a_node_publishes_nothing_until_the_log_has_its_declaration(place: Place) -> None:
+    place.subscribed()
+    node = place.cluster["a"]
+    node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL])})])
+    with pytest.raises(NodeBehind):
+        place.publisher.publish("doc.1")
+    place.cluster.settle()
+    assert node.owner in node.outbox.reliefs
+    place.publisher.publish("doc.1")
+
+
+def test_a_history_begins_once_the_node_that_lacked_it_is_gone(place: Place) -> None:
+    place.configure("a")
+    place.cluster.die("a")
+    assert place.ask(RESUME, place.subscribed())["missed"] is False
+
+
+def test_the_settings_wait_while_an_older_release_is_a_member() -> None:
+    node, old = Node(histories=[DOCS], up=False), Owner("old", 5)
+    node.log.append(Up(old, (), "", "0", 2))
+    node.log.append(Up(node.owner, (), "", "0", 3))
+    node.ledger.apply()
+    node.run(0.2)
+    peer = node.join()
+    subscription = peer.subscribed("doc.1")
+    peer.publish("doc.1", Payload.of([1]), _key="k", acknowledge=True)
+    node.run(5)
+    assert isinstance(peer.one(), Published)
+    peer.ask(RESUME, subscription)
+    assert "node old has an older release" in peer.one().payload.args()[0]
+    assert [problem.kind for problem in node.counters.problems.current()] == ["history_settings_unused"]
+    assert set(map(version_of, node.ledger.proposed)) == {1}
+    node.log.append(Leave(old))
+    node.ledger.apply()
+    node.run(0.2)
+    peer.ask(RESUME, subscription)
+    assert isinstance(peer.one(), Result)
+
+
+def test_without_the_settings_no_new_command_is_used() -> None:
+    place = Place(PLAIN)
+    ids = {place.publish(1, "log.1", transaction_hash="same" * 100, _key=7) for _ in range(2)}
+    assert len(ids) == 2
+    assert place.cluster["a"].ledger.tables.newest == 1
+
+
+def test_a_realm_from_a_template_is_ordered_at_once() -> None:
+    node = Node()
+    rules = RealmRules("t.*", {"user": Permissions([ALL])}, histories=(docs(age_ms=1000),), linger_s=0)
+    node.router.reconfigure([], [RealmTemplate("prefix", "t.", rules)])
+    peer = node.join(realm="t.1")
+    subscription = peer.subscribed("doc.1")
+    peer.ask(RESUME, subscription)
+    (start,) = peer.one().payload.args()
+    peer.publish("doc.1")
+    peer.goodbye()
+    node.run(3)
+    assert not list(node.ledger.tables.kept.realms())
+    peer = node.join(realm="t.1")
+    peer.ask(RESUME, peer.subscribed("doc.1"), start["position"], start["epoch"])
+    assert peer.one().payload.args()[0]["missed"]
+
+
+# ---- publishing
+
+
+def test_an_ordered_topic_refuses_what_it_cannot_number(place: Place) -> None:
+    place.subscribed()
+    for options in ({"eligible": [1]}, {"exclude": [1]}, {"eligible": []}):
+        assert "session ids" in place.publish(1, **options).payload.args()[0]
+        assert type(place.publish(1, "log.1", **options)) is int
+    assert place.publish("x" * 70_000).error == "wamp.error.payload_size_exceeded"
+    assert type(place.publish("x" * 70_000, "log.1")) is int
+    place.publisher.publish("doc.1", Payload.of(["x" * 70_000]), retain=True)
+    place.cluster.settle()
+    assert not place.client.take()
+    assert "ordered history" in place.ask("wamp.session.add_testament", "doc.1", [], {}).payload.args()[0]
+    assert type(place.publish(1, exclude=[])) is int
+
+
+@pytest.mark.parametrize("option", ["_key", "transaction_hash"])
+def test_an_event_with_a_known_key_is_only_acknowledged(place: Place, option: str) -> None:
+    subscription, start = place.subscribed(), place.ask(POSITION)
+    first = place.publish(1, retain=True, **{option: "k"})
+    place.publish(2, retain=True, **{option: "other"})
+    assert place.publish(1, retain=True, **{option: "k"}) == first
+    assert place.publish(3, "doc.2", **{option: "k"}) != first
+    place.publish(4, peer=place.cluster["b"].join(), **{option: "k"})
+    assert [event.payload.args()[0] for event in place.client.take()] == [1, 2, 4]
+    assert place.resume(subscription, start) == [1, 2, 4]
+    assert place.cluster["a"].counters["events_repeated"] == 1
+    late = place.cluster["b"].join()
+    late.subscribe("doc.1", get_retained=True)
+    place.cluster.settle()
+    assert [each.payload.args() for each in late.take() if isinstance(each, Event)] == [[2]]
+
+
+def test_a_bad_key_is_refused(place: Place) -> None:
+    assert type(place.publish(1, _key="é" * 128)) is int
+    assert "has 258 bytes, and the limit is 256" in place.publish(1, transaction_hash="é" * 129).payload.args()[0]
+    assert "must be a string" in place.publish(1, _key=7).payload.args()[0]
+    assert place.publish(1, _key="") != place.publish(1, _key="")
+
+
+def test_keys_count_for_each_identity() -> None:
+    def key(session: int, authid: str, role: str, method: str, *, shown: str = "", authenticator: bytes = b"") -> bytes:
+        grant = Grant(authid, role, shown or method, "static", proved=Proved(method, authid, b""))
+        auth = SimpleNamespace(authenticators={method: authenticator} if authenticator else {})
+        publisher: Any = SimpleNamespace(id=session, authid=authid, authrole=role, grant=grant, listener_auth=auth)
+        return key_of(publisher, Publish(1, {"_key": "k"}, "doc.1", NOTHING))
+
+    alice = key(1, "alice", "user", "ticket")
+    assert alice == key(2, "alice", "user", "ticket") == key(3, "alice", "user", "ticket", shown="cookie")
+    others = [
+        key(1, "bob", "user", "ticket"),
+        key(1, "alice", "guest", "ticket"),
+        key(1, "alice", "user", "wampcra"),
+        key(1, "alice", "user", "ticket", authenticator=b"x"),
+        key(1, "alice", "user", "anonymous"),
+        key(2, "alice", "user", "anonymous"),
+    ]
+    assert len({alice, *others}) == 7

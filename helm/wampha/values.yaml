@@ -25,7 +25,7 @@ image:
   pullSecrets: []
 
 voters:
-  # Number of voters: 1, 3 or 5. Cannot change after installation
+  # Number of voters: 1, 3 or 5. An upgrade can change between 3 and 5; see "Change the number of voters" in the README
   replicas: 3
   # Resources per voter. Set no CPU limit: a throttled node loses its lease
   resources:

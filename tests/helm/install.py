@@ -3,7 +3,7 @@
     python -m tests.helm.install [--short] [--earlier COMMIT] [--logs FOLDER]
 
 The run installs the image and chart of an earlier commit, upgrades to this checkout, rolls back and uninstalls. Along
-the way one pod is deleted, one hangs and one is partitioned, and observers are added and removed. Clients keep working
+the way one pod is deleted, one hangs and one is partitioned, and observers and voters come and go. Clients keep working
 through the Service, and `load.py` checks their guarantees. Needs root, podman and `make container-tools`.
 """
 
@@ -17,6 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -138,9 +139,9 @@ class Life:
 
     # ---- steps
 
-    def install(self, edition: Edition) -> None:
+    def install(self, edition: Edition, **values: Any) -> None:
         """`helm install`."""
-        self._edition, self._values = edition, edition.values()
+        self._edition, self._values = edition, {**edition.values(), **values}
         with self.step("install", edition.name, loaded=False) as step:
             self._timed(step, "ready", lambda: self._release.install(edition.chart, self._values))
 
@@ -240,6 +241,22 @@ class Life:
             eventually(lambda: {pod["metadata"]["name"] for pod in self._kubernetes.pods()} == gone, WAIT_S, "they go")
         self._replaced("observers come and go", before, 2)
 
+    def scale_voters(self) -> None:
+        """Go from three voters to five, move clients to the new ones, and go back to three."""
+        before = len(self._kubernetes.agent.stopped)
+        for count in (5, 3):
+            with self.step(f"{count} voters") as step:
+                self._timed(step, "done", partial(self._apply, {**self._values, "voters": {"replicas": count}}))
+                self._until(step, "in effect", partial(self._has_voters, count))
+                if count > len(VOTERS):
+                    self._crowd.come_again()
+                else:
+                    self._until(step, "stopped", lambda: len(self._kubernetes.pods()) == len(VOTERS))
+        self._replaced("two voters come and go", before, 2)
+
+    def _has_voters(self, count: int) -> bool:
+        return all(len(self._kubernetes.status(name).get("voters", ())) == count for name in VOTERS)
+
     def rollback(self, edition: Edition) -> None:
         """Run `helm rollback` to the first revision, which installed `edition`."""
         before = len(self._kubernetes.agent.stopped)
@@ -304,6 +321,7 @@ def live(life: Life, first: Edition, second: Edition, *, short: bool) -> None:
             life.change_configuration()
             life.part()
             life.scale_observers()
+            life.scale_voters()
             life.hang()
         life.rollback(first)
     life.check_logs()

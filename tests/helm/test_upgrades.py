@@ -28,10 +28,37 @@ def upgrade(values: dict[str, Any], found: list[Object], version: str = OLDEST) 
         return render(values, url=url)
 
 
-def test_another_number_of_voters_is_refused() -> None:
-    found = of_kind(render({}), "StatefulSet")
-    with pytest.raises(Refused, match=r"voters.replicas is 5, but this release runs with 3\. .*helm uninstall"):
-        upgrade({"voters": {"replicas": 5}}, found)
+def with_voters(count: int, **values: Any) -> dict[str, Any]:
+    return {"voters": {"replicas": count}, "observers": {"replicas": 1}, **values}
+
+
+@pytest.mark.parametrize(("before", "after"), [(3, 5), (5, 3)])
+def test_another_number_of_voters_replaces_no_pod(before: int, after: int) -> None:
+    templates = [each["spec"]["template"] for each in of_kind(render(with_voters(before)), "StatefulSet")]
+    upgraded = of_kind(upgrade(with_voters(after), running(with_voters(before), {0, 1, 2})), "StatefulSet")
+    assert [each["spec"]["template"] for each in upgraded] == templates
+    assert {each["spec"]["replicas"] for each in upgraded} == {after, 1}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "ready", "message"),
+    [
+        (1, with_voters(3), {0}, "is 3, but this release runs with 1. .*lose its majority.*helm uninstall"),
+        (3, with_voters(1), {0, 1, 2}, "is 1, but this release runs with 3. .*lose its majority.*helm uninstall"),
+        (3, with_voters(5, image={"tag": "2"}), {0, 1, 2}, "would be replaced meanwhile. Upgrade with voters.replicas=3"),
+        (5, with_voters(3), {0, 2, 3, 4}, "router-wampha-1 is not ready.*lose its majority"),
+    ],
+)
+def test_an_unsafe_change_of_the_voters_is_refused(
+    before: int, after: dict[str, Any], ready: set[int], message: str
+) -> None:
+    with pytest.raises(Refused, match=message):
+        upgrade(after, running(with_voters(before), ready))
+
+
+def test_a_single_voter_restarts_if_the_checks_are_skipped() -> None:
+    one, three = (find(render(with_voters(count)), "StatefulSet", "router-wampha") for count in (1, 3))
+    assert one["spec"]["template"]["metadata"] != three["spec"]["template"]["metadata"]
 
 
 def test_an_upgrade_restores_a_manually_scaled_voter_count() -> None:
@@ -43,7 +70,7 @@ def test_an_upgrade_restores_a_manually_scaled_voter_count() -> None:
 
 def running(values: dict[str, Any], ready: set[int]) -> list[Object]:
     """The voters of a release, of which some are ready."""
-    (voters,) = of_kind(render(values), "StatefulSet")
+    voters = find(render(values), "StatefulSet", "router-wampha")
     voters["status"] = {"replicas": voters["spec"]["replicas"], "readyReplicas": len(ready)}
     return [voters, *(pod(ordinal, ordinal in ready) for ordinal in range(voters["spec"]["replicas"]))]
 

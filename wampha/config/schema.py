@@ -154,7 +154,8 @@ class ClusterSettings(Section):
         None, description="encryption and mutual authentication between nodes; set it on all nodes or on none"
     )
     voters: tuple[Voter, ...] = Field(
-        description="the 1, 3 or 5 nodes that elect the leader and form the quorum, in the same order on all nodes"
+        description="the 1, 3 or 5 nodes that elect the leader and form the quorum, the same on all nodes; a reload "
+        "can change the list if most voters stay"
     )
     election_timeout_s: float = Field(
         0.5,

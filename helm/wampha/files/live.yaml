@@ -1,7 +1,7 @@
 # Settings that a running node reloads, including all keys below them. Written by `make chart`.
 - /cluster/secret
 - /cluster/tls/mode
-- /cluster/voters/*/address
+- /cluster/voters
 - /components
 - /limits/address_connections_max
 - /limits/authenticator_wait_s

@@ -63,7 +63,7 @@
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "wampha.fullname" .) -}}
 {{- $before := dig "metadata" "annotations" "wampha/voters" "" ($live | default dict) -}}
 {{- if and $before (ne $before (toString (int .Values.voters.replicas))) -}}
-{{- fail (printf "voters.replicas is %d, but this release runs with %s. A running cluster cannot change its voters, because nodes with different voter lists reject each other. Set voters.replicas=%s, and use observers.replicas to serve more clients. To change the number of voters, run helm uninstall, then helm install (this ends all sessions)" (int .Values.voters.replicas) $before $before) -}}
+{{- include "wampha.checkVoterChange" (dict "root" . "live" $live "before" (int $before)) -}}
 {{- end -}}
 {{- $stored := dig "metadata" "annotations" "wampha/storage" "" ($live | default dict) -}}
 {{- if and $live (ne $stored (include "wampha.storage" .)) -}}
@@ -71,6 +71,33 @@
 {{- end -}}
 {{- if ne (.Values.updateStrategy | default "RollingUpdate") "OnDelete" -}}
 {{- include "wampha.checkQuorum" (dict "root" . "live" ($live | default dict)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Reject a change of `voters.replicas` that the running cluster would not survive. Kubernetes stops removed voters at once,
+so all others must be ready. Argument: (dict "root" $ "live" the existing StatefulSet "before" its number of voters).
+*/}}
+{{- define "wampha.checkVoterChange" -}}
+{{- $root := .root -}}
+{{- $after := int $root.Values.voters.replicas -}}
+{{- $change := printf "voters.replicas is %d, but this release runs with %d" $after .before -}}
+{{- if eq (min $after .before) 1 -}}
+{{- fail (printf "%s. A running cluster cannot change from or to one voter, because it would lose its majority. Set voters.replicas=%d, and use observers.replicas to serve more clients. Or run helm uninstall, then helm install (this ends all sessions)" $change .before) -}}
+{{- end -}}
+{{- $isCurrent := ge (int (dig "status" "updatedReplicas" .before .live)) (int (dig "status" "replicas" .before .live)) -}}
+{{- if not (and $isCurrent (eq (dig "metadata" "annotations" "wampha/pods" "" .live) (include "wampha.votersPods" $root))) -}}
+{{- fail (printf "%s, and the voters' pods would be replaced meanwhile. Upgrade with voters.replicas=%d first, and wait until all pods are new. Then change only voters.replicas" $change .before) -}}
+{{- end -}}
+{{- range until (int (min $after .before)) -}}
+{{- $name := printf "%s-%d" (include "wampha.fullname" $root) . -}}
+{{- $isReady := false -}}
+{{- range dig "status" "conditions" list (lookup "v1" "Pod" $root.Release.Namespace $name | default dict) -}}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $isReady = true }}{{ end -}}
+{{- end -}}
+{{- if and (not $isReady) (lt $after $.before) -}}
+{{- fail (printf "%s, and %s is not ready. Without the removed voters, the cluster would lose its majority. Repair that pod first (kubectl get pods)" $change $name) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 

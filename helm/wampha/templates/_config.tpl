@@ -73,10 +73,11 @@ client_certificate: {{ .Values.tls.clientCertificates }}
 {{- end }}
 {{- end -}}
 
-{{/* The settings that need a restart to change. Running nodes reload the rest. */}}
+{{/* The settings that need a restart to change. Running nodes reload the rest, but a single voter cannot gain others. */}}
 {{- define "wampha.fixed" -}}
 {{- $live := .Files.Get "files/live.yaml" | fromYamlArray -}}
 {{- include "wampha.fixedBelow" (dict "value" (include "wampha.config" . | fromYaml) "path" "" "live" $live) -}}
+{{- if eq (int .Values.voters.replicas) 1 }} one voter{{ end -}}
 {{- end -}}
 
 {{/* Remove the reloadable paths from a value, and return it as JSON under the key "v": (dict "value" v "path" "/listeners/*" "live" paths). */}}

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 from websockets.sync.client import connect
@@ -93,3 +95,20 @@ def test_a_cluster_keeps_its_retained_events_when_all_voters_are_killed(tmp_path
         cluster.check_logs()
     finally:
         cluster.tear_down()
+
+
+def test_status_and_metrics_show_the_disk_and_a_kept_journal_until_it_is_removed(tmp_path: Path) -> None:
+    port, monitoring = free_ports(2)
+    settings = {**client_settings(port), "monitoring": {"endpoint": f"tcp:{monitoring}:interface=127.0.0.1"}}
+    node = NodeProcess(tmp_path, "node", port, {**settings, "node": {"name": "node", "data_dir": "data"}})
+    kept = tmp_path / "data" / "journal.unused-5"
+    kept.parent.mkdir()
+    kept.touch()
+    with node.serving():
+        assert node.status()["storage"]["kept"] == [str(kept)]
+        with urlopen(f"http://127.0.0.1:{monitoring}/metrics", timeout=START_S) as answer:
+            metrics = answer.read().decode()
+        for line in ("wampha_journal_bytes [1-9]", "wampha_disk_free_bytes [1-9]", 'wampha_problems.*"journal_unused"'):
+            assert re.search(f"^{line}", metrics, re.MULTILINE)
+        kept.unlink()
+        eventually(lambda: not node.status()["problems"], START_S, "no problem", node.log)

@@ -125,6 +125,8 @@ def test_clients_and_data_survive_the_step_from_one_node_to_three(cluster: Clust
 
 def test_a_standalone_node_neither_joins_nor_replaces_a_cluster_that_was_founded_without_it(cluster: Cluster) -> None:
     a = cluster["a"]
+    for name in "bc":  # with new disks, they would wait a minute for `a`
+        del cluster[name].settings["node"]["data_dir"]
     a.launch().wait_until_serving()
     with a.session(realm=META_REALM) as client:
         client.publish("history.count", [1], acknowledge=True)
@@ -134,8 +136,6 @@ def test_a_standalone_node_neither_joins_nor_replaces_a_cluster_that_was_founded
         assert (history(a), history(cluster["b"])) == ([1], [])
         for name in "bc":
             cluster[name].kill()
-            for file in a.log_path.with_name(f"data-{name}").iterdir():
-                file.unlink()
         start_others(cluster)
         assert history(cluster["b"]) == [1]
         client.publish("history.count", [2], acknowledge=True)

@@ -7,13 +7,11 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 from unittest.mock import patch
 
-import msgspec
-
 from wampha.ledger import bootstrap
 from wampha.ledger.bootstrap import Bootstrap
 from wampha.ledger.cluster_identity import ClusterIdentity
+from wampha.ledger.data_choice import DataChoice, position_of
 from wampha.ledger.engine import Engine
-from wampha.ledger.frames import State
 from wampha.ledger.journal import Journal
 from wampha.ledger.journal_file import FILE
 from wampha.ledger.journal_writer import JournalWriter
@@ -37,14 +35,14 @@ def _wrapped(name: str, owner: Any, attribute: str) -> Callable[[Callable[..., A
 def _compared_by(key: Callable[[Position], int]) -> Iterator[None]:
     """Make voters choose the founder, and agree to it, by `key` instead of by the whole position."""
 
-    def newest(states: dict[str, State]) -> str:
-        return max(sorted(states), key=lambda voter: key(bootstrap._position(states[voter])))
+    def choose(self: DataChoice) -> str:
+        return max(sorted(self._states), key=lambda voter: key(position_of(self._states[voter])))
 
-    def accepts(self: Storage, generation: int, position: Position) -> bool:
+    def accepts(self: Storage, generation: int, position: Position, lineage: object) -> bool:
         return key(self.offer.position) <= key(position) and generation > self.highest_generation
 
     with (
-        patch.object(bootstrap, "_newest", newest),
+        patch.object(DataChoice, "_choose", choose),
         patch.object(Storage, "accepts", accepts),
         patch.object(Bootstrap, "_may_have_newer_data", lambda _, state: not state.recovering),
     ):
@@ -56,6 +54,8 @@ MUTANTS["61-index-alone"] = lambda: _compared_by(lambda position: position.log_i
 MUTANTS["63-first-name"] = lambda: _compared_by(lambda position: 0)
 # Generations ignore the clock.
 MUTANTS["64-clock"] = lambda: patch.object(bootstrap, "next_generation", lambda highest, now_ms: highest + 1)
+# An empty disk counts like any other.
+MUTANTS["63-empty-disk"] = lambda: patch.object(DataChoice, "_is_confirmed", True)
 MUTANTS["67-waits-forever"] = lambda: patch.object(Bootstrap, "_is_stuck", lambda *_: False)
 # The new log starts at index 1.
 MUTANTS["68-new-log"] = lambda: patch.object(Engine, "start_after", lambda *_: None)
@@ -74,11 +74,6 @@ def _a_recovering_voter_writes(original: Any, self: ClusterIdentity) -> None:
     pledged = self.bootstrap is not None and self.bootstrap.recovering and self.bootstrap.pledge is not None
     with patch.object(ClusterIdentity, "recovering", pledged):
         original(self)
-
-
-@_wrapped("63-empty-disk", Bootstrap, "_may_decide")
-def _an_empty_disk_counts_like_any_other(original: Any, self: Bootstrap, states: Any) -> Any:
-    return original(self, [msgspec.structs.replace(state, intact=True) for state in states])
 
 
 @_wrapped("64-in-memory", JournalWriter, "store")

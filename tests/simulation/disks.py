@@ -7,10 +7,11 @@ from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import IO, Any, Final, cast
 
 from tests.simulation.clock import VirtualClock
-from wampha.ledger.data_directory import DataDirectory, Writer
+from wampha.ledger.data_directory import DataDirectory, Task, Writer
 
 STEP_S: Final = 0.05  # a disk runs some operations at this interval
 
@@ -31,6 +32,7 @@ class Disk:
     synced_files: dict[str, Inode] = field(default_factory=dict)  # the names as of the directory's last sync
     full: bool = False
     hanging: bool = False
+    load_s: float = 0.0  # how long a process needs to read its journal
 
     def synced_content(self, name: str) -> bytes:
         inode = self.synced_files.get(name)
@@ -86,6 +88,12 @@ class SimulatedDirectory(DataDirectory):
     def names(self) -> list[str]:
         return list(self._disk.files)
 
+    def size_and_time(self, name: str) -> tuple[int, float]:
+        return len(self._disk.files[name].data), 0.0
+
+    def space(self) -> tuple[int, int]:
+        return 0 if self._disk.full else 10**9, 10**9
+
     def is_copy(self, name: str, other_name: str) -> bool:
         return self._disk.files[name].data == self._disk.files[other_name].data
 
@@ -114,6 +122,20 @@ class SimulatedDirectory(DataDirectory):
 
     def keep(self, name: str, second_name: str) -> None:
         self._disk.files[second_name] = self._disk.files[name]
+
+    def run(self, task: Task, wait_s: float) -> None:
+        if self._disk.load_s:
+            self._clock.call_later(STEP_S, self._load, task, 0)
+        else:
+            task.run()
+
+    def _load(self, task: Any, steps: int) -> None:
+        steps += not self._disk.hanging
+        task.frames = SimpleNamespace(offset=steps)
+        if self._writer and steps * STEP_S >= self._disk.load_s:
+            task.run()
+        elif self._writer:
+            self._clock.call_later(STEP_S, self._load, task, steps)
 
     def start(self, writer: Writer) -> None:
         self._writer = writer

@@ -21,10 +21,11 @@ from tests.simulation.disk_mutants import MUTANTS
 from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.world import REALM, Host, World
 from wampha.ledger import bootstrap
-from wampha.ledger.journal import Journal, VoterRecord
+from wampha.ledger.journal import Journal
 from wampha.ledger.journal_file import FILE, HEADS, FrameReader
 from wampha.ledger.journal_replay import Replay
 from wampha.ledger.stored_data import generation_of
+from wampha.ledger.voter_files import VoterRecord
 from wampha.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.commands import Clear, Entrusted, Keep, KeptEvent, Outcome, Ring

@@ -21,9 +21,8 @@ from wampha.config.json_schema import json_schema
 from wampha.config.load import examine
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
-from wampha.ledger.journal import VOTER_FILE
 from wampha.ledger.journal_file import FILE, HEADS
-from wampha.ledger.restore import RESTORED
+from wampha.ledger.voter_files import RESTORED, VOTER_FILE
 from wampha.node.libraries import exit_if_too_old, version_warnings
 from wampha.node.page_address import page_hosts
 from wampha.observe.hosts import ANY_HOST

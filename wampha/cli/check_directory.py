@@ -10,8 +10,9 @@ from pathlib import Path
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError, StartError
 from wampha.ledger.data_directory import DataDirectory
-from wampha.ledger.journal import VoterRecord, read_format, read_voter
 from wampha.ledger.journal_file import FILE
+from wampha.ledger.journal_load import read_format
+from wampha.ledger.voter_files import VoterRecord, read_voter
 
 
 def check_directory(settings: Settings, config: Path) -> list[str]:

@@ -20,9 +20,9 @@ from wampha.config.schema import NodeSettings
 from wampha.config.yaml_document import read
 from wampha.errors import ConfigError, StartError
 from wampha.ledger.data_directory import DataDirectory
-from wampha.ledger.journal import VoterRecord, read_voter
 from wampha.ledger.restore import restore
 from wampha.ledger.stored_file import IncompleteFileError, StoredFile, UnusableFileError
+from wampha.ledger.voter_files import VoterRecord, read_voter
 
 _NEEDED: Final = (("node",), ("node", "name"), ("node", "data_dir"), ("cluster",), ("cluster", "name"))
 

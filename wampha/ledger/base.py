@@ -16,6 +16,10 @@ class NodeLedger(Ledger, Protocol):
     def recovering(self) -> bool:
         """True if this node is a voter that has started with empty state and may not vote yet (protocol rule 40)."""
 
+    @property
+    def storing(self) -> bool:
+        """False while a voter with `node.data_dir` has not written its first journal yet (protocol rule 62)."""
+
     def status(self) -> dict[str, Any]:
         """Return the ledger's part of the node's status."""
 

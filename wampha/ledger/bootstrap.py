@@ -1,4 +1,4 @@
-"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-56, 63-67).
+"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-56, 63-67, 77).
 
 A voter starts with empty Raft state, and is *recovering* until it may vote. Recovering voters create (*found*) a
 cluster: one of them, the *founder*, proposes it, and the others promise (*pledge*) to join it. Each may pledge only
@@ -8,21 +8,37 @@ cluster immediately.
 If a majority has lost its state, the old cluster can never commit again. That majority founds a new cluster after a
 grace period. The voters that remember the old cluster detect this too, and discard their state as if they had crashed.
 
-With `node.data_dir`, the voter with the newest stored data is the founder. A majority writes that data to disk before
-the cluster starts.
+With `node.data_dir`, the voter with the best stored data is the founder (`data_choice.py`). A majority writes that data
+to disk before the cluster starts.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Final, Protocol
 
+import msgspec
+
+from wampha.ledger import data_reports
 from wampha.ledger.context import LedgerContext
-from wampha.ledger.frames import AnyFrame, Found, Go, Piece, Raft, RaftBody, State, Taken
+from wampha.ledger.data_choice import DataChoice, States, is_majority, position_of
+from wampha.ledger.data_reports import gives_way, lineage_of
+from wampha.ledger.frames import LOADING, AnyFrame, Found, Go, Piece, Raft, RaftBody, State, Taken
 from wampha.ledger.initial_data import InitialDataReceiver, InitialDataSender, initial_data
+from wampha.ledger.lineage import UNKNOWN, Lineage
 from wampha.ledger.storage import Storage
-from wampha.ledger.stored_data import NO_DATA, Position, StoredData, cluster_id, generation_of, next_generation
+from wampha.ledger.stored_data import (
+    NO_DATA,
+    Position,
+    StoredData,
+    cluster_id,
+    drop_cookies,
+    generation_of,
+    next_generation,
+    retained_topics,
+)
 from wampha.logger import Logger
+from wampha.problems import Problem
 
 FRESH_PINGS: Final = 10  # a state report is valid for this many ping periods
 LONG_WAIT_S: Final = 60.0  # W: after this time without a leader, a majority stops waiting for the other voters
@@ -39,6 +55,9 @@ class BootstrapHost(Protocol):
 
     def drop_life(self) -> None:
         """Discard all Raft state, as a crash would."""
+
+    def has_events(self) -> bool:
+        """Return True if the current cluster has retained events or a history."""
 
 
 class Bootstrap:
@@ -76,10 +95,12 @@ class Bootstrap:
         self._sender: InitialDataSender | None = None
         self._receiver: InitialDataReceiver | None = None
         self._founder = False
+        self._keeps_cookies = False  # as the founder
         self._min_uptime = 0.0  # the founder asks only voters with at least this uptime
         self._held_until = 0.0
         self.leader_at = leader_at
         self.origin: tuple[str, int, int] | None = None  # the cluster's founder, and the position of its data
+        self.lineage = Lineage()  # of that cluster, as far as it is known
         self.pledge: int | None = None
         self.recovering = True
         self.settled = False  # all voters are in one cluster and have reported that to each other
@@ -97,22 +118,19 @@ class Bootstrap:
         state = self._state(cluster, now)
         outdated = [voter for voter in self._voters if voter != self._name and not self._is_in_sync(voter, state)]
         self.settled = not outdated
-        for voter in outdated:
+        for voter in () if self._storage.stalled else outdated:  # rule 75: a stalled voter counts as missing
             if self._host.send(voter, state):
                 self._sent_states[voter] = state
         if not self.recovering:
+            if self.lineage.alone and len(self._voters) > 1:  # a cluster of one voter has grown
+                self.lineage = msgspec.structs.replace(self.lineage, alone=False)
             self._send_initial_data(now)
             lost = leaderless_s > self._timing.grace_s and self._quorum_is_lost(cluster, now)
-            if self._is_stuck(leaderless_s, now) or lost:
-                self._host.drop_life()  # rules 56, 67
+            if self._is_stuck(leaderless_s, now) or lost or self._gives_way(now):
+                self._host.drop_life()  # rules 56, 67, 77
             return
         if self.pledge is None and self._may_propose(leaderless_s, now):
-            highest = max(each.highest_generation for each in self._free_voters(now).values())
-            generation = next_generation(highest, self._clock.wall_ms())
-            self._founder = True
-            self._pledge(
-                cluster_id(generation, self._rng.getrandbits(63)), self._name, self._storage.offer.position, now
-            )
+            self._become_founder(now)
         if self._founder:
             self._propose(now)
         if self.recovering and self.pledge is not None and now - self._pledged_at > self._timing.pledge_s:
@@ -126,8 +144,10 @@ class Bootstrap:
         """
         previous, _ = self._received_states.get(voter, (state, now))
         self._received_states[voter] = (state, now)
-        if self.origin is None and state.origin and not state.recovering and state.cluster == self._cluster:
-            self._learn_origin(state.origin)
+        if state.pledge == LOADING:
+            self.leader_at = now  # rule 75: W starts again
+        if not state.recovering and state.cluster == self._cluster and self._cluster is not None:
+            self._learn_origin(self._cluster, state)
         if not self._shares_pledge(state):
             return
         if state.progress > previous.progress:
@@ -159,9 +179,10 @@ class Bootstrap:
         if not (self.recovering and self.pledge is None and found.life == self._life and found.cluster != cluster):
             return
         generation, position = generation_of(found.cluster), Position(*found.position)
-        if self._storage.accepts(generation, position):
-            self._receiver = InitialDataReceiver(generation) if position > NO_DATA else None
-            self._pledge(found.cluster, voter, position, now)
+        if self._storage.accepts(generation, position, found.lineage):
+            lineage = found.lineage or lineage_of(generation, position, self._storage.offer.version)
+            self._receiver = InitialDataReceiver(generation, lineage) if position > NO_DATA else None
+            self._pledge(found.cluster, voter, position, lineage, now)
             self._host.send(voter, self._state(cluster, now))
 
     def on_initial_data(self, voter: str, message: Piece | Taken, now: float) -> None:
@@ -207,71 +228,90 @@ class Bootstrap:
     def waiting_reason(self, now: float) -> str | None:
         """Return a message for the operator if the new cluster cannot start yet because of stored data, or else None.
 
-        Either the data is still being copied, or the voters wait for a missing voter that may have newer data.
+        The data is still being loaded or copied, or the voters wait for a missing voter or for the operator.
         """
         if self.recovering and self.pledge is not None and self._needs_data and self.origin:
             return f"the voters are founding a cluster with the stored data of {self.origin[0]}"
+        if reason := self._storage.loading_reason() or data_reports.waiting_reason(self._name, self._states(now)):
+            return reason
         free = self._free_voters(now)
-        if self._name in free and self._is_majority(len(free)) and not self._may_decide(free.values()):
-            missing = ", ".join(sorted(set(self._voters) - set(free)))
-            return (
-                f"waiting up to {LONG_WAIT_S:.0f} s for {missing}, which may have the newest stored data, because the "
-                f"disk of a running voter is new or damaged; then the data of {_newest(free)} is used"
-            )
+        if self._name in free and self._is_majority(free) and not (choice := self._choice(free)).is_final:
+            return choice.waiting_reason(LONG_WAIT_S)
         return None
+
+    def problems(self, now: float) -> Iterator[Problem]:
+        """Yield the problems with the other voters' stored data, while this voter may vote."""
+        if not self.recovering:
+            yield from data_reports.problems(self._name, self._states(now))
+
+    def lineage_of(self, cluster: int) -> Lineage | None:
+        """Return the lineage that the voters of `cluster` report, if any does."""
+        states = (state for state, _ in self._received_states.values())
+        return next(
+            (each.lineage for each in states if each.cluster == cluster and not each.recovering and each.lineage), None
+        )
 
     # ---- who founds a cluster, and when
 
     def _may_propose(self, leaderless_s: float, now: float) -> bool:
         """Return True if this voter should propose a new cluster (protocol rules 51, 63).
 
-        It must have the newest stored data among the voters that may not vote yet and have not promised to join a
+        It must have the best stored data among the voters that may not vote yet and have not promised to join a
         cluster. Those must be either all voters, or a majority that has waited the whole grace period for a leader and
         for the other voters.
         """
-        free = self._free_voters(now)
-        if len(free) == len(self._voters):
-            self._min_uptime = 0.0
-            return self._name == _newest(free)
-        grace = self._min_uptime = self._timing.grace_s
-        old_enough = {voter: state for voter, state in free.items() if state.uptime > grace}
-        others = self._fresh_states(now).values()
-        return (
-            leaderless_s > grace
-            and self._may_decide(old_enough.values())
-            and self._name == _newest(old_enough)
+        deciders = self._deciders(now)
+        if self._name not in deciders or (choice := self._choice(deciders)).founder != self._name:
+            return False
+        self._min_uptime = self._timing.grace_s if choice.missing else 0.0
+        others = [state for voter, state in self._fresh_states(now).items() if voter not in deciders]
+        return not choice.missing or (
+            leaderless_s > self._timing.grace_s
+            and choice.is_final
             and not any(state.recovering and state.pledge is not None for state in others)
             and (self._has_waited(now) or not any(map(self._may_have_newer_data, others)))
         )
 
-    def _may_decide(self, states: Collection[State]) -> bool:
-        """Return True if the voters with these states may create a cluster without the missing voters (rule 63).
+    def _deciders(self, now: float) -> States:
+        """Return the voters that may found a cluster: all if all are free, or else the free ones that have waited."""
+        free = self._free_voters(now)
+        if free.keys() >= set(self._voters):
+            return free
+        return {voter: state for voter, state in free.items() if state.uptime > self._timing.grace_s}
 
-        They must be a majority. A voter with an empty or damaged disk counts only after `LONG_WAIT_S`, because a
-        missing voter may now have the only copy of the newest data. They need not wait if no voter is missing, or if
-        none of them has any data.
-        """
-        return self._is_majority(len(states)) and (
-            len(states) == len(self._voters)
-            or self._is_majority(sum(state.intact for state in states))
-            or self._is_majority(sum(state.waited for state in states))
-            or all(_position(state) == NO_DATA for state in states)
-        )
+    def _may_decide(self, pledged: States) -> bool:
+        """Return True if these voters alone would choose this voter's data, without waiting for others (rule 65)."""
+        choice = self._choice(pledged)
+        return choice.is_final and choice.agrees_with(self._name)
+
+    def _choice(self, states: States) -> DataChoice:
+        return DataChoice(states, self._voters)
 
     def _may_have_newer_data(self, state: State) -> bool:
         """Return True if the voter that sent `state` may have newer stored data than this voter.
 
-        It either reports newer data, or it stores data and still votes in a cluster, so its report may be outdated.
+        It reports newer or restored data, or it stores data and still has its vote, so its report may be outdated.
         """
-        return state.position is not None and (not state.recovering or _position(state) > self._storage.offer.position)
+        is_newer = position_of(state) > self._storage.offer.position or state.restored_ms > 0
+        return state.position is not None and (not state.recovering or is_newer)
+
+    def _gives_way(self, now: float) -> bool:
+        """Return True if this voter should leave its cluster, so that another voter's restored backup is used."""
+        if not any(state.restored_ms for state, _ in self._received_states.values()):
+            return False
+        if not gives_way(self._name, self._states(now), self._clock.wall_ms(), has_events=self._host.has_events()):
+            return False
+        self._log.warn("another voter has a restored backup, so this cluster ends, and a new one starts with that data")
+        return True
 
     def _has_waited(self, now: float) -> bool:
         return now - self.leader_at > LONG_WAIT_S
 
     def _quorum_is_lost(self, cluster: int | None, now: float) -> bool:
         """Return True if so many voters lost their state or changed cluster that no majority is left (rule 56)."""
-        gone = sum(state.recovering or state.cluster != cluster for state in self._fresh_states(now).values())
-        return not self._is_majority(len(self._voters) - gone)
+        states = self._fresh_states(now).items()
+        gone = {voter for voter, state in states if state.recovering or state.cluster != cluster}
+        return not self._is_majority(set(self._voters) - gone)
 
     def _is_stuck(self, leaderless_s: float, now: float) -> bool:
         """Return True if there was no leader for `LONG_WAIT_S`, although a majority was connected (protocol rule 67).
@@ -279,14 +319,22 @@ class Bootstrap:
         Time without links to a majority of the voters does not count, because an election after a partition needs time.
         """
         passed_s, self._ticked_at = min(now - self._ticked_at, FRESH_PINGS * self._timing.ping_s), now
-        connected = self._is_majority(1 + len(self._received_states))
+        connected = self._is_majority({self._name, *self._received_states})
         self._stuck_s = min(leaderless_s, self._stuck_s + (passed_s if connected else 0.0))
         return self._stuck_s > LONG_WAIT_S
 
     # ---- the founding
 
-    def _pledge(self, cluster: int, founder: str, position: Position, now: float) -> None:
-        self.pledge, self._pledged_at, self.origin = cluster, now, (founder, *position)
+    def _become_founder(self, now: float) -> None:
+        free = self._free_voters(now)
+        generation = next_generation(max(each.highest_generation for each in free.values()), self._clock.wall_ms())
+        cluster = cluster_id(generation, self._rng.getrandbits(63))
+        choice = self._choice({**self._deciders(now), self._name: free[self._name]})
+        self._founder, self._keeps_cookies = True, choice.keeps_cookies or self._storage.standalone
+        self._pledge(cluster, self._name, self._storage.offer.position, choice.next_lineage(cluster), now)
+
+    def _pledge(self, cluster: int, founder: str, position: Position, lineage: Lineage, now: float) -> None:
+        self.pledge, self._pledged_at, self.origin, self.lineage = cluster, now, (founder, *position), lineage
         self._storage.pledge(generation_of(cluster))
 
     def _propose(self, now: float) -> None:
@@ -299,22 +347,28 @@ class Bootstrap:
         pledged = {voter: state for voter, state in states.items() if self._shares_pledge(state)}
         if self._name not in pledged:
             return  # this voter's own pledge is not on its disk yet
-        if self._needs_data and self._data is None and self._may_decide(pledged.values()):
-            now_ms = self._clock.wall_ms()
-            data = initial_data(self._storage.founding_offer(now_ms), generation_of(self.pledge), now_ms)
-            self._sender = InitialDataSender(self, data)
-            self._adopt(data)
+        if self._needs_data and self._data is None and self._may_decide(pledged):
+            self._make_initial_data(generation_of(self.pledge))
         self._send_initial_data(now)
         ready = {voter: state for voter, state in pledged.items() if self._is_ready(state)}
         # Routes change in place, so a standalone node's tables must have reached everybody before the cluster starts.
         sending_routes = self._storage.growth is not None and len(ready) < len(pledged)
-        if self._name in ready and self._is_majority(len(ready)) and not sending_routes:
+        if self._name in ready and self._is_majority(ready) and not sending_routes:
             self._start_cluster(ready, now)
             return
         assert self.origin is not None
         for voter, state in states.items():
             if _is_unpledged(state) and state.uptime >= self._min_uptime:
-                self._host.send(voter, Found(self.pledge, state.life, self.origin[1:]))
+                self._host.send(voter, Found(self.pledge, state.life, self.origin[1:], self.lineage))
+
+    def _make_initial_data(self, generation: int) -> None:
+        now_ms = self._clock.wall_ms()
+        data = initial_data(self._storage.founding_offer(now_ms), generation, self.lineage, now_ms)
+        if len(data.tables.cookies) and not self._keeps_cookies:
+            self._log.warn("forgetting all login cookies: too few voters have this data, so it may lack a logout")
+            drop_cookies(data.tables)
+        self._sender = InitialDataSender(self, data)
+        self._adopt(data)
 
     def _send_initial_data(self, now: float) -> None:
         if self._sender:
@@ -349,23 +403,24 @@ class Bootstrap:
         if self._storage.growth:
             self._sender = None
         if data and self.origin:
-            self._log.info("the new cluster starts with the stored data of {founder}", founder=self.origin[0])
+            self._log.info(
+                "the new cluster starts with the stored data of {founder}: {topics} retained topic(s)",
+                founder=self.origin[0],
+                topics=retained_topics(data.tables),
+            )
         self._host.on_founded(self.pledge, held_until, data)
 
-    def _learn_origin(self, origin: tuple[str, int, int]) -> None:
-        """Record which voter's stored data the cluster started with. Called if this voter joined it later.
-
-        Log a warning if this voter's own stored data was newer than that data.
-        """
-        self.origin, own, journal = origin, self._storage.offer.position, self._storage.journal
-        if journal and own > origin[1:] and own.generation != generation_of(self._cluster or 0):
-            self._log.warn(
-                "the cluster was founded with the stored data of {founder} while this node was away; this node's data "
-                "may be newer, and is kept as {path}.former; to use it, stop all voters, rename it to {path}, move "
-                "the other voters' journals away, and start all voters",
-                founder=origin[0],
-                path=journal.path,
-            )
+    def _learn_origin(self, cluster: int, state: State) -> None:
+        """Learn from another voter's `state` which stored data this voter's cluster has started with (rule 73)."""
+        if self.pledge not in (None, cluster):
+            return
+        if self.origin is None:
+            self.origin = state.origin
+            origin = Position(*state.origin[1:]) if state.origin else NO_DATA
+            if self.lineage.id == UNKNOWN:
+                self.lineage = lineage_of(generation_of(cluster), origin, self._storage.offer.version)
+        if state.lineage and state.lineage.id != UNKNOWN and (self.recovering or self.lineage.id == UNKNOWN):
+            self.lineage = state.lineage
 
     # ---- helpers
 
@@ -380,11 +435,17 @@ class Bootstrap:
     def _shares_pledge(self, state: State) -> bool:
         return state.recovering and self.pledge is not None and state.pledge == self.pledge
 
-    def _is_majority(self, voters: int) -> bool:
-        return 2 * voters > len(self._voters)
+    def _is_majority(self, names: Collection[str]) -> bool:
+        return is_majority(names, self._voters)
+
+    def _states(self, now: float) -> States:
+        """Return `voter_states`, and the last report of each connected voter that no longer repeats it (rule 50)."""
+        voting = {voter: state for voter, (state, _) in self._received_states.items() if not state.recovering}
+        return {**voting, **self.voter_states(now)}
 
     def _free_voters(self, now: float) -> dict[str, State]:
-        return {voter: state for voter, state in self.voter_states(now).items() if _is_unpledged(state)}
+        states = self.voter_states(now).items()
+        return {voter: state for voter, state in states if _is_unpledged(state) and voter in self._voters}
 
     def _fresh_states(self, now: float) -> dict[str, State]:
         """Return the `State` frames that other voters have sent recently, by voter name."""
@@ -398,12 +459,13 @@ class Bootstrap:
         disk (rule 64). Without a working disk, it reports them at once.
         """
         storage = self._storage
+        pledge = None if storage.writing and self._data is None else self.pledge
         return State(
             life=self._life,
             recovering=self.recovering,
             cluster=cluster,
             uptime=now - self._started_at,
-            pledge=None if storage.writing and self._data is None else self.pledge,
+            pledge=LOADING if storage.loading and self.recovering else pledge,
             position=storage.position,
             intact=storage.intact,
             highest_generation=storage.highest_generation,
@@ -411,20 +473,12 @@ class Bootstrap:
             progress=self._progress,
             ready=self._data is not None and not storage.writing,
             origin=None if self.recovering else self.origin,
+            lineage=storage.lineage if self.recovering else self.lineage,
+            has_events=self.recovering and storage.has_events,
+            emptied=storage.emptied,
+            restored_ms=storage.restored_ms,
         )
 
 
 def _is_unpledged(state: State) -> bool:
     return state.recovering and state.pledge is None
-
-
-def _position(state: State) -> Position:
-    return Position(*state.position) if state.position else NO_DATA
-
-
-def _newest(states: dict[str, State]) -> str:
-    """Return the name of the voter with the newest stored data.
-
-    In a tie, prefer undamaged data, and then the name that sorts first.
-    """
-    return max(sorted(states), key=lambda voter: (_position(states[voter]), states[voter].intact))

@@ -20,7 +20,7 @@ from wampha.ledger.journal import Journal
 from wampha.ledger.member import RaftMember
 from wampha.ledger.roster import Roster, RosterLinks
 from wampha.ledger.storage import Storage
-from wampha.ledger.stored_data import StoredData
+from wampha.ledger.stored_data import StoredData, has_events
 from wampha.logger import Logger
 from wampha.state.commands import Owner
 from wampha.state.machine import Machine
@@ -195,8 +195,8 @@ class ClusterIdentity:
         member, bootstrap, timing = self.member, self.bootstrap, self._context.timing
         if self.leaving or not reply.quorate or (member and member.engine.heard_leader(timing.election_max_s)):
             return
-        if self.storage.standalone:
-            return  # joining would discard this node's data, which only the operator may decide (rule 70)
+        if not self.storage.may_join(bootstrap.lineage_of(reply.cluster) if bootstrap else None):
+            return  # joining would discard this node's data, which only the operator may decide (rules 70, 77)
         if bootstrap and bootstrap.pledge is not None and bootstrap.recovering:
             return  # a pledge is exclusive; it times out soon if no `Go` arrives
         if bootstrap and (member or not bootstrap.recovering):
@@ -233,11 +233,16 @@ class ClusterIdentity:
 
         The journal records the cluster's tables only while this voter has the right to vote (protocol rule 62).
         """
-        journal, member = self.storage.journal, self.member
-        if journal:
+        storage, member, bootstrap = self.storage, self.member, self.bootstrap
+        if storage.journal and bootstrap:
             if member and not self.recovering:
-                self.storage.follow(member)
-            journal.ticked(self._context.clock.now())
+                storage.follow(member, bootstrap.lineage)
+            has_leader = member is not None and member.leaderless_s() < 2 * self._context.timing.election_max_s
+            storage.tick(self._context.clock.now(), has_leader=has_leader)
+
+    def has_events(self) -> bool:
+        """Return True if the current cluster has retained events or a history."""
+        return has_events(self.machine.tables)
 
     # ---- helpers
 
@@ -252,6 +257,7 @@ class ClusterIdentity:
         """
         self._log.warn("{name} discards its cluster state and rejoins", name=self._name)
         self.life = self._context.rng.getrandbits(63)
+        self._keep_offer()
         if self.bootstrap:
             self.bootstrap = self._new_bootstrap(self.bootstrap.leader_at)
         self._exit(reason)
@@ -271,7 +277,7 @@ class ClusterIdentity:
         if data:
             machine.install(data.tables)
             self.member.engine.start_after(data.last_index)
-            self.storage.follow(self.member)
+            self.storage.follow(self.member, data.lineage)
         if self.storage.growth:
             machine.take_changes()  # this node has already announced these sessions
         self.storage.on_entered()
@@ -282,12 +288,15 @@ class ClusterIdentity:
     def _exit(self, reason: str = SUPERSEDED) -> None:
         """Leave the current cluster, if any, discard its state and end the incarnation (protocol rule 57)."""
         if self.member:
-            if not self.member.engine.recovering:
-                self.storage.offer_tables(self.member, self._context.clock.wall_ms())
             self.member.stop()
             self.member = None
             self._events.exited()
             self.fence(reason)
+
+    def _keep_offer(self) -> None:
+        """Keep the stored data of the cluster that this voter is about to leave, if it has its vote (rule 66)."""
+        if self.member and self.bootstrap and not self.member.engine.recovering:
+            self.storage.offer_tables(self.member, self.bootstrap.lineage, self._context.clock.wall_ms())
 
     def _new_bootstrap(self, leader_at: float) -> Bootstrap:
         now = self._context.clock.now()

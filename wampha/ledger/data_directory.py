@@ -23,6 +23,10 @@ class Writer(Protocol):
         """Run the next file operation. With `wait`, block until one is due. Return False once the writer is closed."""
 
 
+class Task(Protocol):
+    def run(self) -> None: ...
+
+
 class DataDirectory:
     """The directory `node.data_dir`, and the thread that writes to it. The file operations block, and raise OSError."""
 
@@ -62,6 +66,16 @@ class DataDirectory:
 
     def names(self) -> list[str]:
         return [path.name for path in self.path.iterdir()]
+
+    def size_and_time(self, name: str) -> tuple[int, float]:
+        """Return the file's size in bytes, and the time of its last change in seconds since 1970."""
+        found = (self.path / name).stat()
+        return found.st_size, found.st_mtime
+
+    def space(self) -> tuple[int, int]:
+        """Return the free and the total bytes of the disk."""
+        usage = shutil.disk_usage(self.path)
+        return usage.free, usage.total
 
     def is_copy(self, name: str, other_name: str) -> bool:
         """Return True if both files have the same content."""
@@ -127,6 +141,12 @@ class DataDirectory:
         except OSError:
             self.remove(second_name)
             raise
+
+    def run(self, task: Task, wait_s: float) -> None:
+        """Run `task` in a new thread, and wait up to `wait_s` for it. Raise RuntimeError if the thread cannot start."""
+        thread = Thread(target=task.run, name="wampha_load", daemon=True)
+        thread.start()
+        thread.join(wait_s)
 
     def start(self, writer: Writer) -> None:
         """Run the writer in a new thread. Raise RuntimeError if the thread cannot start."""

@@ -10,10 +10,14 @@ from typing import Annotated, Final
 
 import msgspec
 
+from wampha.ledger.lineage import Lineage
+
 Count = Annotated[int, msgspec.Meta(ge=0)]
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
 Voters = Annotated[tuple[tuple[str, str], ...], msgspec.Meta(min_length=1, max_length=9)]  # (name, host:port) of each
 Entry = tuple[bytes, Count, Count]  # command including its type byte, index, term
+# In place of a pledge: the voter is still reading its journal (rule 75). Earlier releases wait for any pledge too.
+LOADING: Final = 0
 
 
 class BadFrameError(ValueError):
@@ -184,7 +188,7 @@ class State(Frame, frozen=True, tag=5):
     recovering: bool
     cluster: Count | None
     uptime: Seconds
-    pledge: Count | None
+    pledge: Count | None  # or `LOADING`
     position: tuple[Count, Count] | None = None  # of its stored data (rule 61); None without `node.data_dir`
     intact: bool = False  # it has stored data, and that is not damaged
     highest_generation: Count = 0  # that it has stored or pledged
@@ -192,6 +196,11 @@ class State(Frame, frozen=True, tag=5):
     progress: Count = 0  # rises while the founding that it pledged to advances (rule 65)
     ready: bool = False  # it has written the initial data of that cluster
     origin: tuple[str, Count, Count] | None = None  # its cluster's founder, and the position of that founder's data
+    # Of its stored data, or of its cluster once it may vote (rule 73). None without either, and from earlier releases.
+    lineage: Lineage | None = None
+    has_events: bool = False  # its stored data has retained events or a history
+    emptied: bool = False  # it has had a journal, but that is gone (rule 75)
+    restored_ms: Count = 0  # the time of the `wampha restore` whose mark it has (rule 77)
 
 
 class Found(Frame, frozen=True, tag=6):
@@ -203,6 +212,7 @@ class Found(Frame, frozen=True, tag=6):
     cluster: Count
     life: Count
     position: tuple[Count, Count] = (0, 0)  # of the founder's stored data
+    lineage: Lineage | None = None  # of the new cluster; None from earlier releases
 
 
 class Go(Frame, frozen=True, tag=7):

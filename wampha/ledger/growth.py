@@ -12,9 +12,11 @@ from typing import Final, Protocol
 import attrs
 import msgspec
 
-from wampha.ledger.journal import Journal, VoterRecord
+from wampha.ledger.journal import Journal
+from wampha.ledger.lineage import Lineage
 from wampha.ledger.local import LocalLedger
 from wampha.ledger.stored_data import Position, StoredData
+from wampha.ledger.voter_files import VoterRecord
 
 
 class GrowingNode(Protocol):
@@ -41,8 +43,9 @@ class Growth:
         The version's cluster number (generation) is 0, unless the node's journal comes from a cluster's voter.
         """
         journal, index = self._local.journal, self._local.applied
-        generation = journal.generation if journal else None
-        return StoredData(tables=self.machine.tables, position=Position(generation or 0, index), last_index=index)
+        generation, lineage = (journal.generation or 0, journal.lineage) if journal else (0, Lineage(alone=True))
+        position = Position(generation, index)
+        return StoredData(tables=self.machine.tables, position=position, last_index=index, lineage=lineage)
 
     def hand_over(self, now_ms: int) -> tuple[StoredData, Journal | None]:
         """Stop serving as a standalone node. Return its final tables and its journal, for the cluster's ledger."""

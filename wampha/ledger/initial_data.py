@@ -11,6 +11,7 @@ from typing import Final
 
 from wampha.ledger.context import RaftSender
 from wampha.ledger.frames import Piece, Taken
+from wampha.ledger.lineage import Lineage
 from wampha.ledger.snapshots import Snapshot, SnapshotSender
 from wampha.ledger.stored_data import Position, StoredData
 from wampha.state.commands import VERSION
@@ -20,14 +21,16 @@ FOUNDING_TERM: Final = 0
 _SKIPPED_ENTRIES: Final = 3  # a new log starts after these, so that a node with an empty log needs a snapshot
 
 
-def initial_data(offer: StoredData, generation: int, now_ms: int) -> StoredData:
+def initial_data(offer: StoredData, generation: int, lineage: Lineage, now_ms: int) -> StoredData:
     """Build the data that a new cluster starts with from `offer`, the proposing voter's stored data (rule 68).
 
-    This drops expired cookies from `offer`. The result has the new cluster's `generation` and a higher log index.
+    This drops expired cookies from `offer`. The result has the new cluster's `generation` and `lineage`, and a higher
+    log index.
     """
     offer.expire_cookies(now_ms)
     index = offer.last_index + _SKIPPED_ENTRIES
-    return StoredData(tables=offer.tables, position=Position(generation, index), last_index=index, time_ms=now_ms)
+    position = Position(generation, index)
+    return StoredData(tables=offer.tables, position=position, last_index=index, time_ms=now_ms, lineage=lineage)
 
 
 class InitialDataSender:
@@ -58,8 +61,9 @@ class InitialDataSender:
 class InitialDataReceiver:
     """Rebuilds the stored data that a new cluster starts with from the snapshot pieces that another voter sends."""
 
-    def __init__(self, generation: int) -> None:
+    def __init__(self, generation: int, lineage: Lineage) -> None:
         self._generation: Final = generation
+        self._lineage: Final = lineage
         self._decoder: Final = Decoder(VERSION)
         self.pieces = 0  # the number of pieces added
 
@@ -76,7 +80,9 @@ class InitialDataReceiver:
             return None
         tables, position = self._decoder.tables(), Position(self._generation, piece.snapshot)
         self.pieces += 1
-        return StoredData(tables=tables, position=position, last_index=piece.snapshot, time_ms=now_ms)
+        return StoredData(
+            tables=tables, position=position, last_index=piece.snapshot, time_ms=now_ms, lineage=self._lineage
+        )
 
     def acknowledgement(self, piece: Piece) -> Taken:
         """Build the acknowledgement of `piece`. It never counts pieces beyond this one, even if they have arrived.

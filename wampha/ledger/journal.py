@@ -7,36 +7,36 @@ persisted; clients recreate them.
 
 from __future__ import annotations
 
-import errno
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from pathlib import Path
-from typing import IO, Final
+from typing import IO, Any, Final, NamedTuple
 
 import msgspec
 
 from wampha.errors import StartError
-from wampha.ledger import backup_file
+from wampha.ledger import voter_files
 from wampha.ledger.data_directory import DataDirectory
-from wampha.ledger.journal_file import COMMAND, END, FILE, HEADS, NAME, NUMBER_BYTES, PIECE, Frame, FrameReader, pack
-from wampha.ledger.journal_replay import REPLAY_OWNER, Replay
+from wampha.ledger.disk_survey import DiskSurvey
+from wampha.ledger.journal_file import COMMAND, END, FILE, HEADS, NUMBER_BYTES, PIECE, Frame, pack
+from wampha.ledger.journal_load import JournalLoad, LoadedJournal, directory_error
+from wampha.ledger.journal_replay import REPLAY_OWNER, newest_event_index
 from wampha.ledger.journal_writer import JournalWriter
-from wampha.ledger.kept_journals import keep_damaged
-from wampha.ledger.stored_data import StoredData, next_generation, persistent_part
+from wampha.ledger.lineage import Lineage, Version
+from wampha.ledger.stored_data import (
+    StoredData,
+    cluster_id,
+    has_events,
+    next_generation,
+    persistent_part,
+    retained_topics,
+)
+from wampha.ledger.voter_files import LINEAGE_FILE, RESTORED, VOTER_FILE, LineageRecord, VoterRecord, read_voter
 from wampha.limits import MIB
 from wampha.logger import Logger
+from wampha.metrics import Counters
 from wampha.problems import Problem
-from wampha.state.commands import (
-    Command,
-    EndPeriod,
-    ExtendedKeep,
-    ForgetCookie,
-    Keep,
-    RememberCookie,
-    UnreadableError,
-    encode,
-)
+from wampha.state.commands import Command, EndPeriod, ExtendedKeep, ForgetCookie, Keep, RememberCookie, encode
 from wampha.state.machine import Machine
 from wampha.state.snapshot import Encoder
 from wampha.state.tables import Tables
@@ -45,7 +45,7 @@ REWRITE_BYTES: Final = 16 * MIB  # rewrite the file when its commands exceed its
 WAITING_BYTES_MAX: Final = 64 * MIB  # queue limit if the disk hangs; a later rewrite saves the skipped commands
 RETRY_S: Final = 10.0  # minimum time between two rewrites, also after a failure
 HANGING_S: Final = 2.0  # a disk hangs if it finishes no operation in this time (protocol rule 69)
-VOTER_FILE: Final = "voter.json"
+LOAD_WAIT_S: Final = 2.0  # after this time, a voter starts while its journal is still loading (protocol rule 75)
 _SNAPSHOT_QUEUE_BYTES: Final = 4 * MIB  # pause a rewrite while more than this is queued for the disk
 _SPEED_UP_BYTES: Final = 4 * MIB  # per this many bytes of new commands, a rewrite adds one piece per tick
 _URGENT_PIECES: Final = 10  # per tick while the old file is outdated; at most 20 ms of work
@@ -60,23 +60,14 @@ _UNWRITABLE: Final = (
     "node.data_dir: cannot write {path}: {failure}; the file lacks new retained events, histories and cookies; "
     "free some space or repair the disk; the node keeps serving and retrying"
 )
-_ADVICE: Final = "start the release that wrote it, or move the file away to start without its data"
-_log: Final = Logger(namespace="wampha.ledger")
 
 
-class VoterRecord(msgspec.Struct, frozen=True):
-    """The content of `voter.json`, which says which node of which cluster the data directory belongs to.
+class _Content(NamedTuple):
+    """A summary of the data in the journal file."""
 
-    `generation` is the highest cluster number that this voter has stored data for or promised to join. The number rises
-    each time the voters create a new cluster.
-
-    The file has no format number, so these keys must keep their names, types and meaning. A new key needs a default:
-    earlier releases ignore it, and drop it when they write the file. Any other change needs a second file.
-    """
-
-    cluster: str
-    node: str
-    generation: int = 0
+    changed: int = 0  # the log index of the last change to the events
+    topics: int = 0  # retained topics
+    is_worth_keeping: bool = False  # it has events, and is not kept already as a damaged journal
 
 
 class Journal:
@@ -93,15 +84,27 @@ class Journal:
         """Create and lock the directory, and load the journal into the empty `machine`. Raises StartError.
 
         A standalone node passes no `voter`, and appends to the existing file. With `voter`, the file stays unchanged
-        until `restart` is called.
+        until `switch` is called, and a large file may still be loading on return (`take_loaded`).
         """
         self.path: Final = directory.path / FILE
         self.voter = voter
         self.generation: int | None = None  # None in format 1
+        self.index = 0  # the log index of the last change
+        self.lineage = Lineage()
+        self.tables: Tables | None = None  # the tables that the file follows
         self.failure: str | None = None  # the reason why the journal cannot be written now
         self.damage: str | None = None  # describes the damage that was found at startup
+        self.restored_ms = 0  # the time of the `wampha restore` whose mark applies (protocol rule 77)
+        self.emptied = False  # at startup, the directory had `voter.json` but no data
+        self.stored_position: tuple[int | None, int] = (None, 0)  # (generation, log index) of the file on the disk
+        self.load: JournalLoad | None = None  # until `take_loaded` has returned its data
+        self.closed = False
         self._directory: Final = directory
         self._wall_ms: Final = wall_ms
+        self._lineages = LineageRecord()
+        self._content = _Content()  # as it was loaded
+        self._is_marked = False  # the file `restored` exists
+        self._switched_at = 0  # the log index at which the file began to follow `tables`
         self._encoder: Encoder | None = None  # encodes the snapshot during a rewrite
         self._frames_since_snapshot = bytearray()
         self._gap = False  # the file lacks a change, so no later one may be appended until the next rewrite
@@ -112,84 +115,171 @@ class Journal:
             opened.callback(directory.unlock)
             try:
                 directory.lock()
-                self._loaded: StoredData | None = self._open(machine, opened)
+                self._open(machine, opened)
             except OSError as error:
-                raise StartError(f"node.data_dir: {_directory_error(directory, error)}") from None
-            except RuntimeError as error:  # the writer thread cannot start, for example at a container's process limit
+                raise directory_error(directory, error) from None
+            except RuntimeError as error:  # a thread cannot start, for example at a container's process limit
                 raise StartError(f"node.data_dir: {error}; raise this process's limit on threads (tasks)") from None
             opened.pop_all()
-        self.index = self._loaded.last_index  # the log index of the last change
-        self.tables: Tables | None = None if voter else machine.tables  # the tables that the file follows
         if not voter:
-            self._resume(self.take_loaded())
+            self._resume()
+
+    @property
+    def version(self) -> Version:
+        return Version(self.lineage, self.generation or 0, self.index)
+
+    @property
+    def survey(self) -> DiskSurvey:
+        """The kept journals and the free space, as of the last second."""
+        return self._writer.survey
 
     # ---- loading
 
-    def take_loaded(self) -> StoredData:
-        """Return the data that was read from disk at startup, and drop the reference to it. Call this only once."""
-        loaded, self._loaded = self._loaded, None
-        assert loaded is not None
-        return loaded
-
-    def _open(self, machine: Machine, opened: ExitStack) -> StoredData:
+    def _open(self, machine: Machine, opened: ExitStack) -> None:
         directory = self._directory
         if self.voter:
             directory.check_writable()
             self.voter = read_voter(directory, self.voter)
-        data, whole, snapshot_ends = StoredData(tables=machine.tables), 0, 0
-        if directory.exists(FILE):
-            with directory.open(FILE, "rb") as file:
-                if file_format := read_format(file, self.path):
-                    replay, frames = Replay(machine, file_format), FrameReader(file)
-                    data = self._replay(replay, frames)
-                    whole, snapshot_ends = frames.offset, replay.snapshot_ends
-                    self.generation = replay.generation if file_format > 1 else None
-        appended = None if self.voter or data.damaged else opened.enter_context(directory.open(FILE, "ab"))
-        if appended:
-            appended.truncate(whole)  # after a torn write, new records would be unreadable
-            appended.seek(whole)
-            if not whole:
-                appended.write(HEADS[1])
-                appended.flush()
-                directory.sync_names()
-        self._writer = JournalWriter(directory, appended, snapshot_ends, self.generation)
+        self.load = load = JournalLoad(directory, machine, self.voter)
+        if self.voter:
+            directory.run(load, LOAD_WAIT_S)
+        else:
+            load.run()
+        loaded = load.result
+        if isinstance(loaded, StartError):
+            raise loaded
+        if self.voter or loaded is None or loaded.data.damaged:
+            self._writer = JournalWriter(directory, None, 0, None)
+        else:
+            appended = self._open_for_appending(loaded.whole_bytes, opened)
+            self._writer = JournalWriter(directory, appended, loaded.snapshot_bytes, loaded.generation)
+
+    def _open_for_appending(self, whole_bytes: int, opened: ExitStack) -> IO[bytes]:
+        file = opened.enter_context(self._directory.open(FILE, "ab"))
+        file.truncate(whole_bytes)  # after a torn write, new records would be unreadable
+        file.seek(whole_bytes)
+        if not whole_bytes:
+            file.write(HEADS[1])
+            file.flush()
+            self._directory.sync_names()
+        return file
+
+    def load_again(self) -> None:
+        """Begin to read the unchanged file once more, in a thread. Raise RuntimeError if the thread cannot start."""
+        load = JournalLoad(self._directory, Machine(Counters()), self.voter)
+        self._directory.run(load, 0.0)
+        self.load = load
+
+    def take_loaded(self) -> StoredData | None:
+        """Return the data that was read from the disk, only once. Return None while it is loading or if that failed."""
+        loaded = self.load.result if self.load else None
+        if not isinstance(loaded, LoadedJournal):
+            return None
+        data, self.load = loaded.data, None
+        self.generation = self._writer.generation = loaded.generation
+        self.index, self.lineage, self._lineages = data.last_index, data.lineage, loaded.lineages
+        self.stored_position = data.position
+        self.restored_ms, self._is_marked, self.emptied = loaded.restored_ms, loaded.marked, loaded.emptied
+        is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
+        self._content = _Content(loaded.changed, retained_topics(data.tables), is_worth_keeping)
+        self._log_faults(loaded)
         return data
 
-    def _replay(self, replay: Replay, frames: FrameReader) -> StoredData:
-        try:
-            data = replay.load(frames)
-        except UnreadableError as error:
-            raise StartError(f"node.data_dir: {self.path} cannot be read: {error} {_ADVICE}") from None
-        if data.damaged:
-            kept = keep_damaged(self._directory)
+    def _log_faults(self, loaded: LoadedJournal) -> None:
+        if loaded.damaged_as:
             loss = "Some stored events may be missing or outdated, and all login cookies are forgotten"
             if self.voter:
                 loss += ", unless another voter has the data"
             self.damage = (
-                f"{self.path} was damaged after byte {frames.offset}, and only its intact records were read. {loss}. "
-                f"Check the disk. The original is saved as {self.path.with_name(kept)}"
+                f"{self.path} was damaged after byte {loaded.whole_bytes}, and only its intact records were read. "
+                f"{loss}. Check the disk. The original is saved as {self.path.with_name(loaded.damaged_as)}"
             )
             self._log.error("node.data_dir: {sentence}", sentence=self.damage)
-        elif frames.torn_bytes:
+        elif loaded.data.damaged:
+            self._log.warn("{path} lacks recent changes, because the last run could not write it", path=self.path)
+        elif loaded.torn_bytes:
             self._log.warn(
-                "dropped an incomplete write: the last {torn} bytes of {path}", torn=frames.torn_bytes, path=self.path
+                "dropped an incomplete write: the last {torn} bytes of {path}", torn=loaded.torn_bytes, path=self.path
             )
-        return data
 
-    def _resume(self, data: StoredData) -> None:
+    def _resume(self) -> None:
         """Prepare a standalone node's loaded file for appending: expire cookies, and rewrite the file if it is damaged.
 
-        If a cluster's voter wrote the file, raise its generation number, because the data now diverges from the
-        cluster's.
+        If one of several voters wrote the file, start a new generation and lineage, because the data now diverges from
+        the cluster's (protocol rule 73).
         """
-        expired = data.expire_cookies(self._wall_ms())
-        if self.generation is not None:
-            self.generation = next_generation(self.generation, self._wall_ms())
+        data, now_ms = self.take_loaded(), self._wall_ms()
+        assert data is not None
+        self.tables = data.tables
+        expired = data.expire_cookies(now_ms)
+        if self.generation is None:
+            self.lineage = Lineage(alone=True)
+        elif not self.lineage.alone:
+            self._log.warn(
+                "{path} belongs to a cluster's voter, but this node has no `cluster` section. If the other voters go "
+                "on, they will not use the data that this node stores from now on",
+                path=self.path,
+            )
+            generation = next_generation(self.generation, now_ms)
+            self.lineage = data.version.successor(cluster_id(generation, now_ms), alone=True)
+            self.generation = generation
+            self._store_lineage()
             self._writer.append(self._end_frame())
+        self.end_restore()
         if data.damaged:
             self.restart(data.tables, self.generation, self.index)
         elif expired:
             self.add(self.index, EndPeriod(REPLAY_OWNER, data.tables.cookies.period - 1))
+
+    # ---- lineage
+
+    def switch(self, tables: Tables, version: Version, *, is_own: bool) -> None:
+        """Begin to replace a voter's journal with a cluster's `tables`. `is_own` means that they came from this voter.
+
+        Keep the old file as unused if it has events, and the new data does not descend from it (protocol rule 76).
+        """
+        if not is_own and (topics := self._passed_over_topics(version)) is not None:
+            self._log.warn(
+                "the cluster's stored data does not descend from that in {path}, which has {topics} retained topic(s) "
+                "and may be newer; the file is kept as {path}.unused-{generation}, and `wampha status` says what to do",
+                path=self.path,
+                topics=topics,
+                generation=self.generation or 0,
+            )
+            self._lineages = self._lineages.with_unused(self.generation or 0, topics)
+            self._writer.keep_as_unused()
+        self.lineage, self._switched_at, self.load = version.lineage, version.log_index, None
+        self._writer.marks_failure = True
+        self.restart(tables, version.generation, version.log_index)
+
+    def _passed_over_topics(self, successor: Version) -> int | None:
+        """Return the journal's number of retained topics if it has events that `successor` may lack, or else None."""
+        own, tables, content = self.version, self.tables, self._content
+        is_comparable = self.generation is not None  # all standalone nodes have generation 0
+        if is_comparable and successor.contains(own.point):
+            return None
+        if tables is not None:
+            changed = self.index if self.index != self._switched_at else newest_event_index(tables)
+            content = _Content(changed, retained_topics(tables), has_events(tables))
+        if is_comparable and any(map(successor.contains, own.points_since(content.changed))):
+            return None
+        return content.topics if content.is_worth_keeping else None
+
+    def set_lineage(self, lineage: Lineage) -> None:
+        """Record what this voter has learned about the lineage of the journal's generation."""
+        self.lineage = lineage
+        self._store_lineage()
+
+    def _store_lineage(self) -> None:
+        if self.generation is not None:
+            self._lineages = self._lineages.with_lineage(self.generation, self.lineage)
+            self._writer.store(LINEAGE_FILE, voter_files.encode(self._lineages))
+
+    def end_restore(self) -> None:
+        """Remove the mark of `wampha restore`, if there is one."""
+        if self._is_marked:
+            self._is_marked, self.restored_ms = False, 0
+            self._writer.remove(RESTORED)
 
     # ---- writing
 
@@ -212,10 +302,14 @@ class Journal:
             frame = pack(Frame(END, self._wall_ms(), (index - 1).to_bytes(NUMBER_BYTES))) + frame
         if self._encoder:
             self._frames_since_snapshot += frame
-        if self._gap or self._writer.queued_bytes > WAITING_BYTES_MAX:
-            self._gap = True
-        else:
+        if self._gap:
+            return
+        if self._writer.queued_bytes <= WAITING_BYTES_MAX:
             self._writer.append(frame)
+            return
+        self._gap = True
+        if self.voter:
+            self._writer.mark_incomplete()
 
     def restart(self, tables: Tables, generation: int | None, index: int) -> None:
         """Begin to replace the journal with a snapshot of `tables`, which are at the log index `index`.
@@ -232,7 +326,7 @@ class Journal:
         """
         assert self.voter is not None
         self.voter = msgspec.structs.replace(self.voter, generation=max(generation, self.voter.generation))
-        self._writer.store(VOTER_FILE, msgspec.json.encode(self.voter) + b"\n")
+        self._writer.store(VOTER_FILE, voter_files.encode(self.voter))
         self._awaited = self._writer.submitted
 
     @property
@@ -259,6 +353,8 @@ class Journal:
             return
         failure = writer.failure or (_TOO_SLOW if self._gap else None)
         self._report(failure or (_HANGS if hangs else None))
+        if self.tables and not self.failure:
+            self.stored_position = (self.generation, self.index)
         long = writer.length > REWRITE_BYTES + 2 * writer.snapshot_bytes
         if (failure or long) and self.tables and now >= self._retry_at and writer.queued_bytes < _SNAPSHOT_QUEUE_BYTES:
             self._retry_at = now + RETRY_S
@@ -269,7 +365,7 @@ class Journal:
 
         If the disk hangs for longer, the directory stays locked until the process ends.
         """
-        writer, until = self._writer, time.monotonic() + _CLOSE_S
+        self.closed, writer, until = True, self._writer, time.monotonic() + _CLOSE_S
         if self.tables and (writer.failure or self._gap):  # try again: an operator may have freed disk space just now
             self.restart(self.tables, self.generation, self.index)
             while self._encoder and time.monotonic() < until:
@@ -280,15 +376,28 @@ class Journal:
         if ended:
             self._directory.unlock()
 
-    def problems(self) -> Iterator[Problem]:
-        """Yield a problem for `wampha status` if the journal cannot be written, and one if it was damaged at startup.
+    def status(self) -> dict[str, Any]:
+        """Return the journal's path, its position on the disk, its faults, and the paths of the kept journals."""
+        survey, (generation, index) = self.survey, self.stored_position
+        return {
+            "path": str(self.path),
+            "position": [generation or 0, index],
+            "failure": self.failure,
+            "damage": self.damage,
+            "kept": [str(self.path.with_name(file.name)) for file in survey.kept],
+            "journal_bytes": survey.journal_bytes,
+            "free_bytes": survey.free_bytes,
+        }
 
-        The second one remains until the node restarts.
-        """
-        if self.damage:
-            yield Problem("journal_damaged", f"{self.damage}. Restart this node to clear this report")
+    def problems(self) -> Iterator[Problem]:
+        """Yield the problems for `wampha status`: a failing or nearly full disk, and unused or damaged journals."""
         if self.failure:
             yield Problem("journal_unwritable", _UNWRITABLE.format(path=self.path, failure=self.failure))
+        for problem in self.survey.problems(self.path.parent, self._lineages.unused_topics):
+            if self.damage and self.damage.endswith(f"/{problem.subject}"):
+                yield problem._replace(message=f"{self.damage}. Delete that file to clear this report")
+            elif not (self.failure and problem.kind == "disk_nearly_full"):
+                yield problem
 
     def _hangs(self, now: float) -> bool:
         writer = self._writer
@@ -306,6 +415,7 @@ class Journal:
         self._encoder = Encoder(persistent_part(self.tables))
         self._frames_since_snapshot = bytearray(self._end_frame())
         self._writer.begin(HEADS[1 if self.generation is None else 2])
+        self._store_lineage()
         if self.voter:
             self.pledge(self.generation or 0)  # also names the owner of a new directory
 
@@ -338,48 +448,3 @@ class Journal:
         elif self.failure and not failure:
             self._log.info("node.data_dir: {path} is writable again", path=self.path)
         self.failure = failure
-
-
-def read_voter(directory: DataDirectory, own: VoterRecord) -> VoterRecord:
-    """Read `voter.json`, which names the directory's node. Return `own` if the file is missing or damaged.
-
-    Raise StartError if it names another node or cluster than `own` does.
-    """
-    if not directory.exists(VOTER_FILE):
-        return own
-    path = directory.path / VOTER_FILE
-    try:
-        with directory.open(VOTER_FILE, "rb") as file:
-            found = msgspec.json.decode(file.read(MIB), type=VoterRecord)
-    except ValueError as error:
-        _log.warn("{path} is damaged and will be replaced: {error}", path=path, error=str(error))
-        return own
-    if (found.cluster, found.node) != (own.cluster, own.node):
-        raise StartError(
-            f"node.data_dir: {path.parent} belongs to node {found.node!r} of cluster {found.cluster!r}, but this "
-            f"is node {own.node!r} of cluster {own.cluster!r}; give this node its own directory, or delete {path} "
-            "to use that data here"
-        )
-    return found
-
-
-def read_format(file: IO[bytes], path: Path) -> int | None:
-    """Read the first line, and return the file's format. Return None for an empty file or a torn first write."""
-    head = file.readline(len(HEADS[1]))
-    for file_format, known in HEADS.items():
-        if head == known:
-            return file_format
-    if HEADS[1].startswith(head):
-        return None
-    if head.startswith(backup_file.NAME):
-        advice = "move it out of the directory, and run `wampha restore FILE -c CONFIG`"
-        raise StartError(f"node.data_dir: {path} is a backup, not a journal; {advice}")
-    cause = "a newer release wrote it" if head.startswith(NAME) else "it is not a Wampha journal"
-    raise StartError(f"node.data_dir: {path} cannot be read: {cause}; {_ADVICE}")
-
-
-def _directory_error(directory: DataDirectory, error: OSError) -> str:
-    if error.errno == errno.EWOULDBLOCK:
-        return f"another process is using the directory {directory.path}; give each node its own"
-    advice = "free some space" if error.errno == errno.ENOSPC else "make it writable for the node's user"
-    return f"cannot use the directory {directory.path}: {error.strerror}; {advice}, or choose another"

@@ -9,8 +9,19 @@ from typing import Final
 import msgspec
 
 from wampha.ledger.journal_file import COMMAND, END, NUMBER_BYTES, PIECE, Frame, FrameReader
-from wampha.ledger.stored_data import Position, StoredData
-from wampha.state.commands import Command, EndPeriod, Keep, Leave, Owner, UnreadableError, Up, decode
+from wampha.ledger.stored_data import Position, StoredData, drop_cookies
+from wampha.state.commands import (
+    Command,
+    EndPeriod,
+    ForgetCookie,
+    Keep,
+    Leave,
+    Owner,
+    RememberCookie,
+    UnreadableError,
+    Up,
+    decode,
+)
 from wampha.state.machine import Machine
 from wampha.state.snapshot import Decoder, encode
 from wampha.state.tables import Tables
@@ -27,6 +38,7 @@ class Replay:
         self._format: Final = file_format
         self._decoder: Decoder | None = None  # while the snapshot is being read
         self._index = 0  # the last log index applied
+        self._changed = 0  # the log index of the last command that was not about cookies
         self._keep_count = 0  # number of `Keep` commands replayed
         self._owner_is_up = False
         self.generation = 0
@@ -58,9 +70,12 @@ class Replay:
         tables.dead.clear()
         if damaged:
             position = max(position, _SOME_DATA)
-            for cookie in list(tables.cookies):
-                tables.cookies.drop(cookie.digest)
+            drop_cookies(tables)
         return StoredData(tables=tables, position=position, last_index=self._index, time_ms=time_ms, damaged=damaged)
+
+    def last_change(self) -> int:
+        """Return the log index of the last change to the loaded events. A snapshot has no trace of a clear."""
+        return self._changed or newest_event_index(self._machine.tables)
 
     def _add(self, frame: Frame, end_offset: int) -> None:
         if frame.kind == PIECE:
@@ -103,9 +118,7 @@ class Replay:
             return
         tables, self._decoder = self._decoder.partial_tables(), None
         self._machine.install(tables)
-        for archive in tables.kept.archives.values():
-            events = chain(*archive.retained.values(), *(history.events for history in archive.histories.values()))
-            self._index = max(self._index, max((event.index for event in events), default=0))
+        self._index = max(self._index, newest_event_index(tables))
 
     def _command(self, frame: Frame) -> Command:
         return decode(frame.content[NUMBER_BYTES:] if self._format > 1 else frame.content)
@@ -118,8 +131,19 @@ class Replay:
         if isinstance(command, EndPeriod):  # it may stand for several periods that passed while no node ran
             cookies = machine.tables.cookies
             cookies.end_periods(max(0, command.period - cookies.period))
+        if not isinstance(command, EndPeriod | RememberCookie | ForgetCookie):
+            self._changed = self._index
         if isinstance(command, Keep):
             self._keep_count += 1
             command = msgspec.structs.replace(command, number=self._keep_count)
         machine.execute(self._index, msgspec.structs.replace(command, owner=REPLAY_OWNER))
         machine.take_changes()  # they would keep every replayed event in memory
+
+
+def newest_event_index(tables: Tables) -> int:
+    """Return the log index of the newest stored event, or 0. This looks at every event."""
+    newest = 0
+    for archive in tables.kept.archives.values():
+        events = chain(*archive.retained.values(), *(history.events for history in archive.histories.values()))
+        newest = max(newest, max((event.index for event in events), default=0))
+    return newest

@@ -9,12 +9,15 @@ from queue import Empty, SimpleQueue
 from typing import IO, Final
 
 from wampha.ledger.data_directory import DataDirectory
+from wampha.ledger.disk_survey import DiskSurvey, survey
 from wampha.ledger.journal_file import FILE
-from wampha.ledger.kept_journals import FORMER
+from wampha.ledger.kept_journals import FORMER, keep_unused
+from wampha.ledger.voter_files import INCOMPLETE, VOTER_FILE
 from wampha.limits import MIB
 
 _NEW: Final = f"{FILE}.new"
 _SYNC_S: Final = 1.0  # maximum time between a write and its fdatasync
+_SURVEY_S: Final = 1.0  # time between two looks at the kept journals and the free space
 _SYNC_NEW_BYTES: Final = 8 * MIB  # sync a new file in such steps, because one long sync looks like a hanging disk
 
 _Data = bytes | bytearray
@@ -41,15 +44,20 @@ class JournalWriter:
         self.submitted = self.finished = 0  # operation counts; only one thread changes each
         self.syncing = False  # the periodic sync is running
         self.syncs = 0  # the number of finished periodic syncs
+        self.marks_failure = False  # a failed write creates `journal.incomplete`
+        self.generation = generation  # of the file on the disk; set it only before the first operation
+        self.survey = DiskSurvey()
         self._directory: Final = directory
         self._file = file
-        self._generation = generation
+        self._is_unused = False  # the next file does not descend from the current one
+        self._surveyed_at: float | None = None
         self._next: IO[bytes] | None = None
         self._next_synced = 0  # in bytes
         self._queued = self._written = 0  # byte counts; only one thread changes each
         self._unsynced_since: float | None = None
         self._tasks: Final[SimpleQueue[tuple[Callable[[_Data], None], _Data] | None]] = SimpleQueue()
         directory.remove(_NEW)  # left over if a process was killed
+        self._survey()
         directory.start(self)
 
     @property
@@ -75,6 +83,18 @@ class JournalWriter:
         If the old file holds data of another cluster `generation`, keep it as `journal.former` (protocol rule 62).
         """
         self._queue(partial(self._replace, generation), b"")
+
+    def keep_as_unused(self) -> None:
+        """Make the next `replace` keep the old file as `journal.unused-GENERATION` (protocol rule 76)."""
+        self._queue(self._set_unused, b"")
+
+    def mark_incomplete(self) -> None:
+        """Queue the creation of `journal.incomplete`, which stays until `replace` succeeds (protocol rule 79)."""
+        self._queue(self._mark_incomplete, b"")
+
+    def remove(self, name: str) -> None:
+        """Queue the removal of the file `name` next to the journal."""
+        self._queue(partial(self._remove, name), b"")
 
     def store(self, name: str, data: bytes) -> None:
         """Queue an atomic write of `data` to the small file `name` next to the journal, replacing its content."""
@@ -104,8 +124,11 @@ class JournalWriter:
             self.syncs += 1
             self.syncing, self._unsynced_since = False, None
             return True
+        if self._surveyed_at is None or now - self._surveyed_at >= _SURVEY_S:
+            self._surveyed_at = now
+            self._survey()
         try:
-            task = self._tasks.get(wait, left_s)
+            task = self._tasks.get(wait, left_s or _SURVEY_S)
         except Empty:
             return True
         if task is None:
@@ -124,6 +147,30 @@ class JournalWriter:
         except OSError as error:
             self.failure = error.strerror or str(error)
             self._close_files()
+            if self.marks_failure:
+                self._mark_incomplete(b"")
+
+    def _survey(self) -> None:
+        with suppress(OSError):
+            self.survey = survey(self._directory)
+
+    def _set_unused(self, _: _Data) -> None:
+        self._is_unused = True
+
+    def _mark_incomplete(self, _: _Data) -> None:
+        """Create the mark. An empty file usually needs no space, and renaming a file needs no inode either."""
+        directory = self._directory
+        with suppress(OSError):
+            if not directory.exists(INCOMPLETE):
+                try:
+                    directory.open(INCOMPLETE, "wb").close()
+                except OSError:
+                    directory.rename(VOTER_FILE, INCOMPLETE)
+                directory.sync_names()
+
+    def _remove(self, name: str, _: _Data) -> None:
+        self._directory.remove(name)
+        self._directory.sync_names()
 
     def _close_files(self) -> None:
         for file in (self._file, self._next):
@@ -159,11 +206,16 @@ class JournalWriter:
             return
         directory = self._directory
         directory.sync(self._next)
-        if generation != self._generation and directory.exists(FILE):
+        if self._is_unused and directory.exists(FILE):
+            keep_unused(directory, self.generation)
+        if generation != self.generation and directory.exists(FILE):
             directory.keep(FILE, FORMER)
         directory.rename(_NEW, FILE)
-        self._generation = generation
+        self.generation, self._is_unused = generation, False
         directory.sync_names()
+        if directory.exists(INCOMPLETE):
+            self._remove(INCOMPLETE, b"")
+        self._survey()
         old, self._file, self._next = self._file, self._next, None
         if old is not None:
             old.close()

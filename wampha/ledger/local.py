@@ -68,6 +68,10 @@ class LocalLedger:
     def recovering(self) -> bool:
         return False
 
+    @property
+    def storing(self) -> bool:
+        return True
+
     def serving(self) -> bool:
         return self._serving
 
@@ -183,6 +187,7 @@ class LocalLedger:
             "committed": self.applied,
             "safe": self.applied,
             "serving": self._serving,
+            "storage": self.journal.status() if self.journal else None,
         }
 
     def _tick(self) -> None:

@@ -101,6 +101,8 @@ class Peers:
             if bootstrap and name in self._voters and frame.cluster == bootstrap.pledge:
                 bootstrap.on_initial_data(name, body, self._now())
         elif member and frame.cluster == member.cluster:
+            if type(body) is Piece and body.snapshot and bootstrap and bootstrap.pledge is None:
+                self._identity.storage.release()
             member.received(name, body, frame.recovering)
 
     def _on_ping(self, name: str, ping: Ping) -> None:

@@ -52,6 +52,7 @@ from wampha.state.commands import Command, Outcome, Owner
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
+_JOURNAL_PAUSE_S: Final = 0.005  # between two steps of a rewrite that clients wait for
 _LEASE_FRAMES: Final = frozenset({Ping, Reply})  # these affect only leases, unless `safe` rises
 _HEARTBEATS: Final = _LEASE_FRAMES | {Append, Answer, State}  # these only reset timeouts, unless the log has changed
 
@@ -130,6 +131,7 @@ class RaftLedger:
         )
         self._ticker: Final = PostponedTimer(clock, self._tick)
         self._apply_pause: Final = PostponedTimer(clock, self._resume_applying)
+        self._journal_timer: Final = PostponedTimer(clock, self._tick_journal)
         self._processing_due = False
         self._in_processing = False
         self._running = False
@@ -184,6 +186,10 @@ class RaftLedger:
     @property
     def recovering(self) -> bool:
         return self._cluster_identity.recovering and self._cluster_identity.is_voter
+
+    @property
+    def storing(self) -> bool:
+        return self._cluster_identity.storage.storing
 
     def voters_with_data(self) -> list[str]:
         """Return the names of the voters that are already in a cluster, or have newer stored data than this node.
@@ -262,6 +268,7 @@ class RaftLedger:
         self._running = self._settled = False
         self._ticker.cancel()
         self._apply_pause.cancel()
+        self._journal_timer.cancel()
         self._membership.stop()
         self._roster.stop()
         if self._member:
@@ -388,12 +395,19 @@ class RaftLedger:
 
     def _run_tick(self) -> None:
         self.ticking = True
-        self._guarded(self._cluster_identity.tick_journal)
+        self._tick_journal()
         if self._roster.ready or not self._roster.agreed:
             self._guarded(self._change_voters)
         self._guarded(self._work)
         self._guarded(self._events.ticked)
         self.ticking = False
+
+    def _tick_journal(self) -> None:
+        storage = self._cluster_identity.storage
+        if storage.journal:
+            self._guarded(self._cluster_identity.tick_journal)
+            if storage.hurries and self._running:
+                self._journal_timer.set(_JOURNAL_PAUSE_S)
 
     def _change_voters(self) -> None:
         version = self._roster.current
@@ -405,6 +419,8 @@ class RaftLedger:
     def _problems(self) -> Iterator[Problem]:
         if self._running and (message := self._voter_change.problem()):
             yield Problem("voters_changing", message)
+        if self._running and self._bootstrap:
+            yield from self._bootstrap.problems(self._clock.now())
 
     def _set_timer(self) -> None:
         """Schedule the next tick, normally in 50 ms.
@@ -638,7 +654,8 @@ class RaftLedger:
             "cluster": self._cluster_identity.cluster,
             "recovering": self.recovering,
             "storage": self._cluster_identity.storage.status(),
-            "founding": self._bootstrap.waiting_reason(now) if self._bootstrap and not member else None,
+            "storing": self.storing,
+            "founding": self._bootstrap.waiting_reason(now) if self._bootstrap and not self.serving() else None,
             "data_from": origin[0] if origin and any(origin[1:]) else None,  # whose stored data founded the cluster
             "leader": engine.leader if engine else None,
             "leading": bool(engine and engine.is_leader),

@@ -12,8 +12,8 @@ from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.journal_file import END, FILE, HEADS, NUMBER_BYTES, FrameReader
 from wampha.ledger.kept_journals import keep_unused
 from wampha.ledger.stored_data import StoredData
+from wampha.ledger.voter_files import RESTORED
 
-RESTORED: Final = "restored"
 _NEW: Final = f"{FILE}.new"  # a starting node removes it
 _NEW_MARK: Final = f"{RESTORED}.new"
 

@@ -1,4 +1,4 @@
-"""Manage a voter's retained events, event histories and login cookies on disk (protocol rules 60-69).
+"""Manage a voter's retained events, event histories and login cookies on disk (protocol rules 60-69, 73-79).
 
 In a cluster, the voter writes them to its journal. Outside a cluster, its copy is its *offer*: the voters compare their
 offers, and a new cluster starts with the newest one.
@@ -7,18 +7,22 @@ offers, and a new cluster starts with the newest one.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
+from wampha.errors import StartError
 from wampha.ledger.growth import Growth
 from wampha.ledger.journal import Journal
+from wampha.ledger.lineage import Lineage
 from wampha.ledger.member import RaftMember
-from wampha.ledger.stored_data import NO_DATA, Position, StoredData, generation_of, persistent_part
+from wampha.ledger.stored_data import NO_DATA, Position, StoredData, generation_of, has_events, persistent_part
 from wampha.logger import Logger
 from wampha.state.commands import Outcome
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
+
+STALLED_S: Final = 10.0  # the other voters don't wait for a journal whose loading makes no progress for this long
 
 
 class Storage:
@@ -37,8 +41,13 @@ class Storage:
         """
         self.journal = journal
         self.growth = growth  # None again once the voter has entered a cluster or failed to found one
-        offer = journal.take_loaded() if journal else growth.offer() if growth else StoredData()
-        self.offer = offer  # outdated while the voter has its vote
+        self.offer = growth.offer() if growth else StoredData()  # outdated while the voter has its vote
+        self.loading = journal is not None  # `offer` lacks the journal's tables (rule 75)
+        self.stalled = False  # the loading has failed, or makes no progress
+        self.storing = journal is None  # the first journal of this run has been written, or the disk has failed
+        self._is_known = journal is None  # the journal has been read once
+        self._load_progress: tuple[int, float] | None = None  # the bytes read, and when that number last changed
+        self._take_loaded()
 
     @property
     def standalone(self) -> bool:
@@ -58,6 +67,24 @@ class Storage:
     def intact(self) -> bool:
         """True if this voter has stored data that is undamaged. False for a new, empty disk."""
         return self.offer.position > NO_DATA and not self.offer.damaged
+
+    @property
+    def lineage(self) -> Lineage | None:
+        return None if self.position is None else self.offer.lineage
+
+    @property
+    def has_events(self) -> bool:
+        return has_events(self.offer.tables)
+
+    @property
+    def emptied(self) -> bool:
+        """True if this voter has had a journal before, but has no data now."""
+        return self.journal is not None and self.journal.emptied and self.offer.position == NO_DATA
+
+    @property
+    def restored_ms(self) -> int:
+        """The time of the `wampha restore` whose data no cluster of this voter has used yet, or 0."""
+        return self.journal.restored_ms if self.journal else 0
 
     @property
     def highest_generation(self) -> int:
@@ -82,14 +109,85 @@ class Storage:
         """Return True if the journal has this node's tables in the cluster, or if there is no working journal."""
         return (self.journal is None or self.journal.tables is member.tables) and not self.writing
 
-    def accepts(self, generation: int, position: Position) -> bool:
+    @property
+    def hurries(self) -> bool:
+        """True while clients wait for a new journal, so that it should be written at full speed."""
+        return self.writing and self.journal is not None and self.journal.tables is not None and not self.storing
+
+    def accepts(self, generation: int, position: Position, lineage: Lineage | None = None) -> bool:
         """Return True if this voter may promise to join a proposed new cluster (protocol rule 64).
 
         The cluster's number, `generation`, must exceed all that this voter knows, or be 0, which earlier releases send.
-        Its data, at `position`, must be at least as new as this voter's. A node that still serves standalone refuses.
+        Its data, at `position`, must be at least as new as this voter's, unless its `lineage` is another one.
         """
         is_later = generation == 0 or generation > self.highest_generation
-        return is_later and self.offer.position <= position and not self.standalone
+        is_unrelated = lineage is not None and lineage.id != self.offer.lineage.id and position > NO_DATA
+        return (
+            is_later
+            and (is_unrelated or self.offer.position <= position)
+            and self.may_join(lineage)
+            and not self.loading
+        )
+
+    def may_join(self, lineage: Lineage | None) -> bool:
+        """Return True if this voter may give up its data for that of a cluster with this `lineage`.
+
+        A node that still serves standalone may not (protocol rule 70). Neither may a voter that has not read its
+        journal yet, or that has a restored backup which the cluster has not used (rule 77).
+        """
+        return self._is_known and not self.standalone and self.restored_ms <= (lineage.restored_ms if lineage else 0)
+
+    # ---- loading
+
+    def release(self) -> None:
+        """Free the tables that were loaded from the journal, because a leader's snapshot is arriving (rule 66).
+
+        `tick` loads them again if the cluster fails before this voter has written a new journal.
+        """
+        if self.journal and self.journal.tables is None and self.has_events and not self.loading:
+            self.offer, self.loading = attrs.evolve(self.offer, tables=Tables()), True
+
+    def tick(self, now: float, *, has_leader: bool) -> None:
+        """Continue to load or write the journal, and notice faults of the disk."""
+        journal = self.journal
+        if journal is None:
+            return
+        if self.loading:
+            if journal.load is None and not has_leader:
+                journal.load_again()
+            self._take_loaded()
+            self._watch_load(journal, now)
+        journal.ticked(now)
+        if not self.storing:
+            self.storing = journal.tables is not None and not self.writing
+
+    def _take_loaded(self) -> None:
+        if self.journal and (data := self.journal.take_loaded()):
+            self.offer, self.loading, self._is_known = data, False, True
+
+    def _watch_load(self, journal: Journal, now: float) -> None:
+        load = journal.load
+        if load is None:
+            self._load_progress, self.stalled = None, False
+            return
+        offset = load.frames.offset if load.frames else 0
+        if self._load_progress is None or self._load_progress[0] != offset:
+            self._load_progress = (offset, now)
+        has_failed = isinstance(load.result, StartError)
+        if has_failed and not self.stalled:
+            self._log.critical("{sentence}", sentence=self.loading_reason())
+        self.stalled = has_failed or now - self._load_progress[1] > STALLED_S
+
+    def loading_reason(self) -> str | None:
+        """Return a message for the operator while the journal is being read, or if that has failed."""
+        if self.journal is None or self.journal.load is None:
+            return None
+        if isinstance(error := self.journal.load.result, StartError):
+            return f"{error}; then restart this node"
+        hangs = "; the disk hangs; repair it, or start this node with another directory" if self.stalled else ""
+        return f"still loading the journal in node.data_dir{hangs}"
+
+    # ---- founding and following a cluster
 
     def founding_offer(self, now_ms: int) -> StoredData:
         """Return the stored data for the new cluster that this voter has proposed.
@@ -123,31 +221,36 @@ class Storage:
         """
         if self.journal:
             self._replace(self.journal, data.tables, data)
+            self.storing = False
 
-    def follow(self, member: RaftMember) -> None:
+    def follow(self, member: RaftMember, lineage: Lineage) -> None:
         """Keep the journal up to date with this node's copy of the cluster's tables (protocol rules 60, 62).
 
         From now on, each applied change is appended. If the journal holds other tables, it is rewritten first. That
         happens after the voter has regained its right to vote, and after each snapshot from the leader.
         """
-        if self.journal is None:
+        journal = self.journal
+        if journal is None or not self._is_known:  # an observer that becomes a voter may still be loading
             return
         if member.engine.on_applied is None:
-            member.engine.on_applied = partial(_record, self.journal, member.machine)
-        if self.journal.tables is not member.tables:
-            self._replace(self.journal, member.tables, StoredData(position=_position(member)))
+            member.engine.on_applied = partial(_record, journal, member.machine)
+        if journal.tables is not member.tables:
+            self._replace(journal, member.tables, StoredData(position=_position(member), lineage=lineage))
+        elif journal.lineage != lineage:
+            journal.set_lineage(lineage)
+        elif not (journal.busy or journal.failure):
+            journal.end_restore()  # rule 77
 
     def _replace(self, journal: Journal, tables: Tables, offer: StoredData) -> None:
         if journal.tables is None and self.offer.position > NO_DATA and tables is not self.offer.tables:
             self._log.info(
-                "replacing {path} with the cluster's data; to restore a backup instead, stop all voters, leave a "
-                "journal on only one of them, and start all voters",
+                "replacing {path} with the cluster's data; to restore a backup instead, use `wampha restore`",
                 path=journal.path,
             )
-        self.offer = offer
-        journal.restart(tables, *offer.position)
+        journal.switch(tables, offer.version, is_own=tables is self.offer.tables)
+        self.offer, self.loading, self.stalled = offer, False, False
 
-    def offer_tables(self, member: RaftMember, now_ms: int) -> None:
+    def offer_tables(self, member: RaftMember, lineage: Lineage, now_ms: int) -> None:
         """Keep the stored events and cookies of the cluster that this voter is leaving, for a new cluster (rule 66).
 
         Do nothing without a journal.
@@ -157,15 +260,15 @@ class Storage:
             if self.journal.tables is member.tables:  # later log entries have changed no stored data
                 position = position._replace(log_index=self.journal.index)
             tables = persistent_part(member.tables)
-            self.offer = StoredData(tables=tables, position=position, last_index=position.log_index, time_ms=now_ms)
+            self.offer = StoredData(
+                tables=tables, position=position, last_index=position.log_index, time_ms=now_ms, lineage=lineage
+            )
+            self.loading = self.stalled = False
+            self.journal.load = None
 
     def status(self) -> dict[str, Any] | None:
-        """Return the journal's path, data version (position) and faults for the status, or None without a journal."""
-        journal = self.journal
-        if journal is None:
-            return None
-        position = [journal.generation, journal.index] if journal.tables else list(self.offer.position)
-        return {"path": str(journal.path), "position": position, "failure": journal.failure, "damage": journal.damage}
+        """Return the journal's part of the node's status, or None without a journal."""
+        return self.journal.status() if self.journal else None
 
 
 def _record(journal: Journal, machine: Machine, index: int, command: bytes, outcome: Outcome) -> None:

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from wampha.ledger.lineage import Lineage, Version
 from wampha.state.cookie_table import PERIOD_S
 from wampha.state.tables import Tables
 
@@ -34,7 +35,12 @@ class StoredData:
     position: Position = NO_DATA  # the copy has every change up to here
     last_index: int = 0  # no event has a higher log index; it exceeds the position only after damage
     time_ms: int = 0  # the wall clock when the copy was last up to date
-    damaged: bool = False
+    damaged: bool = False  # changes may be missing, even if they are older than the position
+    lineage: Lineage = attrs.Factory(Lineage)
+
+    @property
+    def version(self) -> Version:
+        return Version(self.lineage, *self.position)
 
     def expire_cookies(self, now_ms: int) -> bool:
         """Age the login cookies by the time since this copy was last up to date, and drop those that expire.
@@ -53,6 +59,20 @@ def persistent_part(tables: Tables) -> Tables:
     part = Tables(newest=tables.newest, cookies=tables.cookies)
     part.kept.archives.update(tables.kept.archives)
     return part
+
+
+def has_events(tables: Tables) -> bool:
+    return any(True for _ in tables.kept.realms())
+
+
+def retained_topics(tables: Tables) -> int:
+    return sum(len(archive.retained) for archive in tables.kept.archives.values())
+
+
+def drop_cookies(tables: Tables) -> None:
+    """Forget all login cookies, because the tables may lack a logout."""
+    for cookie in list(tables.cookies):
+        tables.cookies.drop(cookie.digest)
 
 
 def next_generation(highest: int, now_ms: int) -> int:

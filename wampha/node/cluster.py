@@ -24,12 +24,13 @@ from wampha.ledger.base import NodeLedger
 from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.growth import Growth
 from wampha.ledger.incarnation_lock import IncarnationLock
-from wampha.ledger.journal import Journal, VoterRecord
+from wampha.ledger.journal import Journal
 from wampha.ledger.local import LocalLedger
 from wampha.ledger.pysyncobj_adapter import Options
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.roster import first_list
 from wampha.ledger.timing import Timing
+from wampha.ledger.voter_files import VoterRecord
 from wampha.ledger.voter_list_file import VoterListFile
 from wampha.limits import Limits
 from wampha.logger import Logger
@@ -392,7 +393,7 @@ class ClusterLayer:
         if not self._data_dir:
             return None
         journal = Journal(DataDirectory(Path(self._data_dir)), machine, self._clock.wall_ms, voter)
-        self._counters.problems.watch(journal.problems)
+        self._counters.problems.watch(lambda: () if journal.closed else journal.problems())
         return journal
 
     def _flush_follows(self) -> bool:

@@ -13,8 +13,8 @@ from typing import Final, Protocol
 from wampha.config.schema import ClusterSettings, Settings
 from wampha.errors import StartError
 from wampha.ledger.growth import Growth
-from wampha.ledger.journal import VoterRecord
 from wampha.ledger.local import LocalLedger
+from wampha.ledger.voter_files import VoterRecord
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.node.cluster import ClusterFiles, ClusterLayer

@@ -59,11 +59,12 @@ class Lifecycle(LedgerListener):
 
     @property
     def ready(self) -> bool:
-        """Return True if the node admits clients, and is not a restarted voter that still waits to regain its vote.
+        """Return True if the node admits clients, and is not a restarted voter that still lacks its vote or journal.
 
         In a rolling restart, the next node may be stopped once this is True.
         """
-        return self.stage is Stage.SERVING and self._listeners.open_to_clients and not self._ledger.recovering
+        admits = self.stage is Stage.SERVING and self._listeners.open_to_clients
+        return admits and not self._ledger.recovering and self._ledger.storing
 
     def condition(self) -> str:
         """Return a short status line, such as `serving 7 session(s)`. A worker's parent process parses it."""

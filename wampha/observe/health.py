@@ -25,6 +25,8 @@ _DRAINED: Final = "drained by an operator; to accept clients again, use `wampha 
 _DISK_NOTES: Final = {  # by the kind of problem
     "journal_unwritable": "the disk of node.data_dir is full, slow or failing; see `wampha status`",
     "journal_damaged": "the journal in node.data_dir was damaged; see `wampha status`",
+    "journal_unused": "a journal in node.data_dir may have data that the cluster lacks; see `wampha status`",
+    "disk_nearly_full": "the disk of node.data_dir is nearly full; see `wampha status`",
 }
 _STOPPING: Final = (Stage.DRAINING.value, Stage.LEAVING.value)
 
@@ -44,7 +46,7 @@ def checks(status: Status) -> list[Check]:
     """Run the readiness checks on a node's status. A node should get clients only if all pass.
 
     The node must not be stopping or drained. It must have a lease, up-to-date tables and open client ports. A restarted
-    voter must have its vote back.
+    voter must have its vote back, and must have written its journal.
     """
     stage = status["stage"]
     drained = status.get("drained", False)
@@ -54,6 +56,8 @@ def checks(status: Status) -> list[Check]:
         "caught_up": stage == Stage.JOINING.value and "has not caught up with the cluster yet",
         "opened": status.get("recovering", False)
         and "restarted with empty state; waiting for the leader to restore its vote",
+        "stored": not (status.get("storing", True) or status.get("recovering", False))
+        and "still writing its journal, so it stores no new data yet",
         "listening": not (status["listening"] or drained) and "the client ports are not open",
     }
     return [Check(name, reason or None) for name, reason in failures.items()]
@@ -64,7 +68,8 @@ def storage_notes(status: Status) -> list[str]:
 
     The notes contain no file paths, so health checks may show them without a login.
     """
-    notes = [_DISK_NOTES[each["kind"]] for each in status.get("problems", ()) if each["kind"] in _DISK_NOTES]
+    kinds = {each["kind"] for each in status.get("problems", ())}
+    notes = [note for kind, note in _DISK_NOTES.items() if kind in kinds]
     if founder := status.get("data_from"):
         notes.append(f"the cluster was founded with the stored data of {founder}")
     return notes

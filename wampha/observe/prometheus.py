@@ -177,6 +177,8 @@ GAUGES: Final[tuple[Family, ...]] = (
         "wampha_raft_applied_index", "index of the last Raft log entry that this node applied", _from_status("applied")
     ),
     Family("wampha_raft_log_entries", "Raft log entries in memory", _from_status("log_entries")),
+    Family("wampha_journal_bytes", "size of the journal in node.data_dir", _from_status("storage", "journal_bytes")),
+    Family("wampha_disk_free_bytes", "free space on the disk of node.data_dir", _from_status("storage", "free_bytes")),
     Family("wampha_raft_commit_lag_entries", "committed Raft log entries not yet applied here", _from_status("lag")),
     Family(
         "wampha_raft_barrier_lag_entries",

@@ -63,7 +63,7 @@ def test_rule_51_the_smallest_name_proposes_when_all_voters_are_recovering() -> 
     bench.bootstrap.on_state("c", FREE, 101.0)
     bench.tick(101.1)
     assert [voter for voter, _ in bench.taken(Found)] == ["b", "c"]
-    assert bench.taken(Found)[0][1] == Found(bench.bootstrap.pledge or 0, 2)
+    assert bench.taken(Found)[0][1] == Found(bench.bootstrap.pledge or 0, 2, (0, 0), bench.bootstrap.lineage)
 
 
 @pytest.mark.parametrize(

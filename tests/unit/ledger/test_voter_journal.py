@@ -15,9 +15,10 @@ from wampha.errors import StartError
 from wampha.ledger import data_directory
 from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.initial_data import initial_data
-from wampha.ledger.journal import Journal, VoterRecord
+from wampha.ledger.journal import Journal
 from wampha.ledger.storage import Storage
 from wampha.ledger.stored_data import NO_DATA, Position, cluster_id, generation_of, next_generation
+from wampha.ledger.voter_files import VoterRecord
 from wampha.metrics import Counters
 from wampha.state.commands import Owner, Up
 from wampha.state.cookie_table import PERIOD_S
@@ -38,7 +39,8 @@ class Voter(Process):
 
     def found(self, generation: int = GENERATION, now_ms: int = NOW_MS) -> None:
         """Start a new cluster with this voter's data."""
-        data = initial_data(self.storage.offer, generation, now_ms)
+        offer = self.storage.offer
+        data = initial_data(offer, generation, offer.version.successor(generation, alone=False), now_ms)
         self.storage.adopt(data)
         self.settle()
         self.index = data.last_index

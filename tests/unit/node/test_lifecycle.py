@@ -24,6 +24,7 @@ class FakeNode:
         self.refusal: str | None = None
         self.fault: str | None = None
         self.is_serving = self.recovering = self.open_to_clients = self.rejecting = False
+        self.storing = True
         self.clock = FakeClock()
         self.counters = Counters()
         self.recent_events = RecentEvents(FakeClock())

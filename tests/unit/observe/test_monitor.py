@@ -22,7 +22,8 @@ def concerns(status: dict[str, Any]) -> Any:
 
 
 def test_a_ready_node_passes_every_check() -> None:
-    assert [check.name for check in checks(READY)] == ["staying", "lease", "caught_up", "opened", "listening"]
+    names = [check.name for check in checks(READY)]
+    assert names == ["staying", "lease", "caught_up", "opened", "stored", "listening"]
     assert all(check.ok for check in checks(READY))
     assert checks_as_text(checks(READY)) == "ok"
     assert checks_as_json(checks(READY))["ok"] is True
@@ -37,6 +38,7 @@ def test_a_ready_node_passes_every_check() -> None:
         ({"serving": False}, "lease", "no lease"),
         ({"serving": False, "waits_for": "no link to b, c"}, "lease", "no link to b, c"),
         ({"recovering": True}, "opened", "with empty state"),
+        ({"storing": False}, "stored", "still writing its journal"),
         ({"listening": False}, "listening", "not open"),
     ],
 )

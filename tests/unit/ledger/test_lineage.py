@@ -1,0 +1,273 @@
+"""Voters choose among their journals by lineage, and keep the files that describe them (protocol rules 73-79)."""
+
+from __future__ import annotations
+
+import errno
+import re
+import shutil
+from pathlib import Path
+from threading import Event
+from typing import Any
+
+import msgspec
+import pytest
+from twisted.logger import capturedLogs
+
+from tests.unit.ledger.test_journal import NOW_MS, Process, publications, retained, soon
+from tests.unit.ledger.test_voter_journal import GENERATION, Voter, copy_sample
+from wampha.ledger import journal as journal_module
+from wampha.ledger.data_choice import DataChoice
+from wampha.ledger.data_directory import DataDirectory
+from wampha.ledger.disk_survey import survey
+from wampha.ledger.frames import State
+from wampha.ledger.journal_load import JournalLoad
+from wampha.ledger.lineage import ANCESTORS_MAX, Lineage, Point, Version
+from wampha.ledger.stored_data import Position, StoredData
+from wampha.ledger.voter_files import LineageRecord, read_lineages
+from wampha.limits import MIB
+
+VOTERS = ("a", "b", "c")
+OURS, THEIRS, UNKNOWN = Lineage(1), Lineage(2), Lineage()
+FORK = Lineage(3, (Point(1, 10, 50),), alone=True)  # a standalone node has continued our data from index 50
+NEXT = Lineage(1, (Point(1, 10, 50),))  # our next cluster has started with our data at index 50
+FREE = State(1, True, None, 9.0, None)
+
+
+def voter(lineage: Lineage | None, generation: int, index: int, **changes: Any) -> State:
+    """Return the state of a voter with an intact journal. Without a lineage, it runs an earlier release."""
+    fields = {"position": (generation, index), "lineage": lineage, "intact": True, "has_events": True}
+    return msgspec.structs.replace(FREE, **{**fields, **changes})
+
+
+NEW = voter(UNKNOWN, 0, 0, intact=False, has_events=False)
+EMPTIED = msgspec.structs.replace(NEW, emptied=True)
+BACKUP = voter(UNKNOWN, 0, 5, restored_ms=7000)
+RESTORED = Lineage(4, restored_ms=7000)
+
+
+def choice(*states: State | None, waited: bool = False) -> DataChoice:
+    named = zip(VOTERS, states, strict=True)
+    return DataChoice({name: msgspec.structs.replace(each, waited=waited) for name, each in named if each}, VOTERS)
+
+
+CHOICES = {  # the states of a, b and c; the founder; whether login cookies stay valid
+    "one history": ((voter(OURS, 10, 50), voter(OURS, 10, 60), voter(OURS, 10, 40)), "b", True),
+    "foreign volume": ((voter(OURS, 10, 50), voter(OURS, 10, 60), voter(THEIRS, 20, 9)), "b", True),
+    "foreign journal": ((voter(OURS, 10, 50), voter(OURS, 10, 60), voter(UNKNOWN, 20, 9)), "b", True),
+    "earlier release's files": ((voter(UNKNOWN, 10, 50), voter(UNKNOWN, 10, 60), voter(UNKNOWN, 20, 9)), "b", True),
+    "cloned volume": ((voter(OURS, 10, 60), voter(OURS, 10, 60), voter(NEXT, 20, 70)), "a", True),
+    "two old directories": ((voter(OURS, 10, 40), voter(OURS, 10, 40), voter(NEXT, 20, 70)), "c", True),
+    "standalone, others went on": ((voter(OURS, 10, 60), voter(OURS, 10, 60), voter(FORK, 20, 70)), "a", True),
+    "standalone, others stopped": ((voter(OURS, 10, 50), voter(OURS, 10, 50), voter(FORK, 20, 70)), "c", True),
+    "copied journal": ((EMPTIED, voter(OURS, 10, 50), EMPTIED), "b", False),
+    "copied journal, new disks": ((NEW, voter(OURS, 10, 50), NEW), "b", False),
+    "growth by restart": ((NEW, voter(Lineage(alone=True), 0, 50), NEW), "b", True),
+    "a rival without events": ((voter(THEIRS, 20, 9, has_events=False), voter(OURS, 10, 50), NEW), "b", False),
+    "restore": ((voter(OURS, 10, 50), voter(OURS, 10, 50), BACKUP), "c", False),
+    "two restores": ((BACKUP, voter(UNKNOWN, 0, 2, restored_ms=8000), voter(OURS, 10, 50)), "b", False),
+    "half a restore": ((voter(OURS, 10, 50), voter(OURS, 10, 50), voter(RESTORED, 9, 8, restored_ms=7000)), "c", False),
+    "a used restore": ((BACKUP, voter(RESTORED, 20, 9), voter(RESTORED, 20, 30)), "c", True),
+    "earlier release is newest": ((voter(OURS, 10, 50), voter(OURS, 10, 50), voter(None, 20, 9)), "c", False),
+}
+
+
+@pytest.mark.parametrize("name", CHOICES)
+def test_the_choice_of_all_voters(name: str) -> None:
+    states, founder, keeps_cookies = CHOICES[name]
+    chosen = choice(*states)
+    assert (chosen.founder, chosen.is_final, chosen.keeps_cookies) == (founder, True, keeps_cookies)
+
+
+@pytest.mark.parametrize(
+    ("a", "b", "at_once", "after_waiting", "reason"),
+    [
+        (voter(OURS, 10, 50), voter(OURS, 10, 60), True, True, None),
+        (voter(OURS, 10, 60), voter(NEXT, 20, 55), True, True, None),
+        (voter(UNKNOWN, 10, 60), voter(UNKNOWN, 20, 55), True, True, None),
+        (FREE, FREE, True, True, None),
+        (NEW, BACKUP, True, True, None),
+        (NEW, NEW, False, True, "waiting up to 60 s for c, .* starts without data"),
+        (NEW, voter(OURS, 10, 60), False, True, "waiting up to 60 s for c, .* the data of b"),
+        (NEW, EMPTIED, False, False, "waiting for c, .* stop b and delete voter.json"),
+        (voter(OURS, 10, 60), voter(THEIRS, 20, 9), False, False, "journals of a and b .* start c, or stop"),
+        (voter(OURS, 10, 60), voter(FORK, 20, 70), False, False, "journals of a and b"),
+    ],
+)
+def test_a_majority_waits_if_the_missing_voter_may_decide(
+    a: State, b: State, at_once: bool, after_waiting: bool, reason: str | None
+) -> None:
+    assert (choice(a, b, None).is_final, choice(a, b, None, waited=True).is_final) == (at_once, after_waiting)
+    assert reason is None or re.search(reason, choice(a, b, None).waiting_reason(60.0))
+
+
+def test_the_records_of_earlier_foundings_are_limited() -> None:
+    version, record = Version(OURS, 1, 1), LineageRecord()
+    for generation in range(2, 100):
+        version = Version(version.successor(9, alone=False), generation, generation)
+        record = record.with_lineage(generation, version.lineage).with_unused(generation, 1)
+    assert (version.lineage.id, len(version.lineage.ancestors)) == (OURS.id, ANCESTORS_MAX)
+    assert version.contains(Point(1, 99 - ANCESTORS_MAX, 1)) and not version.contains(Point(1, 1, 1))
+    assert list(record.lineages) == list(record.unused_topics) == list(range(92, 100))
+
+
+# ---- the files
+
+
+def test_the_first_format_of_the_lineage_file_is_read(tmp_path: Path) -> None:
+    """Every later release must read this file."""
+    copy_sample("journal-2", tmp_path)
+    shutil.copyfile(Path(__file__).with_name("lineage-1.json"), tmp_path / "lineage.json")
+    node = Voter(tmp_path)
+    node.end()
+    assert node.storage.lineage == Lineage(5, (Point(5, 1600000000, 40), Point(0, 0, 12)), False, 1500000000000)
+    assert read_lineages(DataDirectory(tmp_path)).unused_topics == {1600000000: 3}
+
+
+@pytest.mark.parametrize("name", ["lineage.json", "restored"])
+@pytest.mark.parametrize("content", [b"", b"\xff", b'{"format": 2}', b'{"time_ms": -1, "lineages": 3}'])
+def test_a_damaged_small_file_does_not_prevent_the_start(tmp_path: Path, name: str, content: bytes) -> None:
+    copy_sample("journal-2", tmp_path)
+    (tmp_path / name).write_bytes(content)
+    with capturedLogs() as logs:
+        node = Voter(tmp_path)
+    node.end()
+    assert "is damaged and will be" in logs[0]["log_format"]
+    assert (node.storage.lineage, node.storage.restored_ms, publications(node)) == (UNKNOWN, 0, [2, 3])
+
+
+@pytest.mark.parametrize(
+    ("sample", "time_ms", "applies"),
+    [("journal-1", 5, True), ("journal-2", NOW_MS, True), ("journal-2", NOW_MS - 9000, False), (None, NOW_MS, False)],
+    ids=["format 1", "format 2", "an earlier release has founded a cluster since", "no journal"],
+)
+def test_the_mark_of_a_restore_applies_only_to_the_restored_journal(
+    tmp_path: Path, sample: str | None, time_ms: int, applies: bool
+) -> None:
+    if sample:
+        copy_sample(sample, tmp_path)
+    (tmp_path / "restored").write_text(f'{{"time_ms": {time_ms}}}')
+    node = Voter(tmp_path)
+    node.end()
+    assert node.storage.restored_ms == (time_ms if applies else 0)
+
+
+def test_a_standalone_node_uses_restored_data_and_removes_the_mark(tmp_path: Path) -> None:
+    copy_sample("journal-1", tmp_path)
+    (tmp_path / "restored").write_text('{"time_ms": 5}')
+    node = Process(tmp_path)
+    node.end()
+    assert publications(node) == [2, 3]
+    assert not (tmp_path / "restored").exists()
+
+
+def test_a_standalone_node_starts_one_new_lineage_on_a_voters_directory(tmp_path: Path) -> None:
+    first = Voter(tmp_path)
+    first.found()
+    first.keep(retained(1))
+    first.end()
+    with capturedLogs() as logs:
+        for _ in range(3):
+            Process(tmp_path).end()
+    assert ["belongs to a cluster's voter" in line["log_format"] for line in logs] == [True]
+    later = Voter(tmp_path)
+    later.end()
+    assert later.storage.offer.lineage.id != first.journal.lineage.id
+    assert later.storage.offer.version.contains(first.journal.version.point)
+
+
+def test_a_journal_that_is_damaged_twice_is_kept_twice_and_reported_until_it_is_removed(tmp_path: Path) -> None:
+    for number in (1, 2):
+        with capturedLogs():
+            node = Process(tmp_path)
+            node.keep(retained(number, data=b"to be damaged"))
+            node.keep(retained(number + 10, "com.later"))
+            node.end()
+            (tmp_path / "journal").write_bytes((tmp_path / "journal").read_bytes().replace(b"to be", b"it is"))
+            Process(tmp_path).end()
+    node = Process(tmp_path)
+    names = ["journal.damaged", "journal.damaged-2"]
+    assert [(problem.kind, problem.subject) for problem in node.journal.problems()] == [
+        ("journal_damaged", name) for name in names
+    ]
+    assert node.journal.status()["kept"] == [str(tmp_path / name) for name in names]
+    for name in names:
+        (tmp_path / name).unlink()
+    soon(lambda: not list(node.journal.problems()))
+    node.end()
+
+
+def test_a_journal_is_not_replaced_if_it_cannot_be_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    old, node = copy_sample("journal-2", tmp_path), Voter(tmp_path)
+    with capturedLogs():
+        with monkeypatch.context() as patched:
+            patched.setattr(DataDirectory, "keep", refuse)
+            node.storage.adopt(StoredData(position=Position(GENERATION + 1, 3), lineage=THEIRS))
+            node.settle()
+        assert (tmp_path / "journal").read_bytes() == old
+        node.end()
+    assert (tmp_path / f"journal.unused-{GENERATION}").read_bytes() == old
+    later = Voter(tmp_path)
+    later.end()
+    [problem] = later.journal.problems()
+    assert problem.kind == "journal_unused" and "(2 retained topic(s), last written 20" in problem.message
+
+
+@pytest.mark.parametrize("has_inodes", [True, False])
+def test_a_failed_write_is_remembered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_inodes: bool) -> None:
+    def open_file(self: DataDirectory, name: str, mode: str) -> Any:
+        if has_inodes and name == "journal.incomplete":
+            return (self.path / name).open(mode)
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    node = Voter(tmp_path)
+    node.found()
+    node.remember(b"cookie")
+    with capturedLogs():
+        with monkeypatch.context() as patched:
+            patched.setattr(DataDirectory, "open", open_file)
+            node.rewrite()
+            node.end()
+        later = Voter(tmp_path)
+    assert (later.storage.intact, len(later.machine.tables.cookies)) == (False, 0)
+    later.found(GENERATION + 1)
+    later.end()
+    last = Voter(tmp_path)
+    last.end()
+    assert last.storage.intact and not list(last.journal.problems())
+
+
+@pytest.mark.parametrize(
+    ("free", "total", "is_reported"), [(3, 8, True), (6, 8, False), (30, 1000, True), (40, 1000, False), (0, 0, False)]
+)
+def test_a_disk_without_room_for_a_rewrite_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free: int, total: int, is_reported: bool
+) -> None:
+    (tmp_path / "journal").write_bytes(bytes(5 * MIB))
+    monkeypatch.setattr(DataDirectory, "space", lambda _: (free * MIB, total * MIB))
+    kinds = [problem.kind for problem in survey(DataDirectory(tmp_path)).problems(tmp_path, {})]
+    assert kinds == ["disk_nearly_full"] * is_reported
+
+
+@pytest.mark.logs_errors
+@pytest.mark.parametrize("is_readable", [True, False])
+def test_a_voter_starts_while_its_journal_loads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_readable: bool
+) -> None:
+    copy_sample("journal-2", tmp_path)
+    may_run, run = Event(), JournalLoad.run
+    monkeypatch.setattr(journal_module, "LOAD_WAIT_S", 0.0)
+    monkeypatch.setattr(JournalLoad, "run", lambda load: may_run.wait(30) and run(load))
+    node = Voter(tmp_path)
+    assert node.storage.loading and not node.storage.may_join(None)
+    if not is_readable:
+        (tmp_path / "journal").write_bytes(b"wampha journal 9\n")
+    may_run.set()
+    soon(lambda: node.journal.load.result)
+    with capturedLogs():
+        node.storage.tick(0.0, has_leader=False)
+    node.end()
+    assert (node.storage.may_join(None), node.storage.stalled) == (is_readable, not is_readable)
+    assert is_readable or "a newer release wrote it" in node.storage.loading_reason()

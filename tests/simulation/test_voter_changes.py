@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from tests.simulation import voter_changes
 from tests.simulation.scenes import a_cluster, acknowledge
 from tests.simulation.voter_changes import CHANGE_S, FIVE, REPLACED, THREE, change, configure, in_effect
-from tests.simulation.world import World
+from tests.simulation.world import SimulatedVoterStore, World
+from tests.unit.ledger.harness import Bench
+from wampha.ledger import voter_change
+from wampha.ledger.cluster_identity import ClusterIdentity
+from wampha.ledger.engine import Engine
+from wampha.ledger.frames import Append, Listed, Raft, Vote, decode, encode
+from wampha.ledger.member import RaftMember
+from wampha.ledger.roster import Roster
+from wampha.ledger.voter_change import VoterChange
 
 OTHER_FIVE = (*THREE, "a0", "a1")
 
@@ -157,6 +166,139 @@ def test_the_voters_still_change_with_a_stop_of_all_nodes(before, after):
         configure(world, name, after)
         world.start(name)
     complete(world, after)
+
+
+def split_at(world: World, size: int, *groups: list[str]) -> None:
+    """Run until a leader puts a list of this size into effect. Partition the nodes before the list leaves it."""
+
+    def split(sender: str, receiver: str, data: bytes) -> bool:
+        frame = decode(data)
+        if isinstance(frame, Listed) and len(frame.voters.voters) == size and world.hosts[sender].leads:
+            world.network.filter = None
+            world.network.partition(*groups)
+        return True
+
+    world.network.filter = split
+    assert world.run(CHANGE_S, lambda: world.network.filter is None)
+
+
+def lead(world: World, name: str) -> None:
+    """Pass the leadership on until this voter has it."""
+    while world.leader.name != name:
+        world.leader.member.leadership_transfer([name]).advance(world.leader.member.book, world.clock.time)
+        world.leader.engine.hold_commands(False)
+        world.run(0.2)
+
+
+def test_rule_96_a_leader_with_the_new_voters_cannot_outvote_the_old_majority():
+    world = a_cluster()
+    lead(world, "v0")
+    change(world, FIVE)
+    split_at(world, 4, ["v0", "v3", "v4"], ["v1", "v2"])
+    world.run(3.0)
+    acknowledge(world, world.hosts["v1"], "old.majority")
+    assert not world.hosts["v0"].ledger.serving()
+    world.network.heal()
+    complete(world, FIVE)
+
+
+def test_rule_96_a_step_waits_until_the_remaining_voters_have_the_log():
+    """Otherwise entries that only the leader and the removed voters have would be lost with the leader."""
+    world = a_cluster(voters=5)
+    lead(world, "v0")
+    for name in FIVE:
+        configure(world, name, THREE)
+    assert world.run(0.5, lambda: world.leader.voter_list.term > 0)
+
+    def keeps_entries_from_the_remaining(sender: str, receiver: str, data: bytes) -> bool:
+        frame = decode(data)
+        if isinstance(frame, Raft) and isinstance(frame.body, Append) and frame.body.entries and receiver in THREE:
+            empty = msgspec.structs.replace(frame.body, entries=(), commit=0)
+            world.network.send(world.hosts[sender], receiver, encode(msgspec.structs.replace(frame, body=empty)))
+            return False
+        return True
+
+    world.network.delays = (0.01, 0.02)
+    world.network.filter = keeps_entries_from_the_remaining
+    world.leader.add_route("on.three.of.five")
+    world.run(4.0)
+    assert len(world.hosts["v0"].voter_list.voters) == 4
+
+
+def test_rule_95_a_list_that_a_former_leader_left_behind_cannot_win_later():
+    world = a_cluster()
+    change(world, FIVE)
+    assert world.run(CHANGE_S, lambda: len(world.leader.voter_list.voters) == 4)
+    world.run(0.2)
+    lead(world, "v3")
+    split_at(world, 5, ["v3", "v4"], list(THREE))
+    for name in THREE:
+        configure(world, name, THREE)
+    world.run(2.5, lambda: world.leader.name in THREE)
+    loner = next(name for name in THREE if name != world.leader.name)
+    split_at(world, 3, [loner], [name for name in THREE if name != loner])
+    for name in ("v3", "v4"):
+        world.network.reset(loner, name)
+        world.network.cuts -= {(loner, name), (name, loner)}
+    world.run(10.0)
+    assert {host.name for host in world.alive if host.ledger.serving()} == set(THREE) - {loner}
+
+
+def test_rule_92_a_leader_that_hears_a_newer_list_steps_down():
+    world = a_cluster()
+    leader, follower = world.leader, world.followers[0]
+    newer = msgspec.structs.replace(leader.voter_list, term=leader.engine.term + 1)
+    leader.ledger.received(follower.name, encode(Listed(newer, newer.voters, False)))
+    assert not leader.leads
+
+
+def test_rule_92_a_candidate_gives_up_its_votes_when_the_voters_change():
+    voters = ["a", "b", "c", "d", "e"]
+    bench = Bench(voters=voters)
+    bench.engine.campaign(1)
+    bench.engine.received("e", Vote(bench.engine.term), False)
+    del voters[3:]
+    bench.engine.on_voters_changed()
+    bench.engine.received("b", Vote(bench.engine.term), False)
+    assert not bench.engine.is_leader
+
+
+def ignore(*_):
+    """Do nothing."""
+
+
+def without_a_new_version(change, voters, member, book, put=VoterChange._put_into_effect):
+    if set(voters) != set(member._context.voters):
+        put(change, voters, member, book)
+    change._step = voter_change._Step(book, change._now(), member.engine.log_end[1])
+
+
+def without_the_log(change, step, member):
+    return change._now() - step.at >= voter_change.STEP_S and step.book.quorum_time(change._now()) > step.at
+
+
+WRONG_VARIANTS = {
+    "90-any-list": (voter_change, "share_majority", lambda *_: True, test_rule_90_a_list_without_a_common_majority_changes_nothing),
+    "91-unreported": (Roster, "on_up", ignore, test_rule_97_a_dead_voter_is_replaced),
+    "92-not-adopted": (Roster, "is_newer", lambda *_: False, test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster),
+    "92-leader-stays": (RaftMember, "step_down", ignore, test_rule_92_a_leader_that_hears_a_newer_list_steps_down),
+    "92-candidate-stays": (Engine, "step_down", ignore, test_rule_92_a_candidate_gives_up_its_votes_when_the_voters_change),
+    "93-not-stored": (SimulatedVoterStore, "save", ignore, test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster),
+    "94-not-ready": (ClusterIdentity, "is_prepared", True, test_rule_94_the_status_names_each_missing_step),
+    "94-silent": (VoterChange, "_all_follow", lambda *_: True, test_rule_96_a_leader_with_the_new_voters_cannot_outvote_the_old_majority),
+    "95-same-version": (VoterChange, "_put_into_effect", without_a_new_version, test_rule_95_a_list_that_a_former_leader_left_behind_cannot_win_later),
+    "96-unconfirmed": (VoterChange, "_is_confirmed", lambda *_: True, test_rule_96_a_leader_with_the_new_voters_cannot_outvote_the_old_majority),
+    "96-without-log": (VoterChange, "_is_confirmed", without_the_log, test_rule_96_a_step_waits_until_the_remaining_voters_have_the_log),
+    "97-never-opened": (RaftMember, "_life_to_restore", ignore, test_rule_97_a_dead_voter_is_replaced),
+}
+
+
+@pytest.mark.parametrize("name", WRONG_VARIANTS)
+def test_a_wrong_variant_is_noticed(name, monkeypatch):
+    *replacement, run = WRONG_VARIANTS[name]
+    monkeypatch.setattr(*replacement)
+    with pytest.raises(AssertionError):
+        run()
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -22,9 +22,9 @@ _SINCE_VERSION: Final = 3  # a member that reads this command version also adopt
 
 
 class _Step(NamedTuple):
-    """A list that this leader has put into effect, with the time and the end of its log at that moment."""
+    """The moment at which this leader last put a list into effect."""
 
-    voters: VoterList
+    book: LeaseBook  # identifies the leader's term
     at: float
     last_index: int
 
@@ -35,6 +35,7 @@ class VoterChange:
     def __init__(self, context: LedgerContext, identity: ClusterIdentity) -> None:
         self._name: Final = context.name
         self._now: Final = context.clock.now
+        self._silent_s: Final = context.timing.election_min_s
         self._identity: Final = identity
         self._roster: Final = identity.roster
         self._step: _Step | None = None
@@ -46,15 +47,14 @@ class VoterChange:
         if roster.agreed or member is None or member.book is None or member.book.start is None:
             return False
         target = self._target()
-        if self._obstacle(target, member):
+        if self._obstacle(target, member) or not self._all_follow(target, member.book):
             return False
         if self._name not in target:
             return True
-        current = roster.current
-        if self._step is None or self._step.voters != current or current.term != member.book.term:
-            self._put_into_effect(roster.addresses, member)  # rule 95
-        elif self._is_confirmed(self._step, member, member.book):
-            self._put_into_effect(self._next_voters(target), member)
+        if self._step is None or self._step.book is not member.book:
+            self._put_into_effect(roster.addresses, member, member.book)  # rule 95
+        elif self._is_confirmed(self._step, member):
+            self._put_into_effect(self._next_voters(target), member, member.book)
         return False
 
     def problem(self) -> str | None:
@@ -104,12 +104,17 @@ class VoterChange:
         unready = [name for name in target if not reports[name].ready]
         return f"waiting until the cluster's data has reached {_joined(unready)}" if unready else None
 
+    def _all_follow(self, target: Iterable[str], book: LeaseBook) -> bool:
+        """Return True if these nodes have just answered. The link to a silent node stays open for two more seconds."""
+        return all(self._now() - book.echo(name) < self._silent_s for name in target if name != self._name)
+
     # ---- the steps
 
-    def _is_confirmed(self, step: _Step, member: RaftMember, book: LeaseBook) -> bool:
+    def _is_confirmed(self, step: _Step, member: RaftMember) -> bool:
         """Return True if a majority has the step's list, this leader's term, and all earlier entries (rule 96)."""
         now = self._now()
-        return now - step.at >= STEP_S and book.quorum_time(now) > step.at and member.engine.majority_has(step.last_index)
+        has_followed = step.book.quorum_time(now) > step.at
+        return now - step.at >= STEP_S and has_followed and member.engine.majority_has(step.last_index)
 
     def _next_voters(self, target: Mapping[str, str]) -> dict[str, str]:
         """Add or remove one voter. Add first unless the list is too long, and remove absent voters first."""
@@ -121,11 +126,10 @@ class VoterChange:
             del voters[min((name in self._roster.heard, name) for name in voters if name not in target)[1]]
         return {name: address for name, address in {**target, **voters}.items() if name in voters}
 
-    def _put_into_effect(self, voters: Mapping[str, str], member: RaftMember) -> None:
-        engine = member.engine
-        listed = VoterList(member.cluster, engine.term, self._roster.current.number + 1, tuple(voters.items()))
-        self._identity.use_voters(listed)
-        self._step = _Step(listed, self._now(), engine.log_end[1])
+    def _put_into_effect(self, voters: Mapping[str, str], member: RaftMember, book: LeaseBook) -> None:
+        number = self._roster.current.number + 1
+        self._identity.use_voters(VoterList(member.cluster, book.term, number, tuple(voters.items())))
+        self._step = _Step(book, self._now(), member.engine.log_end[1])
 
 
 def _wants(report: Listed, voters: Collection[str]) -> bool:

@@ -45,7 +45,12 @@ def test_another_number_of_voters_replaces_no_pod(before: int, after: int) -> No
     [
         (1, with_voters(3), {0}, "is 3, but this release runs with 1. .*lose its majority.*helm uninstall"),
         (3, with_voters(1), {0, 1, 2}, "is 1, but this release runs with 3. .*lose its majority.*helm uninstall"),
-        (3, with_voters(5, image={"tag": "2"}), {0, 1, 2}, "would be replaced meanwhile. Upgrade with voters.replicas=3"),
+        (
+            3,
+            with_voters(5, image={"tag": "2"}),
+            {0, 1, 2},
+            "would be replaced meanwhile. Upgrade with voters.replicas=3",
+        ),
         (5, with_voters(3), {0, 2, 3, 4}, "router-wampha-1 is not ready.*lose its majority"),
     ],
 )

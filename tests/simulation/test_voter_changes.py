@@ -278,17 +278,57 @@ def without_the_log(change, step, member):
 
 
 WRONG_VARIANTS = {
-    "90-any-list": (voter_change, "share_majority", lambda *_: True, test_rule_90_a_list_without_a_common_majority_changes_nothing),
+    "90-any-list": (
+        voter_change,
+        "share_majority",
+        lambda *_: True,
+        test_rule_90_a_list_without_a_common_majority_changes_nothing,
+    ),
     "91-unreported": (Roster, "on_up", ignore, test_rule_97_a_dead_voter_is_replaced),
-    "92-not-adopted": (Roster, "is_newer", lambda *_: False, test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster),
+    "92-not-adopted": (
+        Roster,
+        "is_newer",
+        lambda *_: False,
+        test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster,
+    ),
     "92-leader-stays": (RaftMember, "step_down", ignore, test_rule_92_a_leader_that_hears_a_newer_list_steps_down),
-    "92-candidate-stays": (Engine, "step_down", ignore, test_rule_92_a_candidate_gives_up_its_votes_when_the_voters_change),
-    "93-not-stored": (SimulatedVoterStore, "save", ignore, test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster),
+    "92-candidate-stays": (
+        Engine,
+        "step_down",
+        ignore,
+        test_rule_92_a_candidate_gives_up_its_votes_when_the_voters_change,
+    ),
+    "93-not-stored": (
+        SimulatedVoterStore,
+        "save",
+        ignore,
+        test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster,
+    ),
     "94-not-ready": (ClusterIdentity, "is_prepared", True, test_rule_94_the_status_names_each_missing_step),
-    "94-silent": (VoterChange, "_all_follow", lambda *_: True, test_rule_96_a_leader_with_the_new_voters_cannot_outvote_the_old_majority),
-    "95-same-version": (VoterChange, "_put_into_effect", without_a_new_version, test_rule_95_a_list_that_a_former_leader_left_behind_cannot_win_later),
-    "96-unconfirmed": (VoterChange, "_is_confirmed", lambda *_: True, test_rule_96_a_leader_with_the_new_voters_cannot_outvote_the_old_majority),
-    "96-without-log": (VoterChange, "_is_confirmed", without_the_log, test_rule_96_a_step_waits_until_the_remaining_voters_have_the_log),
+    "94-silent": (
+        VoterChange,
+        "_all_follow",
+        lambda *_: True,
+        test_rule_96_a_leader_with_the_new_voters_cannot_outvote_the_old_majority,
+    ),
+    "95-same-version": (
+        VoterChange,
+        "_put_into_effect",
+        without_a_new_version,
+        test_rule_95_a_list_that_a_former_leader_left_behind_cannot_win_later,
+    ),
+    "96-unconfirmed": (
+        VoterChange,
+        "_is_confirmed",
+        lambda *_: True,
+        test_rule_96_a_leader_with_the_new_voters_cannot_outvote_the_old_majority,
+    ),
+    "96-without-log": (
+        VoterChange,
+        "_is_confirmed",
+        without_the_log,
+        test_rule_96_a_step_waits_until_the_remaining_voters_have_the_log,
+    ),
     "97-never-opened": (RaftMember, "_life_to_restore", ignore, test_rule_97_a_dead_voter_is_replaced),
 }
 

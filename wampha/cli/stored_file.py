@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import sys
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -14,6 +13,7 @@ from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.table import table
 from wampha.cli.values import Printer, escaped, is_terminal, to_json
 from wampha.ledger.backup_file import Origin
+from wampha.ledger.stored_data import format_time
 from wampha.ledger.stored_file import JOURNAL, StoredFile, UnusableFileError, read_stored_file
 from wampha.state.event_table import Archive
 
@@ -119,11 +119,3 @@ def _realm_lines(realms: Mapping[str, Mapping[str, int]]) -> list[str]:
 
 def source_of(origin: Origin) -> str:
     return f"node {origin.node} of cluster {origin.cluster}" if origin.cluster else f"standalone node {origin.node}"
-
-
-def format_time(time_ms: int) -> str:
-    try:
-        time = datetime.datetime.fromtimestamp(time_ms // 1000, datetime.UTC)
-    except (ValueError, OverflowError, OSError):
-        return "unknown"
-    return f"{time:%Y-%m-%d %H:%M:%S} UTC" if time_ms else "unknown"

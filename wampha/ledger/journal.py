@@ -26,7 +26,9 @@ from wampha.ledger.lineage import Lineage, Version
 from wampha.ledger.stored_data import (
     StoredData,
     cluster_id,
+    format_time,
     has_events,
+    history_events,
     next_generation,
     persistent_part,
     retained_topics,
@@ -183,6 +185,14 @@ class Journal:
         is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
         self._content = _Content(loaded.changed, retained_topics(data.tables), is_worth_keeping)
         self._log_faults(loaded)
+        if has_events(data.tables):
+            self._log.info(
+                "loaded {topics} retained topic(s) and {events} history event(s) from {path}, last written {time}",
+                topics=self._content.topics,
+                events=history_events(data.tables),
+                path=self.path,
+                time=format_time(data.time_ms),
+            )
         return data
 
     def _log_faults(self, loaded: LoadedJournal) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 from typing import Final, NamedTuple
 
 import attrs
@@ -67,6 +68,18 @@ def has_events(tables: Tables) -> bool:
 
 def retained_topics(tables: Tables) -> int:
     return sum(len(archive.retained) for archive in tables.kept.archives.values())
+
+
+def history_events(tables: Tables) -> int:
+    return sum(len(each.events) for archive in tables.kept.archives.values() for each in archive.histories.values())
+
+
+def format_time(time_ms: int) -> str:
+    try:
+        time = datetime.datetime.fromtimestamp(time_ms // 1000, datetime.UTC)
+    except (ValueError, OverflowError, OSError):
+        return "unknown"
+    return f"{time:%Y-%m-%d %H:%M:%S} UTC" if time_ms else "unknown"
 
 
 def drop_cookies(tables: Tables) -> None:

@@ -184,6 +184,15 @@ def test_a_restart_changes_nothing_after_any_sequence_of_commands(steps: list[tu
         node.end()
 
 
+def test_the_counts_and_the_last_time_are_logged_at_the_start(tmp_path: Path) -> None:
+    node = Process(tmp_path)
+    node.keep(retained(1), retained(2))
+    node.end()
+    with capturedLogs() as logs:
+        Process(tmp_path).end()
+    assert [(line["topics"], line["events"], line["time"]) for line in logs] == [(1, 2, "2023-11-14 22:13:20 UTC")]
+
+
 def test_a_truncated_file_keeps_all_complete_frames(tmp_path: Path) -> None:
     """A power failure can truncate the file at any byte."""
     node, contents, ends = Process(tmp_path / "whole"), [], []
@@ -268,7 +277,7 @@ def test_a_damaged_file_is_kept_and_its_other_records_are_read(tmp_path: Path, f
     (tmp_path / "journal").write_bytes(data)
     with capturedLogs() as logs:
         later = Process(tmp_path)
-    assert [line["log_level"] for line in logs] == [LogLevel.error]
+    assert [line["log_level"] for line in logs] == [LogLevel.error, LogLevel.info]
     assert [problem.kind for problem in later.journal.problems()] == ["journal_damaged"]
     assert publications(later) == FRAMES[frame]
     assert len(later.machine.tables.cookies) == 0, "a lost record may be a logout"
@@ -276,7 +285,7 @@ def test_a_damaged_file_is_kept_and_its_other_records_are_read(tmp_path: Path, f
     later.end()
     with capturedLogs() as logs:
         last = Process(tmp_path)
-    assert (publications(last), logs) == ([*FRAMES[frame], 6], [])
+    assert (publications(last), [line["log_level"] for line in logs]) == ([*FRAMES[frame], 6], [LogLevel.info])
     last.end()
     assert (tmp_path / "journal.damaged").read_bytes() == data
     assert (tmp_path / "journal.damaged").stat().st_mode & 0o777 == 0o600

@@ -168,7 +168,7 @@ def test_a_standalone_node_starts_one_new_lineage_on_a_voters_directory(tmp_path
     with capturedLogs() as logs:
         for _ in range(3):
             Process(tmp_path).end()
-    assert ["belongs to a cluster's voter" in line["log_format"] for line in logs] == [True]
+    assert ["belongs to a cluster's voter" in line["log_format"] for line in logs].count(True) == 1
     later = Voter(tmp_path)
     later.end()
     assert later.storage.offer.lineage.id != first.journal.lineage.id

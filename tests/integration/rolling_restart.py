@@ -23,7 +23,7 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -331,7 +331,7 @@ def restart_all(
     return Outcome(crowd, stops)
 
 
-def use_code(cluster: Cluster, folder: Path | None) -> None:
+def use_code(cluster: Iterable[NodeProcess], folder: Path | None) -> None:
     """Make the nodes run the package in `folder` from their next start on. None selects the installed package."""
     for node in cluster:
         node.environment.pop("PYTHONPATH", None)

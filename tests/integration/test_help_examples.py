@@ -35,6 +35,7 @@ NOT_RUN: Final = {
     "wampha stop --cbdir /node/.crossbar": "likewise",
     "wampha drain -c config.yaml": "is tests/integration/test_status_command.py",
     "wampha drain --wait --socket /run/wampha/admin.sock": "likewise",
+    "wampha stored --delete --realm realm1 -c config.yaml": "is tests/integration/test_stored_delete.py",
     "wampha kill 1234567890 -c config.yaml": "is tests/integration/test_lists.py",
     'wampha kill 1234567890 --message "Please update your client." -c config.yaml': "likewise",
     "wampha kill 1234567890 --url https://node-a.example.com:9180 --authid alice": "is in test_dashboard.py",

@@ -97,15 +97,34 @@ def procedures(search: str, **options: Any) -> None:
     type=click.Path(allow_dash=True, readable=False),
     help="instead, summarize this backup or journal (- for standard input); exit with 1 unless it is whole",
 )
-def stored(search: str, file: str | None, **options: Any) -> None:
+@click.option("--delete", is_flag=True, help="delete the retained events, histories and login cookies of --realm")
+@click.option("--history", metavar="URI", help="with --delete: only this history, or this topic in all histories")
+@click.option(
+    "--match", type=click.Choice(["exact", "prefix", "wildcard"]), help="with --history: choose among equal URIs"
+)
+@click.option("--yes", is_flag=True, help="with --delete: don't ask for confirmation in a terminal")
+def stored(
+    *, search: str, file: str | None, delete: bool, history: str | None, match: str | None, yes: bool, **options: Any
+) -> None:
     """List the topics that have a retained event, and the event histories, with their sizes.
 
     SEARCH selects topics whose URI contains it. To see a retained event's payload, use `wampha sub --retained`.
 
+    --delete works on all nodes, also for a realm or history that is no longer configured. It waits until the voters
+    have rewritten their journals, and names the files and absent voters that may still have the data.
+
     \b
         wampha stored --sort size -c config.yaml
         wampha stored --file monday.backup
+        wampha stored --delete --realm realm1 -c config.yaml
     """
+    if delete:
+        from wampha.cli import stored_delete  # noqa: PLC0415 - rarely used
+
+        stored_delete.delete(options["realm"], history, match, yes=yes, options=options)
+        return
+    if history is not None or match is not None or yes:
+        raise click.UsageError("--history, --match and --yes need --delete")
     if file is not None:
         from wampha.cli.stored_file import show_file  # noqa: PLC0415 - slow
 

@@ -36,6 +36,7 @@ CHANGING: Final = frozenset(
         "wamp.session.modify_details",
         "wamp.subscription.remove_subscriber",
         "wampha.authorizer.purge",
+        "wampha.history.clear",
         "wampha.retained.clear",
     )
 )

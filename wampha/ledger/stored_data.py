@@ -59,6 +59,7 @@ def persistent_part(tables: Tables) -> Tables:
     """Return tables that share the events and cookies of `tables`, but have no nodes, sessions or routes."""
     part = Tables(newest=tables.newest, cookies=tables.cookies)
     part.kept.archives.update(tables.kept.archives)
+    part.kept.erasures = tables.kept.erasures
     return part
 
 

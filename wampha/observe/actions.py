@@ -25,6 +25,7 @@ class Action:
     options: tuple[str, ...] = ()
     flags: tuple[str, ...] = ()  # options that mean yes or no
     own_node: Callable[[], str] | None = None  # returns the default of the option `node`
+    is_strict: bool = False  # it refuses unused input although it has `targets`
 
     def __call__(self, request: HttpRequest, respond: Respond) -> None:
         self.handler(request, respond)
@@ -45,12 +46,12 @@ class Action:
         for name in self.flags:
             if request.query.get(name, "").lower() not in (*YES, *NO):
                 return f"The parameter `{name}` must be 1 or 0."
-        return None if self.targets else self._unused_input(request)
+        return None if self.targets and not self.is_strict else self._unused_input(request)
 
     def _unused_input(self, request: HttpRequest) -> str | None:
-        own = (*self.options, *self.flags)
+        own = (*self.targets, *self.options, *self.flags)
         takes = f"only the URL parameter `{'` and `'.join(own)}`" if own else "no parameters"
-        scope = "" if self.own_node else ", and affects only the node that gets the request"
+        scope = "" if self.own_node or self.targets else ", and affects only the node that gets the request"
         if unknown := [name for name in request.query if name not in own]:
             return f"The parameter {unknown[0]!r} is unknown. This action takes {takes}{scope}."
         if request.body.strip() not in _EMPTY_BODIES:

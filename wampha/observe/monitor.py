@@ -44,6 +44,7 @@ from wampha.observe.row_actions import with_row_actions
 from wampha.observe.settings_view import DescribeSettings, SettingsView
 from wampha.observe.shared_answers import SharedAnswers
 from wampha.observe.status import StatusSource
+from wampha.observe.stored_deletion import StoredDeletion
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.router import Router
 from wampha.sockets import cannot_listen
@@ -173,6 +174,7 @@ class Monitor:
         self._kill: Final = Kills(
             ledger=ledger, session_updates=router.session_manager.session_registry.session_updates, clock=clock
         )
+        self._deletion: Final = StoredDeletion(ledger, router, clock)
         self._scrapes: list[tuple[str, Respond]] = []  # pending requests for the metrics, with their Accept headers
         self._read_at = -math.inf  # time of the last reading
         self._report: dict[str, Any] = {}
@@ -244,7 +246,13 @@ class Monitor:
     def _private_routes(self) -> Routes:
         """Return the HTTP routes that name clients or change something. `Operators` checks and audits each POST."""
         lists, drains = self._list_routes(private=True), self._controls.drains
-        return {**lists, **self._kill.routes(), **self._history.admin_routes(), **drains.routes()}
+        return {
+            **lists,
+            **self._kill.routes(),
+            **self._deletion.routes(),
+            **self._history.admin_routes(),
+            **drains.routes(),
+        }
 
     def socket_routes(self) -> Routes:
         """Return the HTTP routes for `Admin`, which audits them. They omit watching, publishing and calling."""

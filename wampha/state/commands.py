@@ -231,6 +231,21 @@ class DeclareOrdered(Command, frozen=True, gc=False, tag=17):
     epoch: str
 
 
+class Erase(Command, frozen=True, gc=False, tag=14):
+    """Deletes stored data of a realm, and makes the voters remove it from their files.
+
+    With an empty `match`, it deletes the realm's retained events, histories and cookies. With `exact`, it deletes the
+    topic's events from all histories. Otherwise it deletes the history with this pattern. One command deletes only a
+    limited number of cookies, or of a topic's events.
+    """
+
+    owner: Owner
+    realm: str
+    match: str
+    topic: str
+    time_ms: int  # by the proposer's wall clock; only informational
+
+
 class Identity(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The realm, authid and authentication method of the WAMP login that a cookie lets a client repeat."""
 
@@ -298,6 +313,7 @@ SINCE: Final[dict[type[Command], int]] = {
     EndPeriod: 2,
     ExtendedKeep: 3,
     DeclareOrdered: 3,
+    Erase: 3,
 }
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -317,6 +333,7 @@ _DECODER: Final[msgspec.msgpack.Decoder[Any]] = msgspec.msgpack.Decoder(
     | EndPeriod
     | ExtendedKeep
     | DeclareOrdered
+    | Erase
 )
 
 

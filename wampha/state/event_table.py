@@ -6,19 +6,23 @@ the entry.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterator
 from typing import Final
 
 import msgspec
 
 from wampha.names.uri import MATCHES
-from wampha.state.commands import OLDEST_LARGE, Owner
+from wampha.state.commands import OLDEST_LARGE, KeptEvent, Owner
 from wampha.state.history import History
 from wampha.state.ordering import Ordering
 from wampha.state.retained_table import RetainedTable
 from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
 
 RESTRICTED_MAX: Final = 10  # retained events with receiver lists per topic, besides the last unrestricted one
+# The mark of the last deletion is a retained event, so that all releases store it. No real realm can have this name.
+ERASURES: Final = "wampha deletions"
+_MARK: Final = "last"
 
 
 class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -102,16 +106,26 @@ class Archive:
 
 
 class EventTable:
-    __slots__ = ("archives", "handled", "last_index", "ordering")
+    __slots__ = ("archives", "erasures", "handled", "last_index", "ordering")
 
     def __init__(self) -> None:
         self.archives: Final[dict[str, Archive]] = {}
+        self.erasures = Archive()  # of the pseudo-realm `ERASURES`
         self.handled: Final[dict[Owner, Handled]] = {}
         self.ordering: Final = Ordering()
         self.last_index = 0  # of the last batch that was applied to these tables; snapshots omit it
 
     def of(self, realm: str) -> Archive | None:
         return self.archives.get(realm)
+
+    @property
+    def erased(self) -> int:
+        """The log index of the last deletion that must also leave the voters' files, or 0."""
+        return self.erasures.retained[_MARK][-1].index if self.erasures.retained.of(_MARK) else 0
+
+    def was_erased_last(self, realm: str) -> bool:
+        """Return True if that deletion was in this realm."""
+        return any(each.event.data == erasure_mark(realm, 0).data for each in self.erasures.retained.of(_MARK))
 
     def realms(self) -> Iterator[str]:
         return (realm for realm, archive in self.archives.items() if archive.has_events())
@@ -127,8 +141,15 @@ class EventTable:
         """Return the realm's retained events and event histories, creating an empty archive if needed."""
         archive = self.archives.get(realm)
         if archive is None:
+            if realm == ERASURES:
+                return self.erasures
             archive = self.archives[realm] = Archive()
         return archive
+
+
+def erasure_mark(realm: str, time_ms: int) -> KeptEvent:
+    """Return the event that records a deletion. It has only a digest of the realm's name, which may be personal."""
+    return KeptEvent(0, _MARK, time_ms, 0, False, b"", b"", 0, 0, hashlib.sha256(realm.encode()).digest())
 
 
 def large_weights(events: tuple[StoredEvent, ...]) -> int:

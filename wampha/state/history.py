@@ -11,6 +11,7 @@ from wampha.names.patterns import beginning, matcher
 from wampha.names.sorted_uris import SortedUris
 from wampha.names.uri import EXACT
 from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.disposal import DISPOSAL, Disposal
 from wampha.state.losses import Losses
 from wampha.state.sorted_events import SortedEvents
 from wampha.state.stored_event import (
@@ -47,6 +48,12 @@ class History:
         self.large: Final = SortedEvents()  # those of `events` above `LARGE_BYTES`
         self.large_bytes = 0
         self.losses: Losses | None = None  # None until it gets an ordered event
+
+    def __del__(self, disposal: Disposal = DISPOSAL) -> None:  # at exit, the default outlives the module's names
+        disposal.add(self.topics)
+        disposal.add(self.keys)
+        for part in self.events.parts:
+            disposal.add(part)
 
     # ---- changing
 

@@ -10,6 +10,7 @@ import msgspec
 from wampha.names.patterns import beginning, matcher
 from wampha.names.sorted_uris import SortedUris
 from wampha.names.uri import EXACT
+from wampha.state.disposal import DISPOSAL, Disposal
 
 TOPICS_MAX: Final = 200_000  # per history; a snapshot copies that many in about 30 ms
 _TOPIC_BYTES: Final = 300  # the approximate size of a topic's record without its name
@@ -37,6 +38,9 @@ class Losses:
         self.bytes_max = bytes_max
         self.floor = floor  # any topic may have lost events up to this position
         self.newest = newest  # no topic has lost an event after this position
+
+    def __del__(self, disposal: Disposal = DISPOSAL) -> None:  # at exit, the default outlives the module's names
+        disposal.add(self.by_topic)
 
     def add(self, topic: str, position: int) -> None:
         """Record that the history has dropped the event at `position`."""

@@ -12,7 +12,7 @@ import msgspec
 
 from wampha.state.commands import Identity, Owner
 from wampha.state.cookie_table import Cookie
-from wampha.state.event_table import Handled
+from wampha.state.event_table import ERASURES, Handled
 from wampha.state.losses import Loss, Losses
 from wampha.state.ordering import Declaration
 from wampha.state.retained_table import View
@@ -293,7 +293,8 @@ class RetainedSection(Section):
     piece = RetainedPiece
 
     def rows(self, tables: Tables) -> list[tuple[str, View]]:
-        return [(realm, archive.retained.view()) for realm, archive in tables.kept.archives.items()]
+        archives = (*sorted(tables.kept.archives.items()), (ERASURES, tables.kept.erasures))
+        return [(realm, archive.retained.view()) for realm, archive in archives]
 
     def pack(self, realm: str, kept: StoredEvent, start: SnapshotStart) -> tuple[object, ...]:
         return (realm, kept)

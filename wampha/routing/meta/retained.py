@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
-from wampha.errors import NodeBehind, PayloadSizeExceeded, Unavailable
+from wampha.errors import InvalidArgument, NodeBehind, PayloadSizeExceeded, Unavailable
 from wampha.names.uri import EXACT
 from wampha.routing.meta.listing import match_of
 from wampha.routing.meta.procedures import MetaCall
 from wampha.routing.order.kinds import STORE_QUERY
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.erasures import Erasures
 from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.realm import Realm
 from wampha.routing.slices import Job, Slices
@@ -21,12 +23,15 @@ CLEAR: Final = "wampha.retained.clear"
 
 
 class RetainedApi:
-    def __init__(self, ports: Ports, *, realm: Realm, slices: Slices, clears: RetainedClears) -> None:
+    def __init__(
+        self, ports: Ports, *, realm: Realm, slices: Slices, clears: RetainedClears, erasures: Erasures
+    ) -> None:
         self._realm: Final = realm
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._slices: Final = slices
         self._clears: Final = clears
+        self._erasures: Final = erasures
 
     def offer(self) -> None:
         self._realm.procedures.add(LIST, self.list_topics, kind=STORE_QUERY)
@@ -61,16 +66,23 @@ class RetainedApi:
             call.refuse(PayloadSizeExceeded(f"The list is too long to return: {cause}."))
 
     def clear(self, call: MetaCall) -> None:
-        """Delete the retained events of the matching topics. Answer once all serving nodes have applied that."""
+        """Delete the retained events of the matching topics. Answer once all serving nodes have applied that.
+
+        With the option `erase`, the voters then remove the events from their files too.
+        """
         clear = Clear(self._realm.name, *self._pattern(call))
+        erases = (call.optional(1, "options", dict, "an object") or {}).get("erase", False)
+        if type(erases) is not bool:
+            raise InvalidArgument(f"{CLEAR}: the option erase must be true or false.")
+        done: Callable[[], None] = partial(self._erasures.mark, clear.realm, call.answer) if erases else call.answer
         try:
             self._realm.event_store_writer.check_room()
         except NodeBehind:  # the call is already pending, so the transport must not submit it again
             raise Unavailable("Too many events wait to be stored on this node; try again.") from None
         if clear.match == EXACT:
-            self._realm.event_store_writer.keep_all((clear,), call.answer)
+            self._realm.event_store_writer.keep_all((clear,), done)
         else:
-            self._clears.clear(clear, call.answer)
+            self._clears.clear(clear, done)
             call.insist()
 
     def _pattern(self, call: MetaCall) -> tuple[str, str]:

@@ -12,7 +12,7 @@ from wampha.names.patterns import matcher
 from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.config_check import ConfigurationCheck
-from wampha.routing.meta import registrations, subscriptions
+from wampha.routing.meta import history_clear, registrations, subscriptions
 from wampha.routing.meta.authorizers import AuthorizerApi
 from wampha.routing.meta.cluster import ClusterApi
 from wampha.routing.meta.event_fence import EventFence
@@ -30,6 +30,7 @@ from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.order.request_fence import Fence, RequestFence
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.declarations import Declarations
+from wampha.routing.pubsub.erasures import Erasures
 from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
 from wampha.routing.readindex import ReadIndex
@@ -99,6 +100,7 @@ class MetaApis:
         retained_clears: RetainedClears,
         declarations: Declarations,
         log_delivery: LogDelivery,
+        erasures: Erasures,
     ) -> None:
         self._log_delivery: Final = log_delivery
         self._stored_index = 0  # of the last stored events, unless a marker for them was queued
@@ -106,6 +108,7 @@ class MetaApis:
         self._ports: Final = ports
         self._slices: Final = slices
         self._retained_clears: Final = retained_clears
+        self._erasures: Final = erasures
         self._clock: Final = ports.clock
         self._read_index: Final = read_index
         self._cluster: Final = ClusterApi(
@@ -147,7 +150,10 @@ class MetaApis:
         history = HistoryApi(self._ports, realm=realm)
         realm.procedures.add(GET_EVENTS, history.get_events, kind=STORE_QUERY)
         self._resume.offer(realm)
-        RetainedApi(self._ports, realm=realm, slices=self._slices, clears=self._retained_clears).offer()
+        RetainedApi(
+            self._ports, realm=realm, slices=self._slices, clears=self._retained_clears, erasures=self._erasures
+        ).offer()
+        history_clear.offer(realm, self._erasures)
         for api in (self._subscriptions, self._registrations, self._sessions, self._testaments, self._authorizers):
             api.offer(realm)
 

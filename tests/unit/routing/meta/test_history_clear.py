@@ -1,0 +1,146 @@
+"""`wampha.history.clear`, and the deletion of all stored data of a realm."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from tests.support.core import ALL, Cluster
+from wampha.errors import Unavailable
+from wampha.messages.model import Result
+from wampha.messages.payload import Payload
+from wampha.metrics import Counters
+from wampha.routing.access.permissions import Permission
+from wampha.routing.pubsub import erasures
+from wampha.routing.pubsub.erasures import Target
+from wampha.state import apply_erasures
+from wampha.state.commands import Identity, Outcome, RememberCookie, Ring
+from wampha.state.cookie_table import BINDING
+from wampha.state.machine import Machine
+
+MEANT = Permission("wampha.", "prefix", frozenset({"call"}))
+RINGS = (Ring("prefix", "com.", 100, 10**6), Ring("wildcard", "..chat", 100, 10**6))
+
+
+class Place:
+    """A publisher on node a, and an operator on node b."""
+
+    def __init__(self, *permissions: Permission) -> None:
+        self.cluster = Cluster("a", "b", permissions=permissions or (ALL, MEANT), histories=RINGS)
+        self.node = self.cluster["b"]
+        self.publisher, self.operator = self.cluster["a"].join(), self.node.join()
+        for topic in ("com.ann.chat", "com.bob.chat", "com.ann.chat", "com.state"):
+            self.publisher.publish(topic, Payload.of([topic]), retain=True)
+        self.cluster.settle()
+
+    def clear(self, *args: Any) -> Any:
+        self.operator.ask("wampha.history.clear", *args)
+        self.cluster.settle()
+        return self.operator.one()
+
+    def erase_realm(self) -> list[Unavailable | None]:
+        results: list[Unavailable | None] = []
+        self.node.router.erasures.erase(Target("realm1"), results.append)
+        self.cluster.settle()
+        return results
+
+    def histories(self) -> dict[str, list[str]]:
+        """Return each history's topics, after checking that the nodes agree, also with one that gets a snapshot."""
+        machine = Machine(Counters())
+        machine.restore(self.node.ledger.machine.snapshot())
+        assert {node.ledger.machine.digest() for node in self.cluster.nodes.values()} == {machine.digest()}
+        assert machine.tables.kept.erased == self.node.ledger.tables.kept.erased
+        histories = machine.tables.kept.in_realm("realm1").histories
+        return {topic: [each.event.topic for each in history.events] for (_, topic), history in histories.items()}
+
+
+def test_a_history_is_deleted_by_its_pattern_and_fills_again() -> None:
+    place = Place()
+    assert isinstance(place.clear("com.", {"match": "prefix"}), Result)
+    assert list(place.histories()) == ["..chat"] and place.node.ledger.tables.kept.erased
+    assert len(place.node.ledger.tables.kept.in_realm("realm1").retained) == 3
+    place.publisher.publish("com.new")
+    place.cluster.settle()
+    assert place.histories()["com."] == ["com.new"]
+
+
+def test_a_topic_leaves_all_histories_in_several_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (erasures, apply_erasures):
+        monkeypatch.setattr(module, "DROPS_MAX", 3)
+    place = Place()
+    assert isinstance(place.clear("com.ann.chat"), Result)
+    assert place.histories() == {"com.": ["com.bob.chat", "com.state"], "..chat": ["com.bob.chat"]}
+
+
+def test_a_history_that_is_no_longer_configured_can_be_deleted() -> None:
+    place = Place()
+    place.node.router._realms["realm1"].retention.adapt(())
+    assert isinstance(place.clear("..chat", {"match": "wildcard"}), Result)
+    assert list(place.histories()) == ["com."]
+
+
+def test_a_later_publication_of_the_caller_stays() -> None:
+    place = Place()
+    place.operator.ask("wampha.history.clear", "com.", {"match": "prefix"})
+    place.operator.publish("com.later")
+    place.cluster.settle()
+    assert place.histories()["com."] == ["com.later"]
+
+
+def test_wrong_calls_delete_nothing() -> None:
+    place = Place()
+    before = place.histories()
+    assert place.clear().error == "wamp.error.invalid_argument"
+    assert place.clear("com.").error == "wamp.error.invalid_uri"
+    assert place.clear("com.ann.", {"match": "prefix"}).error == "wamp.error.history_unavailable"
+    assert place.clear("org.other").error == "wamp.error.history_unavailable"
+    assert place.histories() == before and not place.node.ledger.tables.kept.erased
+    assert Place(ALL).clear("com.state").error == "wamp.error.not_authorized"
+
+
+def test_an_unknown_outcome_is_reported_and_not_repeated() -> None:
+    place = Place()
+    place.operator.ask("wampha.history.clear", "com.state")
+    _, outcome = place.node.ledger.forget()
+    outcome(Outcome.UNKNOWN)
+    place.cluster.settle()
+    assert place.operator.one().error == "wamp.error.unavailable"
+    assert "com.state" in place.histories()["com."]
+
+
+def test_the_deletions_in_progress_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(erasures, "_ERASURES_MAX", 1)
+    place = Place()
+    for topic in ("com.state", "com.bob.chat"):
+        place.operator.ask("wampha.history.clear", topic)
+    assert place.operator.one().error == "wamp.error.unavailable"
+    place.cluster.settle()
+    assert isinstance(place.operator.one(), Result) and isinstance(place.clear("com.bob.chat"), Result)
+
+
+def test_a_realm_loses_its_events_and_only_its_cookies(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (erasures, apply_erasures):
+        monkeypatch.setattr(module, "DROPS_MAX", 2)
+    place = Place()
+    for number, realm in enumerate(("realm1", BINDING + "realm1", "realm2", "realm1")):
+        identity = Identity(realm, "joe", "ticket", b"")
+        place.cluster.log.append(RememberCookie(place.node.owner, bytes([number]), identity, 9, 9))
+    place.cluster.settle()
+    assert place.erase_realm() == [None]
+    assert place.histories() == {}
+    for node in place.cluster.nodes.values():
+        assert [cookie.identity.realm for cookie in node.ledger.tables.cookies] == ["realm2"]
+        assert not node.ledger.tables.kept.archives
+
+
+def test_a_node_of_an_older_release_prevents_only_the_deletions_that_it_cannot_apply() -> None:
+    place = Place()
+    for node in place.cluster.nodes.values():
+        nodes, owner = node.ledger.tables.nodes, place.cluster["a"].owner
+        nodes[owner] = msgspec.structs.replace(nodes[owner], reads=2)
+    with pytest.raises(Unavailable, match="older release: a"):
+        place.erase_realm()
+    assert len(place.node.ledger.tables.kept.in_realm("realm1").retained) == 3
+    assert isinstance(place.clear("com.unused"), Result)

@@ -1,0 +1,131 @@
+"""Delete stored data from the tables of all nodes, and have each voter remove it from its files.
+
+Retained events need only `Clear`, which all releases know. Histories and cookies need `Erase`, a command of version 3.
+Both ways end with a new *mark* in the tables, which makes each voter rewrite its journal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final, NamedTuple
+
+from wampha.errors import Unavailable
+from wampha.names.uri import EXACT, PREFIX
+from wampha.names.workers import nodes_in
+from wampha.routing.order.confirmations import LogWaits
+from wampha.routing.ports import Ports
+from wampha.routing.pubsub.event_store_writer import EventStoreWriter
+from wampha.routing.pubsub.retained_clears import RetainedClears
+from wampha.routing.slices import Job, Slices
+from wampha.state.apply_erasures import cookies_of
+from wampha.state.commands import SINCE, Clear, Entrusted, Erase, Outcome
+from wampha.state.event_table import ERASURES, Archive, erasure_mark
+from wampha.state.history import DROPS_MAX
+
+_ERASURES_MAX: Final = 1000  # in progress on one node; further ones are refused
+_UNCONFIRMED: Final = "The cluster did not confirm the deletion in time. It may still take effect; repeat it."
+
+Done = Callable[[Unavailable | None], None]  # gets the error, or None once all serving nodes have deleted the data
+
+
+class Target(NamedTuple):
+    """The data to delete: all of a realm, the history with a prefix or wildcard pattern, or an exact topic's events."""
+
+    realm: str
+    match: str = ""  # empty for the whole realm
+    topic: str = ""
+
+
+class Amount(NamedTuple):
+    """The size of a target's stored data."""
+
+    retained_topics: int
+    history_events: int
+    cookies: int  # rows of the cookie table
+
+
+class Erasures:
+    """This node's deletions of histories and realms."""
+
+    def __init__(
+        self, ports: Ports, *, writer: EventStoreWriter, clears: RetainedClears, slices: Slices, log_waits: LogWaits
+    ) -> None:
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._writer: Final = writer
+        self._clears: Final = clears
+        self._slices: Final = slices
+        self._log_waits: Final = log_waits
+        self._under_way = 0
+
+    def amount(self, target: Target) -> Amount:
+        tables = self._ledger.tables
+        archive = tables.kept.of(target.realm) or Archive()
+        histories = archive.histories
+        if not target.match:
+            events = sum(len(history.events) for history in histories.values())
+            return Amount(len(archive.retained), events, sum(1 for _ in cookies_of(tables, target.realm)))
+        if target.match == EXACT:
+            return Amount(0, sum(len(history.topics.get(target.topic, ())) for history in histories.values()), 0)
+        history = histories.get((target.match, target.topic))
+        return Amount(0, 0 if history is None else len(history.events), 0)
+
+    def erase(self, target: Target, done: Done) -> None:
+        """Delete a target's data. `done` never runs if this node stops or is declared dead first.
+
+        Raises Unavailable, without any effect, if the data needs `Erase` and a node of an older release is a member.
+        """
+        if self._under_way >= _ERASURES_MAX:
+            raise Unavailable("Too many deletions of stored data are in progress on this node; try again later.")
+        amount = self.amount(target)
+        needs_erase = bool(amount.history_events or amount.cookies)
+        if needs_erase and (refusal := self._refusal()) is not None:
+            raise refusal
+        finish = partial(self._finish, done)
+        if needs_erase:
+            self._under_way += 1
+            self._slices.run(self, Job(self._propose(target, finish)))
+        elif amount.retained_topics:
+            self._clears.clear(Clear(target.realm, PREFIX, ""), partial(self.mark, target.realm, partial(done, None)))
+        else:  # the journals may still have events that the tables have dropped
+            self._under_way += 1
+            self.mark(target.realm, partial(finish, None))
+
+    def mark(self, realm: str, done: Callable[[], None]) -> None:
+        """Make the voters remove all that was deleted so far from their files. Call `done` when they all know that."""
+        self._writer.keep_all((Entrusted(ERASURES, erasure_mark(realm, self._clock.wall_ms()), True, ()),), done)
+
+    def reset(self) -> None:
+        """Forget the deletions in progress. Called when the cluster has declared this node dead."""
+        self._under_way = 0
+
+    def _finish(self, done: Done, error: Unavailable | None) -> None:
+        self._under_way = max(0, self._under_way - 1)
+        done(error)
+
+    def _refusal(self) -> Unavailable | None:
+        nodes = self._ledger.tables.nodes
+        older = nodes_in(owner.name for owner, node in nodes.items() if node.reads < SINCE[Erase])
+        if not older:
+            return None
+        return Unavailable(
+            f"Histories and cookies cannot be deleted while a node runs an older release: {', '.join(older)}. "
+            "Upgrade all nodes first."
+        )
+
+    def _propose(self, target: Target, done: Done) -> Iterator[None]:
+        """Propose one `Erase`. It is never repeated after an unknown outcome, since it could delete later events."""
+        amount = self.amount(target)
+        is_last = (amount.history_events if target.match == EXACT else amount.cookies) <= DROPS_MAX
+        erase = Erase(self._ledger.owner, *target, self._clock.wall_ms())
+        self._ledger.propose(erase, partial(self._decided, target, is_last, done))
+        yield
+
+    def _decided(self, target: Target, is_last: bool, done: Done, outcome: Outcome) -> None:
+        if outcome is not Outcome.OK:
+            done((self._refusal() if outcome is Outcome.REFUSED else None) or Unavailable(_UNCONFIRMED))
+        elif is_last:
+            self._log_waits.when_safe(self._ledger.tables.kept.erased, partial(done, None))
+        else:
+            self._slices.run(self, Job(self._propose(target, done)))

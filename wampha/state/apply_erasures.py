@@ -1,0 +1,84 @@
+"""Applies `Erase`, which deletes a realm's stored data, a history, or a topic's events in all histories."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from typing import Final
+
+from wampha.names.uri import EXACT
+from wampha.state.apply_context import ApplyContext, Handler
+from wampha.state.apply_histories import on_emptied
+from wampha.state.commands import Command, Erase, Outcome, Owner
+from wampha.state.cookie_table import BINDING
+from wampha.state.event_table import Archive, erasure_mark
+from wampha.state.history import DROPS_MAX, History
+from wampha.state.losses import Losses
+from wampha.state.stored_event import StoredEvent, position_at
+from wampha.state.tables import Tables
+
+
+class ErasureRules:
+    def __init__(self, context: ApplyContext) -> None:
+        self._apply_context: Final = context
+        self.handlers: Final[Mapping[type[Command], Handler]] = {Erase: self._erase}
+
+    def remove_node(self, owner: Owner) -> None:
+        """Do nothing, because no erasure belongs to a node."""
+
+    def _erase(self, index: int, erase: Erase) -> Outcome:
+        context, tables = self._apply_context, self._apply_context.tables
+        if erase.owner not in tables.up:
+            return context.dead()
+        archive = tables.kept.of(erase.realm) or Archive()
+        if not erase.match:
+            context.unreported += _erase_realm(tables, erase.realm, archive)
+        elif erase.match == EXACT:
+            context.unreported += _erase_topic(archive, erase.topic)
+        else:
+            _erase_history(archive, (erase.match, erase.topic))
+        on_emptied(tables.kept)
+        mark = erasure_mark(erase.realm, erase.time_ms)
+        tables.kept.erasures.retained.put(mark.topic, (StoredEvent(index, 0, mark),))
+        return Outcome.OK
+
+
+def cookies_of(tables: Tables, realm: str) -> Iterator[bytes]:
+    """Yield the digests of a realm's rows in the cookie table, including logged-out cookies and bindings."""
+    realms = (realm, BINDING + realm)
+    return (cookie.digest for cookie in tables.cookies if cookie.identity.realm in realms)
+
+
+def _erase_realm(tables: Tables, realm: str, archive: Archive) -> int:
+    """Delete all of a realm's events, and up to `DROPS_MAX` of its cookies. Return the number of cookies."""
+    rest = Archive()
+    for pattern in list(archive.histories):
+        _erase_history(archive, pattern)
+    rest.histories.update(archive.histories)
+    if rest.histories:
+        tables.kept.archives[realm] = rest
+    else:
+        tables.kept.archives.pop(realm, None)
+    digests = list(islice(cookies_of(tables, realm), DROPS_MAX))
+    for digest in digests:
+        tables.cookies.drop(digest)
+    return len(digests)
+
+
+def _erase_history(archive: Archive, pattern: tuple[str, str]) -> None:
+    """Delete a history. An ordered one keeps the position of its last event, up to which any topic has lost events."""
+    history = archive.histories.pop(pattern, None)
+    if history is not None and history.losses is not None:
+        last = max(history.losses.newest, position_at(*history.events[-1].order) if history.events else 0)
+        empty = archive.histories[pattern] = History()
+        empty.losses = Losses(history.losses.bytes_max, last, last)
+
+
+def _erase_topic(archive: Archive, topic: str) -> int:
+    """Delete up to `DROPS_MAX` of a topic's events from the histories, and return their number."""
+    left = DROPS_MAX
+    for _, history in sorted(archive.histories.items()):
+        for stored in list(islice(history.topics.get(topic, ()), left)):
+            history.drop(stored)
+            left -= 1
+    return DROPS_MAX - left

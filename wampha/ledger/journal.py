@@ -38,7 +38,7 @@ from wampha.limits import MIB
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.problems import Problem
-from wampha.state.commands import Command, EndPeriod, ExtendedKeep, ForgetCookie, Keep, RememberCookie, encode
+from wampha.state.commands import Command, EndPeriod, Erase, ExtendedKeep, ForgetCookie, Keep, RememberCookie, encode
 from wampha.state.machine import Machine
 from wampha.state.snapshot import Encoder
 from wampha.state.tables import Tables
@@ -51,9 +51,10 @@ LOAD_WAIT_S: Final = 2.0  # after this time, a voter starts while its journal is
 _SNAPSHOT_QUEUE_BYTES: Final = 4 * MIB  # pause a rewrite while more than this is queued for the disk
 _SPEED_UP_BYTES: Final = 4 * MIB  # per this many bytes of new commands, a rewrite adds one piece per tick
 _URGENT_PIECES: Final = 10  # per tick while the old file is outdated; at most 20 ms of work
+_ERASED_BYTES_PER_S: Final = 4 * MIB  # limits the rate of the rewrites that remove deleted data
 _CLOSE_S: Final = 3.0  # timeout for the final writes
 _POLL_S: Final = 0.001  # polling interval during the final writes
-_PERSISTED: Final = frozenset((Keep, ExtendedKeep, RememberCookie, ForgetCookie, EndPeriod))
+_PERSISTED: Final = frozenset((Keep, ExtendedKeep, Erase, RememberCookie, ForgetCookie, EndPeriod))
 _PERSISTED_TAGS: Final = frozenset(kind.__struct_config__.tag for kind in _PERSISTED)
 _TAG_OFFSET: Final = 2  # in an encoded command, after the version and the MessagePack array's length
 _TOO_SLOW: Final = "the disk is too slow"
@@ -109,6 +110,7 @@ class Journal:
         self._switched_at = 0  # the log index at which the file began to follow `tables`
         self._encoder: Encoder | None = None  # encodes the snapshot during a rewrite
         self._frames_since_snapshot = bytearray()
+        self._snapshot_erased = 0  # `EventTable.erased` in that snapshot
         self._gap = False  # the file lacks a change, so no later one may be appended until the next rewrite
         self._awaited = 0  # the value of `_writer.finished` once the last rewrite and pledge are on the disk
         self._retry_at = 0.0
@@ -134,6 +136,15 @@ class Journal:
     def survey(self) -> DiskSurvey:
         """The kept journals and the free space, as of the last second."""
         return self._writer.survey
+
+    @property
+    def erased(self) -> int:
+        """The mark (`EventTable.erased`) of the last deletion that has left the file and `journal.former`."""
+        return self._writer.erased
+
+    @property
+    def _has_deleted_data(self) -> bool:
+        return self.tables is not None and self.tables.kept.erased not in (0, self._writer.erased)
 
     # ---- loading
 
@@ -180,7 +191,7 @@ class Journal:
         data, self.load = loaded.data, None
         self.generation = self._writer.generation = loaded.generation
         self.index, self.lineage, self._lineages = data.last_index, data.lineage, loaded.lineages
-        self.stored_position = data.position
+        self.stored_position, self._writer.erased = data.position, data.erased
         self.restored_ms, self._is_marked, self.emptied = loaded.restored_ms, loaded.marked, loaded.emptied
         is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
         self._content = _Content(loaded.changed, retained_topics(data.tables), is_worth_keeping)
@@ -350,7 +361,7 @@ class Journal:
         return self._writer.finished + self._writer.syncs
 
     def ticked(self, now: float) -> None:
-        """Report disk faults, and start or continue to rewrite the journal if it is too long or a write has failed.
+        """Report disk faults, and start or continue to rewrite a journal that is too long, faulty or has deleted data.
 
         Call this on every tick of the ledger.
         """
@@ -366,8 +377,9 @@ class Journal:
         if self.tables and not self.failure:
             self.stored_position = (self.generation, self.index)
         long = writer.length > REWRITE_BYTES + 2 * writer.snapshot_bytes
-        if (failure or long) and self.tables and now >= self._retry_at and writer.queued_bytes < _SNAPSHOT_QUEUE_BYTES:
-            self._retry_at = now + RETRY_S
+        is_due = failure or long or self._has_deleted_data
+        if is_due and self.tables and now >= self._retry_at and writer.queued_bytes < _SNAPSHOT_QUEUE_BYTES:
+            self._retry_at = now + (RETRY_S if failure or long else 1 + writer.snapshot_bytes / _ERASED_BYTES_PER_S)
             self._begin_rewrite()
 
     def close(self) -> None:
@@ -394,6 +406,7 @@ class Journal:
             "position": [generation or 0, index],
             "failure": self.failure,
             "damage": self.damage,
+            "erased": self.erased,
             "kept": [str(self.path.with_name(file.name)) for file in survey.kept],
             "journal_bytes": survey.journal_bytes,
             "free_bytes": survey.free_bytes,
@@ -424,6 +437,7 @@ class Journal:
         assert self.tables is not None
         self._encoder = Encoder(persistent_part(self.tables))
         self._frames_since_snapshot = bytearray(self._end_frame())
+        self._snapshot_erased = self.tables.kept.erased
         self._writer.begin(HEADS[1 if self.generation is None else 2])
         self._store_lineage()
         if self.voter:
@@ -440,12 +454,13 @@ class Journal:
         if writer.failure or len(self._frames_since_snapshot) > WAITING_BYTES_MAX:
             self._encoder = None
             return
-        for _ in range((_URGENT_PIECES if self._gap else 1) + len(self._frames_since_snapshot) // _SPEED_UP_BYTES):
+        pieces = _URGENT_PIECES if self._gap or self._has_deleted_data else 1
+        for _ in range(pieces + len(self._frames_since_snapshot) // _SPEED_UP_BYTES):
             if writer.queued_bytes > _SNAPSHOT_QUEUE_BYTES:
                 return
             if not (piece := encoder.piece()):
                 writer.fill(self._frames_since_snapshot)
-                writer.replace(self.generation)
+                writer.replace(self.generation, self._snapshot_erased)
                 self._awaited = writer.submitted
                 self._encoder, self._frames_since_snapshot, self._gap = None, bytearray(), False
                 return

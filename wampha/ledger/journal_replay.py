@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from itertools import chain
 from typing import Final
 
 import msgspec
@@ -40,6 +39,7 @@ class Replay:
         self._index = 0  # the last log index applied
         self._changed = 0  # the log index of the last command that was not about cookies
         self._keep_count = 0  # number of `Keep` commands replayed
+        self._erased = 0  # the mark of the last deletion in the snapshot
         self._owner_is_up = False
         self.generation = 0
         self.snapshot_ends = 0  # file offset of the end of the snapshot
@@ -71,7 +71,14 @@ class Replay:
         if damaged:
             position = max(position, _SOME_DATA)
             drop_cookies(tables)
-        return StoredData(tables=tables, position=position, last_index=self._index, time_ms=time_ms, damaged=damaged)
+        return StoredData(
+            tables=tables,
+            position=position,
+            last_index=self._index,
+            time_ms=time_ms,
+            damaged=damaged,
+            erased=self._erased,
+        )
 
     def last_change(self) -> int:
         """Return the log index of the last change to the loaded events. A snapshot has no trace of a clear."""
@@ -85,6 +92,7 @@ class Replay:
             if self._decoder:
                 self._machine.install(self._decoder.tables())
                 self._decoder, self.snapshot_ends = None, end_offset
+                self._erased = self._machine.tables.kept.erased
             self._index = int.from_bytes(frame.content[:NUMBER_BYTES])
             self.generation = int.from_bytes(frame.content[NUMBER_BYTES:])
         elif frame.kind == COMMAND:
@@ -141,9 +149,9 @@ class Replay:
 
 
 def newest_event_index(tables: Tables) -> int:
-    """Return the log index of the newest stored event, or 0. This looks at every event."""
-    newest = 0
+    """Return the log index of the newest stored event, or 0."""
+    newest = tables.kept.erased
     for archive in tables.kept.archives.values():
-        events = chain(*archive.retained.values(), *(history.events for history in archive.histories.values()))
-        newest = max(newest, max((event.index for event in events), default=0))
+        in_histories = (history.events[-1].index for history in archive.histories.values() if history.events)
+        newest = max(newest, archive.retained.newest_index(), *in_histories)
     return newest

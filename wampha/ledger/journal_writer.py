@@ -46,6 +46,7 @@ class JournalWriter:
         self.syncs = 0  # the number of finished periodic syncs
         self.marks_failure = False  # a failed write creates `journal.incomplete`
         self.generation = generation  # of the file on the disk; set it only before the first operation
+        self.erased = 0  # `EventTable.erased` in the snapshot of that file; set it only before the first operation
         self.survey = DiskSurvey()
         self._directory: Final = directory
         self._file = file
@@ -77,12 +78,13 @@ class JournalWriter:
         """Queue data to append to the file that will replace the journal."""
         self._queue(self._fill, data)
 
-    def replace(self, generation: int | None) -> None:
+    def replace(self, generation: int | None, erased: int) -> None:
         """Queue the last step of a rewrite: sync the new file, and atomically rename it over the journal.
 
         If the old file holds data of another cluster `generation`, keep it as `journal.former` (protocol rule 62).
+        But remove that file if `erased`, the mark of the last deletion, has changed.
         """
-        self._queue(partial(self._replace, generation), b"")
+        self._queue(partial(self._replace, generation, erased), b"")
 
     def keep_as_unused(self) -> None:
         """Make the next `replace` keep the old file as `journal.unused-GENERATION` (protocol rule 76)."""
@@ -201,14 +203,16 @@ class JournalWriter:
             self._directory.sync(self._next)
             self._next_synced = self._next.tell()
 
-    def _replace(self, generation: int | None, _: _Data) -> None:
+    def _replace(self, generation: int | None, erased: int, _: _Data) -> None:
         if self._next is None:
             return
         directory = self._directory
         directory.sync(self._next)
         if self._is_unused and directory.exists(FILE):
             keep_unused(directory, self.generation)
-        if generation != self.generation and directory.exists(FILE):
+        if erased not in (0, self.erased):
+            self._remove(FORMER, b"")
+        elif generation != self.generation and directory.exists(FILE):
             directory.keep(FILE, FORMER)
         directory.rename(_NEW, FILE)
         self.generation, self._is_unused = generation, False
@@ -216,6 +220,7 @@ class JournalWriter:
         if directory.exists(INCOMPLETE):
             self._remove(INCOMPLETE, b"")
         self._survey()
+        self.erased = erased
         old, self._file, self._next = self._file, self._next, None
         if old is not None:
             old.close()

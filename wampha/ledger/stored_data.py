@@ -37,6 +37,7 @@ class StoredData:
     last_index: int = 0  # no event has a higher log index; it exceeds the position only after damage
     time_ms: int = 0  # the wall clock when the copy was last up to date
     damaged: bool = False  # changes may be missing, even if they are older than the position
+    erased: int = 0  # `EventTable.erased` in the snapshot of the file that this copy was read from
     lineage: Lineage = attrs.Factory(Lineage)
 
     @property

@@ -96,7 +96,8 @@ class Lists:
             if path == "/sessions" and list_query.node and self._is_unknown(list_query.node):
                 respond(no_such_node(list_query.node, self._ledger))
             else:
-                self._shared_answers.ask((path, list_query), partial(build, list_query), respond, request.lifetime)
+                key = (path, (list_query, self._ledger.tables.kept.erased))  # a deletion outdates the cached lists
+                self._shared_answers.ask(key, partial(build, list_query), respond, request.lifetime)
 
         def build(list_query: ListQuery, wanted: Wanted, callback: _Callback) -> None:
             ask(list_query._replace(wanted=wanted), self._finishing(callback))

@@ -76,6 +76,10 @@ class RetainedTable(Mapping[str, Events]):
         """Return a topic's retained events, which may be none."""
         return self._parts[bisect_right(self._firsts, topic) - 1].get(topic)
 
+    def newest_index(self) -> int:
+        """Return the log index of the newest event, or 0."""
+        return max((next(part.newest_first(PREFIX, "")[1]).index for part in self._parts if part.last), default=0)
+
     def view(self, match: str = PREFIX, pattern: str = "") -> View:
         """Return the parts that may have topics of this pattern. Later changes don't affect them."""
         first, end = self._range(match, pattern)

@@ -12,9 +12,10 @@ from wampha.errors import Unavailable
 from wampha.messages.model import Result
 from wampha.messages.payload import Payload
 from wampha.metrics import Counters
-from wampha.routing.access.permissions import Permission
+from wampha.routing.access.permissions import Permission, Permissions
 from wampha.routing.pubsub import erasures
 from wampha.routing.pubsub.erasures import Target
+from wampha.routing.realm_rules import RealmRules
 from wampha.state import apply_erasures
 from wampha.state.commands import Identity, Outcome, RememberCookie, Ring
 from wampha.state.cookie_table import BINDING
@@ -76,7 +77,7 @@ def test_a_topic_leaves_all_histories_in_several_commands(monkeypatch: pytest.Mo
 
 def test_a_history_that_is_no_longer_configured_can_be_deleted() -> None:
     place = Place()
-    place.node.router._realms["realm1"].retention.adapt(())
+    place.node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL, MEANT])})])
     assert isinstance(place.clear("..chat", {"match": "wildcard"}), Result)
     assert list(place.histories()) == ["com."]
 

@@ -19,6 +19,7 @@ from wampha.messages.values import Family
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
 from wampha.routing.meta import history_resume
 from wampha.routing.pubsub import history_expiry
+from wampha.routing.pubsub.erasures import Target
 from wampha.routing.pubsub.event_keys import key_of
 from wampha.routing.realm_rules import RealmRules, RealmTemplate
 from wampha.state.commands import ExtendedRing, Lead, Leave, Owner, Ring, Up, version_of
@@ -437,3 +438,16 @@ def test_keys_count_for_each_identity() -> None:
         key(2, "alice", "user", "anonymous"),
     ]
     assert len({alice, *others}) == 7
+
+
+@pytest.mark.parametrize("target", [("exact", "doc.1"), ("prefix", "doc."), ()], ids=["topic", "history", "realm"])
+def test_a_client_is_told_that_it_has_missed_deleted_events(place: Place, target: tuple[str, ...]) -> None:
+    subscription = place.subscribed()
+    before = place.ask(POSITION)
+    place.publish("deleted")
+    current = place.ask(POSITION)
+    place.cluster["a"].router.erasures.erase(Target("realm1", *target), lambda _: None)
+    place.cluster.settle()
+    assert place.resume(subscription, before) == "missed"
+    place.publish("new")
+    assert [place.resume(subscription, each) for each in (before, current)] == ["missed", ["new"]]

@@ -121,6 +121,8 @@ class Bootstrap:
         for voter in () if self._storage.stalled else outdated:  # rule 75: a stalled voter counts as missing
             if self._host.send(voter, state):
                 self._sent_states[voter] = state
+        if self._name not in self._voters:
+            return  # a future voter only learns the cluster's lineage (rule 97)
         if not self.recovering:
             if self.lineage.alone and len(self._voters) > 1:  # a cluster of one voter has grown
                 self.lineage = msgspec.structs.replace(self.lineage, alone=False)
@@ -140,8 +142,12 @@ class Bootstrap:
         """Record another voter's `State`.
 
         If this voter has started a new cluster, and the sender promised to join it but is still waiting, send it `Go`
-        (protocol rule 53).
+        (protocol rule 53). A node that is no voter yet only gets this voter's own state (rule 97).
         """
+        if voter not in self._voters:
+            if state.recovering and not self.recovering and self._name in self._voters:
+                self._host.send(voter, self._state(self._cluster, now))
+            return
         previous, _ = self._received_states.get(voter, (state, now))
         self._received_states[voter] = (state, now)
         if state.pledge == LOADING:

@@ -155,7 +155,7 @@ class Peers:
 
     def _on_state(self, name: str, state: State) -> None:
         bootstrap = self._identity.bootstrap
-        if bootstrap and name in self._voters and state.life == self.connected[name]:
+        if bootstrap and state.life == self.connected[name]:
             bootstrap.on_state(name, state, self._now())
 
     def _on_found(self, name: str, found: Found) -> None:

@@ -461,7 +461,7 @@ class RaftLedger:
             return
         self._peers.discount_pause(paused_s, now)
         if self._ping_is_due(now) and not self._cluster_identity.refused:
-            if self._bootstrap and self._cluster_identity.is_voter:
+            if self._bootstrap:
                 leaderless_s = self._member.leaderless_s() if self._member else math.inf
                 self._bootstrap.tick(self._cluster_identity.cluster, leaderless_s, now)
             self._peers.ping()
@@ -491,7 +491,7 @@ class RaftLedger:
             and self._is_idle()
             and not self._proposals.pending
             and not self._leadership_transfers.pending
-            and (self._bootstrap is None or self._bootstrap.settled or not self._cluster_identity.is_voter)
+            and (self._bootstrap is None or self._bootstrap.settled)
         )
 
     def _ping_is_due(self, now: float) -> bool:

@@ -62,7 +62,7 @@ class LeadershipTransfers:
 
     def __init__(self) -> None:
         self._attempt: LeadershipTransfer | None = None
-        self._waiting: list[Callable[[], None]] = []
+        self.waiting: list[Callable[[], None]] = []  # never empty while a transfer runs
 
     def request(self, done: Callable[[], None], begin: Callable[[], LeadershipTransfer] | None) -> None:
         """Start a leadership transfer by calling `begin`, unless one is running.
@@ -70,7 +70,7 @@ class LeadershipTransfers:
         When the transfer has ended, `advance` returns `done` for its caller to call. Pass None as `begin` if this node
         is not the leader.
         """
-        self._waiting.append(done)
+        self.waiting.append(done)
         if self._attempt is None and begin is not None:
             self._attempt = begin()
 
@@ -87,5 +87,5 @@ class LeadershipTransfers:
         if self._attempt is not None and self._attempt.advance(book, now):
             return []
         self._attempt = None
-        callbacks, self._waiting = self._waiting, []
+        callbacks, self.waiting = self.waiting, []
         return callbacks

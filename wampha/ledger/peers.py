@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from wampha.ledger.claims import Claims
 from wampha.ledger.cluster_identity import ClusterIdentity, IdentityEvents
 from wampha.ledger.context import LedgerContext
-from wampha.ledger.frames import AnyFrame, Claim, Found, Go, Listed, Piece, Ping, Raft, Reply, State, Taken
+from wampha.ledger.frames import AnyFrame, Claim, Forwarded, Found, Go, Listed, Piece, Ping, Raft, Reply, State, Taken
 from wampha.ledger.initial_data import FOUNDING_TERM
 from wampha.ledger.member import RaftMember
 from wampha.state.commands import Owner
@@ -31,6 +32,8 @@ class Peers:
         self._roster: Final = cluster_identity.roster
         self._send: Final = cluster_identity.send
         self._events: Final = events
+        self._claims: Final = Claims(context, cluster_identity)
+        self.stop: Final = self._claims.stop
         self.connected: Final = cluster_identity.connected
         self._handlers: Final[dict[type[AnyFrame], Callable[[str, Any], None]]] = {
             Raft: self._on_raft,
@@ -71,6 +74,7 @@ class Peers:
         `hung_up` means that the peer closed the link, so its process may have ended.
         """
         self._unanswered.pop(name, None)
+        self._claims.on_link_lost(name)
         if self.connected.pop(name, None) is None:
             return False
         self._roster.on_down(name)
@@ -104,6 +108,8 @@ class Peers:
             if type(body) is Piece and body.snapshot and bootstrap and bootstrap.pledge is None:
                 self._identity.storage.release()
             member.received(name, body, frame.recovering)
+            if type(body) is Forwarded:
+                self._claims.on_forwarded(name)
 
     def _on_ping(self, name: str, ping: Ping) -> None:
         member = self._identity.member
@@ -181,8 +187,7 @@ class Peers:
 
     def send_claim(self, member: RaftMember) -> None:
         """Tell all connected peers which log index all lease holders have applied (protocol rule 21)."""
-        for peer in sorted(self.connected):
-            self._send(peer, Claim(member.cluster, member.safe))
+        self._claims.send(Claim(member.cluster, member.safe))
 
     def ping(self, *, quiet: bool = False) -> None:
         """Ping the leader to renew this node's lease, or ping all voters if no leader was heard lately (rule 10).

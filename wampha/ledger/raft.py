@@ -270,6 +270,7 @@ class RaftLedger:
         self._apply_pause.cancel()
         self._journal_timer.cancel()
         self._membership.stop()
+        self._peers.stop()
         self._roster.stop()
         if self._member:
             self._member.stop()
@@ -559,7 +560,8 @@ class RaftLedger:
             return
         if self._reset_if_broken(member, serving=self.serving()):
             return
-        self._advance_leadership_transfer(member.book)
+        if self._leadership_transfers.waiting:
+            self._advance_leadership_transfer(member.book)
         self._proposals.run_callbacks()
         if member.engine.installed != self._installed:
             self._installed = member.engine.installed

@@ -12,8 +12,20 @@ from typing import Final
 from wampha.state import apply_histories
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.changes import EventsStored
-from wampha.state.commands import Clear, Command, Expire, ExtendedEntrusted, ExtendedKeep, Keep, Outcome, Owner
-from wampha.state.event_table import Handled
+from wampha.state.commands import (
+    Clear,
+    Command,
+    Entrusted,
+    Expire,
+    ExtendedEntrusted,
+    ExtendedKeep,
+    Keep,
+    Outcome,
+    Owner,
+    Ring,
+)
+from wampha.state.event_table import EventTable, Handled
+from wampha.state.history import History
 from wampha.state.stored_event import StoredEvent
 
 FROM_LOG_SINCE: Final = 3  # nodes that read this command version deliver stored events from the log
@@ -35,28 +47,29 @@ class EventRules:
         if keep.number != kept.handled_of(keep.owner).number + 1:
             context.counters.add("commands_stale")
             return Outcome.STALE
-        refused, repeated, events = [], [], []
+        refused, repeated, events, run = [], [], [], _Run(kept)
         for place, item in enumerate(keep.wishes):
-            if isinstance(item, Expire):
-                apply_histories.expire(context, item)
-                continue
-            archive = kept.in_realm(item.realm)
-            if isinstance(item, Clear):
-                context.unreported += archive.clear(item.match, item.topic)  # this limits the work per iteration
-                continue
-            if not isinstance(item, ExtendedEntrusted):
+            if type(item) is Entrusted:
                 event = StoredEvent(index, place, item.event)
-            elif first := apply_histories.first_with_key(archive, item):
-                repeated.append((place, first))
+            elif not isinstance(item, Entrusted):
+                run.finish()
+                self._delete(item)
                 continue
-            else:
+            elif isinstance(item, ExtendedEntrusted):
+                if item.key or item.rings != run.rings:
+                    run.finish()
+                if item.key and (first := apply_histories.first_with_key(kept.in_realm(item.realm), item)):
+                    repeated.append((place, first))
+                    continue
                 event = apply_histories.stored_event(context, index, place, item)
-            if item.retain and not archive.retain(event, keep.topics_max, keep.bytes_max):
+            if item.retain and not kept.in_realm(item.realm).retain(event, keep.topics_max, keep.bytes_max):
                 refused.append(place)
                 continue
-            for ring in item.rings:
-                archive.history(ring.match, ring.topic).add(event, ring)
+            if item.rings != run.rings or item.realm != run.realm:
+                run.begin(item)
+            run.events.append(event)
             events.append((item.realm, event))
+        run.finish()
         handled = kept.handled[keep.owner] = Handled(keep.number, index, tuple(refused), tuple(repeated))
         kept.last_index = index
         from_log = context.tables.readable() >= FROM_LOG_SINCE
@@ -64,3 +77,36 @@ class EventRules:
             EventsStored(index, keep.owner, keep.number, from_log, events, handled.refused, repeated)
         )
         return Outcome.OK
+
+    def _delete(self, request: Clear | Expire) -> None:
+        context = self._apply_context
+        if isinstance(request, Expire):
+            apply_histories.expire(context, request)
+        else:  # the count limits the work per iteration
+            context.unreported += context.tables.kept.in_realm(request.realm).clear(request.match, request.topic)
+
+
+class _Run:
+    """Consecutive events of one entry for the same histories. Adding them together is several times faster."""
+
+    __slots__ = ("_histories", "_kept", "events", "realm", "rings")
+
+    def __init__(self, kept: EventTable) -> None:
+        self._kept: Final = kept
+        self._histories: list[tuple[History, Ring]] = []
+        self.realm: str | None = None  # None between two runs
+        self.rings: tuple[Ring, ...] = ()
+        self.events: list[StoredEvent] = []
+
+    def begin(self, request: Entrusted) -> None:
+        self.finish()
+        archive = self._kept.in_realm(request.realm)
+        self._histories = [(archive.history(ring.match, ring.topic), ring) for ring in request.rings]
+        self.realm, self.rings = request.realm, request.rings
+
+    def finish(self) -> None:
+        """Add the collected events to their histories."""
+        if self.events:
+            for history, ring in self._histories:
+                history.add_all(self.events, ring)
+            self.realm, self.events = None, []

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from wampha.names.uri import MATCHES
-from wampha.state.commands import OLDEST_LARGE, KeptEvent, Owner
+from wampha.state.commands import OLDEST_LARGE, KeptEvent, Owner, Ring
 from wampha.state.history import History
 from wampha.state.ordering import Ordering
 from wampha.state.retained_table import RetainedTable
@@ -96,6 +96,13 @@ class Archive:
     def restore(self, stored: StoredEvent) -> None:
         """Append a retained event from a snapshot, without checking the limits."""
         self.retained.restore(stored)
+
+    def has_large_events(self, rings: tuple[Ring, ...]) -> bool:
+        """Return True if one of these histories has an event above `LARGE_BYTES`."""
+        for ring in rings:  # noqa: SIM110 - faster than any()
+            if (history := self.histories.get((ring.match, ring.topic))) and history.large_bytes:
+                return True
+        return False
 
     def history(self, match: str, topic: str) -> History:
         """Return the history for a configured pattern, creating it if needed."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterator
-from itertools import islice, takewhile
+from itertools import groupby, islice, takewhile
+from operator import attrgetter
 from typing import Final
 
 from wampha.names.patterns import beginning, matcher
@@ -29,6 +30,10 @@ from wampha.state.stored_event import (
 DROPS_MAX: Final = 2000  # events that expiry or a lowered limit drops per log entry, in about 10 ms
 _FEW_EVENTS: Final = 100  # a query examines this many events without consulting the index of topics
 _MERGED_TOPICS_MAX: Final = 1000  # a query merges the events of this many topics, in about 3 ms
+_BATCH_MIN: Final = 4  # fewer events are cheaper to add one by one
+
+_event_of: Final = attrgetter("event")
+_topic_of: Final = attrgetter("event.topic")
 
 
 class History:
@@ -66,6 +71,50 @@ class History:
         events = self.events
         while (events.size > ring.events_max or self.bytes > ring.bytes_max) and events.size:
             self.drop(events.parts[0][0])
+
+    def add_all(self, events: list[StoredEvent], ring: Ring) -> None:
+        """Call `add` for each event, or get the same result faster. No event may have a key, except the first."""
+        if len(events) < _BATCH_MIN or not self._append_all(events, ring):
+            for stored in events:
+                self.add(stored, ring)
+            return
+        oldest = list(islice(self.events, max(0, self.events.size - ring.events_max)))
+        self.bytes -= sum(map(weight, map(_event_of, oldest)))
+        for stored in islice(self.events, len(oldest), None):
+            if self.bytes <= ring.bytes_max:
+                break
+            self.bytes -= weight(stored.event)
+            oldest.append(stored)
+        self._remove_oldest(oldest)
+
+    def _append_all(self, events: list[StoredEvent], ring: Ring) -> bool:
+        """Append the events like `restore`. Return False, and change nothing, if they need more than `add_all` does."""
+        sizes = list(map(weight, map(_event_of, events)))
+        fits = self.events.size <= ring.events_max and self.bytes <= ring.bytes_max
+        limits_topics = type(ring) is ExtendedRing and ring.topic_events_max
+        if not fits or limits_topics or events[0].key or max(sizes) > LARGE_BYTES:
+            return False
+        self.events.extend(events)
+        self.bytes += sum(sizes)
+        for topic, same in groupby(events, _topic_of):
+            if topic not in self.topics:
+                self.topics[topic] = SortedEvents()
+                self._names.add(topic)
+            self.topics[topic].extend(list(same))
+        return True
+
+    def _remove_oldest(self, oldest: list[StoredEvent]) -> None:
+        """Remove the history's first events like `drop`, but leave `bytes` to the caller."""
+        self.events.remove_oldest(len(oldest))
+        for topic, same in groupby(oldest, _topic_of):
+            own = self.topics[topic]
+            own.remove_oldest(len(list(same)))
+            if not own.size:
+                del self.topics[topic]
+                self._names.remove(topic)
+        if self.keys or self.large or self.losses is not None:
+            for stored in oldest:
+                self._record_drop(stored)
 
     def _add_extended(self, stored: StoredEvent, ring: ExtendedRing) -> None:
         """Append an event, then drop the oldest events of its topic and of the history to fit the limits in `ring`.
@@ -106,18 +155,21 @@ class History:
     def drop(self, stored: StoredEvent) -> None:
         """Remove one of the history's events. Every deletion must use this method, which records the loss."""
         event = stored.event
-        size = weight(event)
         self.events.remove(stored)
-        self.bytes -= size
+        self.bytes -= weight(event)
         own = self.topics[event.topic]
         if own.size > 1:
             own.remove(stored)
         else:
             del self.topics[event.topic]
             self._names.remove(event.topic)
+        self._record_drop(stored)
+
+    def _record_drop(self, stored: StoredEvent) -> None:
+        event = stored.event
         if stored.key and self.keys.get(stored.key) == event.publication:
             del self.keys[stored.key]
-        if size > LARGE_BYTES:
+        if self.large.size and (size := weight(event)) > LARGE_BYTES:
             self.large.remove(stored)
             self.large_bytes -= size
         if self.losses is not None:

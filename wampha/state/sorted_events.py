@@ -42,6 +42,23 @@ class SortedEvents(msgspec.Struct, eq=False, gc=False):
         else:
             parts.append([stored])
 
+    def extend(self, events: list[StoredEvent]) -> None:
+        self.size += len(events)
+        parts = self.parts
+        if parts and len(parts[-1]) + len(events) <= _PART_MAX:
+            parts[-1] += events
+        else:
+            parts += (events[at : at + _PART_MAX] for at in range(0, len(events), _PART_MAX))
+
+    def remove_oldest(self, count: int) -> None:
+        """Remove the first `count` events. The list must have that many."""
+        self.size -= count
+        parts = self.parts
+        while count and count >= len(parts[0]):
+            count -= len(parts.pop(0))
+        if count:
+            del parts[0][:count]
+
     def remove(self, stored: StoredEvent) -> None:
         """Remove an event, which must be in the list."""
         self.size -= 1

@@ -38,8 +38,7 @@ PASSES: Final = _Passes(
     {
         TRAFFIC: frozenset((QUERY,)),
         ANSWER: frozenset((QUERY,)),
-        EVENT: frozenset((QUERY, STORE)),  # the broker keeps a session's publications in order
-        STORE: frozenset((QUERY, STORE)),
+        **dict.fromkeys((EVENT, STORE), frozenset((QUERY, STORE))),  # the broker keeps publications in order
         STORE_QUERY: frozenset((QUERY,)),
         ADD: frozenset((ADDED,)),
         FORCE: frozenset((ADDED,)),

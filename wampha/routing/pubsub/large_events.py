@@ -49,6 +49,8 @@ def with_room(limits: Limits, archive: Archive | None, request: Entrusted) -> tu
     if not request.rings or not _has_own_budgets(limits):
         return (request,)
     added = _own_weight(limits, request.event)
+    if not added and not (archive and archive.has_large_events(request.rings)):
+        return (request,)
     if isinstance(request, ExtendedEntrusted) and added:
         if archive is not None and first_with_key(archive, request):
             return (request,)  # it will not be stored, so it must displace nothing

@@ -80,6 +80,10 @@ class LatePublications:
             publication.ready = not publication.requests
         self._counts["publications"] += 1
         if queue is not None:
+            if publication.requests and not publisher.sent_to and queue.is_storing():  # the usual case in a burst
+                queue.append(publication, started=True)
+                self._store(publication)
+                return
             queue.append(publication)
         else:
             starts = not (publication.requests and publisher.sent_to)
@@ -87,9 +91,7 @@ class LatePublications:
                 self._finish(publication)
                 return
             queue = self.queues[publisher] = PublisherQueue()
-            queue.append(publication)
-            if starts:
-                queue.start_next()
+            queue.append(publication, started=starts)
         if not publication.ready and (queue.step is None or queue.step.pipeline is None):
             queue.step = self._pipelines.hold(publisher, STORE)
         self._advance(publisher, queue)

@@ -54,12 +54,17 @@ class PublisherQueue:
     def __bool__(self) -> bool:
         return bool(self._started or self.unstarted)
 
-    def append(self, publication: Publication) -> None:
+    def append(self, publication: Publication, *, started: bool = False) -> None:
         """Queue a publication. One that is not `ready` blocks all later ones."""
-        self.unstarted.append(publication)
+        (self._started if started else self.unstarted).append(publication)
         publish = publication.publish
         publication.size = weight_of(publish.topic, publish.options, publish.payload)
         self._bytes += publication.size
+
+    def is_storing(self) -> bool:
+        """Return True if all publications have started, their step is open, and the log may follow them at once."""
+        is_held = self.step is not None and self.step.pipeline is not None
+        return is_held and not (self.unstarted or self.is_confirming or self.awaits_links())
 
     def start_next(self) -> Publication:
         """Mark the first unstarted publication as started, and return it."""

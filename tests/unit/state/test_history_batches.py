@@ -1,0 +1,50 @@
+"""Events that share a log entry leave a history exactly as they would one by one."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+
+from wampha.state import sorted_events
+from wampha.state.commands import ExtendedRing, KeptEvent, Ring
+from wampha.state.history import History
+from wampha.state.losses import Losses
+from wampha.state.stored_event import LARGE_BYTES, StoredEvent
+
+
+def contents(history: History) -> list[Any]:
+    losses = history.losses and (list(history.losses.by_topic.values()), history.losses.floor, history.losses.newest)
+    topics = {topic: (list(events), events.size) for topic, events in history.topics.items()}
+    assert all(all(events.parts) for events in (history.events, *history.topics.values()))
+    names = history.matching_topics("prefix", "", 100)
+    counts = history.events.size, history.bytes, history.large_bytes
+    return [list(history.events), counts, topics, names, history.keys, list(history.large), losses]
+
+
+def an_entry(chance: random.Random, index: int) -> list[StoredEvent]:
+    """Return events on a few topics. Some are large, and the first may have a key."""
+    topics, events = chance.sample("abcd", chance.randint(1, 3)), []
+    for place in range(chance.randint(1, 25)):
+        data = bytes(LARGE_BYTES if chance.random() < 0.01 else chance.randrange(500))
+        event = KeptEvent(100 * index + place, chance.choice(topics), 0, 1, False, b"", b"", 0, 1, data)
+        events.append(StoredEvent(index, place, event, b"%d" % index if not place and chance.random() < 0.2 else b""))
+    return events
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_adding_events_together_equals_adding_each(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sorted_events, "_PART_MAX", 10)
+    chance, together, each = random.Random(seed), History(), History()
+    if seed % 2:
+        together.losses, each.losses = Losses(700), Losses(700)
+    for index in range(30):
+        if index % 10 == 0:
+            limits = "prefix", "", chance.choice((1, 7, 60)), chance.choice((100, 5000, 10**6))
+            ring = ExtendedRing(*limits, True, chance.choice((0, 0, 3))) if seed % 2 else Ring(*limits)
+        events = an_entry(chance, index)
+        together.add_all(events, ring)
+        for stored in events:
+            each.add(stored, ring)
+        assert contents(together) == contents(each)

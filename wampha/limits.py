@@ -8,6 +8,7 @@ from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 KIB = 1024
 MIB = 1024 * KIB
+CALL_WAIT_LIMIT_S: Final = 300  # for a failover
 
 
 class Limits(BaseModel):
@@ -224,6 +225,25 @@ class Limits(BaseModel):
         le=1000,
         description="maximum number of callees to try for one call; if none accepts it, the call fails. Each attempt "
         "may be a round trip to another node",
+    )
+    call_wait_s: float = Field(
+        10.0,
+        ge=0,
+        le=CALL_WAIT_LIMIT_S,
+        description="seconds that calls wait for a procedure whose last callee was on a node that died, stops or is "
+        "unreachable; 0: they don't wait. A realm's `procedures` can override it",
+    )
+    calls_waiting_max: int = Field(
+        20_000,
+        ge=1,
+        description="maximum number of calls that wait on this node for a failover; further ones fail. Each needs "
+        "about 1 kB, plus its payload",
+    )
+    calls_waiting_bytes_max: int = Field(
+        8 * MIB,
+        ge=1 * KIB,
+        description="maximum total size of the calls that wait on this node for a failover, in bytes; further ones "
+        "fail. The default is half of `client_queue_bytes_max`, because one callee may get them all",
     )
     call_held_s: float = Field(
         1.5,
@@ -484,6 +504,9 @@ LIVE: Final = frozenset(
         "connections_max",
         "address_connections_max",
         "call_attempts_max",
+        "call_wait_s",
+        "calls_waiting_max",
+        "calls_waiting_bytes_max",
         "call_held_s",
         "calls_held_bytes_max",
         "order_wait_s",

@@ -1,14 +1,16 @@
-"""P6: every CALL ends exactly once, in time, and causes at most one INVOCATION."""
+"""P6: every CALL ends exactly once, in time, and causes at most one INVOCATION unless it is repeatable."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
 
-from tests.checkers.excuses import Excuses
-from tests.checkers.history import ERROR, OK, History, Invocation, Operation, Violation
+from tests.checkers.excuses import NOTICE_S, Excuses
+from tests.checkers.history import ERROR, OK, REPEATABLE, History, Invocation, Operation, Violation
 
 BOUND_S = 10.0  # time to detect and remove a dead node, plus a suspension of the caller's node
+WAIT_S = 10.0  # `limits.call_wait_s`
+RUNS_MAX = 3  # of a repeatable call
 NOTHING_SENT = ("wamp.error.no_such_procedure", "wamp.error.unavailable")
 
 
@@ -43,7 +45,7 @@ def _unread_callees(history: History, excuses: Excuses) -> dict[str, list[Operat
 def _wrong(call: Operation, invocations: list[Invocation]) -> Iterator[str]:
     if call.answers > 1:
         yield f"was answered {call.answers} times"
-    if len(invocations) > 1:
+    if len(invocations) > (RUNS_MAX if call.uri.startswith(REPEATABLE) else 1):
         yield f"was delivered to {', '.join(each.client for each in invocations)}"
     if call.error in NOTHING_SENT and invocations:
         yield f"was delivered to {invocations[0].client}, and ended with {call.error}"
@@ -68,6 +70,12 @@ def _late(
     # A suspended node reads nothing, so it detects unresponsive clients later.
     patience_s = BOUND_S + excuses.disturbed_s(since, since + BOUND_S)
     limit = excuses.settled(since, excuses.faults, patience_s)
+    is_sent = invocations or call.error == "wamp.error.canceled"
+    if not is_sent or call.uri.startswith(REPEATABLE):  # it may wait for a failover that one of these faults began
+        ends = [
+            fault.end for fault in excuses.faults if fault.begin <= limit and fault.end + NOTICE_S + WAIT_S >= since
+        ]
+        limit = max([limit, *(excuses.settled(end + NOTICE_S, excuses.faults, WAIT_S + 1.0) for end in ends)])
     if until > limit and since != float("inf"):
         ended = "never" if call.returned is None else f"at {call.returned:.4f}"
         yield Violation(call.invoke, "P6", f"{_describe(call)} ended {ended}; it was due by {limit:.4f}")

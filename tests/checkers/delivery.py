@@ -8,8 +8,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tests.checkers.excuses import Excuses
-from tests.checkers.history import OK, Event, History, Operation, Violation
+from tests.checkers.history import OK, REPEATABLE, Event, History, Invocation, Operation, Violation
 from tests.checkers.rights import Rights
+
+_ORDER_WAIT_S = 0.95  # `limits.order_wait_s` on a fast clock
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,14 +100,39 @@ def check_order(history: History) -> Iterator[Violation]:
 
 
 def check_invocation_order(history: History) -> Iterator[Violation]:
-    """Check that a callee gets each caller's calls in order (P3)."""
+    """Check that a callee gets each caller's calls in order (P3), except as protocol rules 124 and 125 allow."""
     last: dict[tuple[int, int], int] = {}
     for invocation in history.invocations:
         pair = invocation.caller, invocation.session
-        if invocation.number < last.get(pair, 0):
+        if invocation.number < last.get(pair, 0) and not _may_be_late(invocation, history):
             sentence = f"{invocation.client}: call {invocation.number} of {pair[0]} came after {last[pair]}"
             yield Violation(invocation.time, "P3", sentence)
         last[pair] = max(last.get(pair, 0), invocation.number)
+
+
+def _may_be_late(late: Invocation, history: History) -> bool:
+    """Return True if a failover explains why the callee got later calls of the same caller first.
+
+    Either the call was repeated, or it waited for a procedure that the callee registered only after those calls.
+    """
+    if not any(fault.begin <= late.time for fault in history.faults):
+        return False
+    if late.procedure.startswith(REPEATABLE):
+        return True
+    call = next(
+        (each for each in history.of("call") if (each.session, each.number) == (late.caller, late.number)), None
+    )
+    passed = [
+        each.time
+        for each in history.invocations
+        if (each.caller, each.session) == (late.caller, late.session) and each.number > late.number
+        if each.time <= late.time
+    ]
+    registered = (
+        each.returned for each in history.of("register") if (each.session, each.uri) == (late.session, late.procedure)
+    )
+    waited = call is not None and min(passed) - call.invoke >= _ORDER_WAIT_S
+    return waited and any(time is not None and max(passed) - _ORDER_WAIT_S <= time <= late.time for time in registered)
 
 
 def check_uninvited(history: History) -> Iterator[Violation]:

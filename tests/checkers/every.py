@@ -4,7 +4,7 @@ P1      registrations.py  `single` registrations are linearizable, and calls rea
 P1      shared.py         calls of shared procedures reach the right callee
 P2, P5  delivery.py       subscribers get every event, unless a fault or an announced gap affects them
 P3, P4  delivery.py       events and invocations arrive in order, and events arrive once
-P6      calls.py          every CALL ends once, with at most one INVOCATION
+P6      calls.py          every CALL ends once, with at most one INVOCATION unless it is repeatable
 P7      serving.py        a minority serves no longer than its lease; only a fault or a shutdown of their own
                           node ends sessions, and a shutdown notifies them
 P8      presence.py       on_leave and testaments arrive once; the simulation checks the rest inside the nodes

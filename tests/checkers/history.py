@@ -35,6 +35,7 @@ from typing import Any
 
 OK, ERROR, UNKNOWN = "ok", "error", "unknown"
 SINGLE = "single"
+REPEATABLE = "r."  # the configuration declares the procedures with this prefix repeatable
 LEFT, GOODBYE, LOST, VANISHED, ENDED = "left", "goodbye", "lost", "vanished", "ended"
 KILLED = "test.killed"  # the GOODBYE reason for a session that another client killed
 NO_SUCH_ROLE = "wamp.error.no_such_role"  # the GOODBYE reason for a session whose role was removed

@@ -13,6 +13,7 @@ import pytest
 from tests.support.core import EVERYTHING, Cluster, Node, Peer
 from wampha.messages.model import Abort, Error, Goodbye, Interrupt, Invocation, Registered, Result
 from wampha.messages.payload import Payload
+from wampha.routing.rpc.held_calls import HeldTotals
 from wampha.state.commands import Down
 
 CALLS = 2500
@@ -189,12 +190,16 @@ class Fire:
         for node in self.cluster.nodes.values():
             node.ledger.serve(True)
         self.remove_node()
-        self.cluster.settle()
-        self.hear()
-        for callee in self.callees:
-            for invocation, payload in list(callee.working.items()):
-                callee.peer.result(invocation, payload)
-        self.cluster.settle()
+        for _ in range(12):  # longer than the wait for a failover
+            self.cluster.settle()
+            self.hear()
+            for callee in self.callees:
+                for invocation, payload in list(callee.working.items()):
+                    callee.peer.result(invocation, payload)
+                callee.working.clear()
+            self.cluster.settle()
+            for node in self.cluster.nodes.values():
+                node.tick(1.0)
         self.hear()
 
     def check(self) -> None:
@@ -208,6 +213,7 @@ class Fire:
             assert not any(calls._outgoing.values())
             assert not any(calls._incoming.values())
             assert not calls.queued
+            assert not node.router._call_holds.by_caller and node.router._call_holds.totals == HeldTotals()
             assert not calls._timeouts._heap
             assert calls._timeouts._timer is None
             assert node.counters["calls"] == node.counters["calls_ended"]

@@ -15,6 +15,7 @@ import pytest
 
 from tests.model.test_calls import MODES, Caller
 from tests.support.core import EVERYTHING, Cluster, Node, Peer
+from wampha.limits import Limits
 from wampha.messages.model import Abort, Error, Goodbye, Interrupt, Invocation, Registered, Revoked
 from wampha.messages.payload import Payload
 from wampha.state.commands import Down
@@ -218,12 +219,14 @@ class Fire:
             node.ledger.is_serving = True
             node.tick()  # without a notification
         self.remove_node()
-        for _ in range(200):
+        for seconds in range(200):
             self.cluster.settle()
             self.hear()
             busy = [callee for callee in self.callees if callee.working]
-            if not busy:
+            if not busy and seconds > Limits().call_wait_s:
                 return
+            for node in self.cluster.nodes.values():
+                node.tick(1.0)
             for callee in busy:
                 for invocation, payload in list(callee.working.items()):
                     callee.peer.result(invocation, payload)
@@ -280,4 +283,4 @@ def test_every_call_ends_once_and_is_delivered_again_only_where_that_is_allowed(
     counts = Counter(len(callees) for callees in fire.delivered.values())
     assert counts[2] > 20, "some calls were sent elsewhere"
     assert queue == 0 or fire.counted("calls_queued")
-    assert fire.counted("calls_held")
+    assert fire.counted("calls_held") and fire.counted("calls_waited")

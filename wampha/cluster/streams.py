@@ -70,6 +70,9 @@ class MessageReceiver(DataReceiver, Protocol):
         Called when their messages may never arrive. If messages are known to be lost, `on_gap` is called first.
         """
 
+    def on_link_changed(self, owner: Owner, is_up: bool) -> None:
+        """Note that messages to the peer `owner` flow again, or do not flow. This must not forward anything."""
+
     def on_relieved(self, owner: Owner) -> None:
         """Resume the senders that were paused because the peer `owner` read too slowly. It has caught up."""
 
@@ -283,7 +286,10 @@ class Streams:
 
     def expect(self, peer: Owner) -> None:
         """Create a stream for the cluster member `peer`. Without a link, it queues messages for up to `WAIT_MAX_S`."""
-        self._entry(peer).member = True
+        entry = self._entry(peer)
+        entry.member = True
+        if entry.stream.state is not State.FLOWING:
+            self._receiver.on_link_changed(peer, False)
 
     def _entry(self, peer: Owner) -> _Entry:
         entry = self._entries.get(peer)
@@ -341,6 +347,7 @@ class Streams:
         entry.flowed = True
         entry.loss_reported = False
         entry.cancel_timer()
+        self._receiver.on_link_changed(peer, True)
         if incoming is not None:
             self.on_missing(peer, incoming)
         if outgoing is not None:
@@ -397,6 +404,7 @@ class Streams:
             return
         entry.link = None
         entry.stream.disconnect()
+        self._receiver.on_link_changed(peer, False)
         if entry.ended:
             self._end_stream(entry)
         elif entry.stream.state is State.BROKEN:
@@ -518,6 +526,7 @@ class Streams:
         self._incarnation = incarnation
         for owner in tuple(self._entries):
             self._drop(owner)
+            self._receiver.on_link_changed(owner, False)
             self._clock.call_later(0, self._report_lost, owner)
 
     def _drop(self, owner: Owner) -> None:

@@ -72,6 +72,7 @@ def report(document: Document) -> None:
         _drain,
         _limits,
         _histories,
+        _procedures,
     ):
         for path, message in rule(document.data):
             document.report(path, message)
@@ -577,6 +578,18 @@ def _limits(data: Any) -> Iterator[Problem]:
         )
     if link_queue < 2 * frame:  # senders pause at a quarter; one more frame and unpaused traffic must fit
         yield ("limits", "link_queue_bytes_max"), f"should be at least twice link_frame_bytes_max ({2 * frame})"
+
+
+def _procedures(data: Any) -> Iterator[Problem]:
+    """Reject a realm's `procedures` if two entries have the same pattern."""
+    for realm, _ in _of_realms(data, "procedures"):
+        seen = set()
+        for path, _ in select(data, *realm, EACH):
+            match, uri = _string(data, *path, "match"), _string(data, *path, "uri")
+            pattern = parse_stars(uri) if match is None and isinstance(uri, str) else (match, uri)
+            if uri is not None and pattern in seen:
+                yield (*path, "uri"), f'the realm has an entry for "{uri}" already; merge the two'
+            seen.add(pattern)
 
 
 def _histories(data: Any) -> Iterator[Problem]:

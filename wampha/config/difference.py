@@ -187,10 +187,11 @@ _NODE_SPECIFIC_LIMITS: Final = frozenset(
 )
 
 
+_WAITING: Final = ("call_wait_s", "calls_waiting_max", "calls_waiting_bytes_max")
 # Keys added after the first release, by the name of their model class.
 _LATER: Final[Mapping[str, frozenset[str]]] = {
-    "Limits": frozenset(("authenticator_wait_s", "busy_timeout_s", "logins_waiting_max", "order_wait_s")),
-    "Realm": frozenset(("pattern_subscriptions", "session_details")),
+    "Limits": frozenset(("authenticator_wait_s", "busy_timeout_s", "logins_waiting_max", "order_wait_s", *_WAITING)),
+    "Realm": frozenset(("pattern_subscriptions", "procedures", "session_details")),
     "HistorySettings": frozenset(("age_s", "ordered", "topic_limit")),
     "Auth": frozenset(("reasons",)),
     "Anonymous": frozenset(("authid",)),
@@ -198,8 +199,8 @@ _LATER: Final[Mapping[str, frozenset[str]]] = {
 }
 # Keys from `_LATER` that are newer than the current digest format. They are omitted while they have their default.
 _LATEST: Final[Mapping[str, frozenset[str]]] = {
-    "Limits": frozenset(("authenticator_wait_s", "order_wait_s")),
-    "Realm": frozenset(("session_details",)),
+    "Limits": frozenset(("authenticator_wait_s", "order_wait_s", *_WAITING)),
+    "Realm": frozenset(("procedures", "session_details")),
     "HistorySettings": frozenset(("age_s", "ordered", "topic_limit")),
     "CookieAuth": frozenset(("authmethod",)),
 }

@@ -30,7 +30,7 @@ from wampha.config.section import (
     parse_stars,
 )
 from wampha.config.tls import ClusterTls, Tls
-from wampha.limits import KIB, MIB, ConnectionLimits, Limits, RoleLimits
+from wampha.limits import CALL_WAIT_LIMIT_S, KIB, MIB, ConnectionLimits, Limits, RoleLimits
 from wampha.names.uri import EXACT, is_reserved
 from wampha.transport.browsers import SAME_HOST
 from wampha.transport.http_responses import PATHS
@@ -216,7 +216,7 @@ class Disclose(Section):
 
 
 def _read_stars(given: Any) -> Any:
-    """If a permission or history has stars in `uri` and no `match`, set `match` and remove the stars."""
+    """If a permission, history or procedure has stars in `uri` and no `match`, set `match` and remove the stars."""
     if not isinstance(given, Mapping) or "match" in given or not isinstance(given.get("uri"), str):
         return given
     match, uri = parse_stars(given["uri"])
@@ -346,6 +346,39 @@ class HistorySettings(Section):
         return uri
 
 
+class ProcedureSettings(Section):
+    """The handling of calls when their callee fails over. For a called URI, the most specific entry wins."""
+
+    match: Literal["exact", "prefix", "wildcard"] = Field(EXACT, description="match policy for `uri`")
+    uri: str = Field(description="the procedure or pattern; without `match`, stars work as in permissions")
+    repeatable: bool = Field(
+        False,
+        description="repeat a running call if its callee or that callee's node is lost; set this only if running a "
+        "call twice does no harm",
+    )
+    wait_s: float | None = Field(
+        None,
+        ge=0,
+        le=CALL_WAIT_LIMIT_S,
+        description="seconds that calls wait for a failover; 0: they don't wait. The default is `limits.call_wait_s`",
+    )
+
+    @model_validator(mode="before")
+    @classmethod
+    def _read(cls, given: Any) -> Any:
+        return _read_stars(given)
+
+    @field_validator("uri")
+    @classmethod
+    def _check(cls, uri: str, info: ValidationInfo) -> str:
+        if "match" not in info.data:
+            return uri
+        _check_pattern(uri, info.data["match"])
+        if is_reserved(uri):
+            raise ValueError("is reserved for the router's own procedures, which never fail over")
+        return uri
+
+
 class ResumableSessions(Section):
     """With this section, a client that asks for resumption in HELLO can resume its session after a lost connection."""
 
@@ -419,6 +452,9 @@ class Realm(Section):
         "library",
         description="unit of the `timeout` option in CALL. library: seconds for Autobahn|Python, whose CallOptions "
         "use seconds, and milliseconds for all other clients; use s for clients written for Crossbar",
+    )
+    procedures: tuple[ProcedureSettings, ...] = Field(
+        (), description="procedures that are repeatable, or whose calls wait another time for a failover"
     )
     call_queue_max: int = Field(
         0,

@@ -241,6 +241,9 @@ class LinkMessageDispatcher(LinkOwner):
     def on_owner_lost(self, owner: Owner) -> None:
         self._parts.router.node_lost(owner)
 
+    def on_link_changed(self, owner: Owner, is_up: bool) -> None:
+        self._parts.router.link_changed(owner, is_up)
+
     def on_relieved(self, owner: Owner) -> None:
         self._parts.delivery.unblock(owner)
 

@@ -11,6 +11,7 @@ from wampha.limits import RoleLimits
 from wampha.names.patterns import PatternIndex
 from wampha.routing.access.auth_procedures import AuthProcedure, find
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
+from wampha.routing.rpc.procedure_rules import ProcedureRule
 from wampha.routing.sessions.client_features import Undeclared
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.state.commands import ExtendedRing, Ring
@@ -50,6 +51,7 @@ class RealmRules:
     template: str | None = None  # the name of a dynamic realm's template
     filtered: bool = False  # check a pattern subscriber's permission for each event
     auth_procedures: tuple[AuthProcedure, ...] = ()  # see `rules_of`
+    procedures: tuple[ProcedureRule, ...] = ()  # repeatable procedures, and waits for a failover
 
     @classmethod
     def of(cls, realm: Any) -> RealmRules:
@@ -71,6 +73,7 @@ class RealmRules:
             sessions_like_crossbar=realm.session_details == "crossbar",
             undeclared=Undeclared(realm.undeclared_features),
             call_queue_max=realm.call_queue_max,
+            procedures=tuple(ProcedureRule(e.match, e.uri, e.repeatable, e.wait_s) for e in realm.procedures),
             timeout_unit_s=_TIMEOUT_UNITS_S[realm.call_timeout_unit],
             resumption=ResumptionRules.of(realm.resumable_sessions),
             filtered=filtered,

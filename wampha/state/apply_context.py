@@ -33,6 +33,7 @@ class ApplyContext:
     def __init__(self, counters: Counters) -> None:
         self.tables = Tables()
         self.id_offset = 0  # added to the log index to get a subscription or registration id
+        self.index = 0  # of the entry that removes a node, while `RowRules.remove_node` runs
         self.counters: Final = counters
         self.changes: list[Change] = []  # since the last `Machine.take_changes`, in log order
         self.unreported = 0  # changes that were left out of `changes` since then

@@ -54,7 +54,7 @@ class NodeRules:
             return Outcome.REFUSED  # a node may only name incarnations of its own name, and cannot succeed itself
         for incarnation in dict.fromkeys(up.succeeds):
             if incarnation in live:
-                self._remove_node(live[incarnation], "succeeded")
+                self._remove_node(index, live[incarnation], "succeeded")
             else:
                 self._remember_dead(incarnation)
         if up.owner not in tables.up:
@@ -69,19 +69,20 @@ class NodeRules:
         """Declare a node dead and remove its rows. Refuse if the term has changed since the proposal (rule 26)."""
         if down.term != self._apply_context.tables.term:
             return Outcome.REFUSED
-        return self._end(down.owner, "down")
+        return self._end(index, down.owner, "down")
 
     def _leave(self, index: int, leave: Leave) -> Outcome:
-        return self._end(leave.owner, "left")
+        return self._end(index, leave.owner, "left")
 
-    def _end(self, owner: Owner, reason: str) -> Outcome:
+    def _end(self, index: int, owner: Owner, reason: str) -> Outcome:
         if owner not in self._apply_context.tables.up:
             return self._apply_context.dead()
-        self._remove_node(owner, reason)
+        self._remove_node(index, owner, reason)
         return Outcome.OK
 
-    def _remove_node(self, owner: Owner, reason: str) -> None:
+    def _remove_node(self, index: int, owner: Owner, reason: str) -> None:
         """Remove the incarnation from all tables, and mark it as dead so it cannot return (protocol rule 28)."""
+        self._apply_context.index = index
         for rows in self._owned:
             rows.remove_node(owner)
         tables = self._apply_context.tables

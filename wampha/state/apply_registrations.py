@@ -15,6 +15,7 @@ from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.changes import RegistrationAdded, RegistrationRemoved
 from wampha.state.commands import AddRegistration, Command, Outcome, Owner, RemoveRegistration
 from wampha.state.tables import Callee, Registration
+from wampha.state.vacancies import Loss
 
 # REGISTER.Options.invoke (advanced profile, "Shared Registration")
 SINGLE: Final = "single"
@@ -46,7 +47,8 @@ class RegistrationRules:
 
         Those are deleted in bulk, because there can be many.
         """
-        tables = self._apply_context.tables
+        context = self._apply_context
+        tables = context.tables
         gone: dict[str, list[Registration]] = {}  # by realm
         for realm, row in list(tables.registrations_of(owner)):
             removed = [callee for callee in row.callees if callee.owner == owner]
@@ -58,6 +60,7 @@ class RegistrationRules:
                 tables.change_callees(realm, row, removed=removed)
         for realm, rows in gone.items():
             tables.drop_registrations(realm, rows)
+            tables.vacancies.add(Loss(realm, [(row.match, row.procedure) for row in rows], context.index, owner))
 
     def _report_removed(
         self, realm: str, row: Registration, removed: list[Callee], *, all_gone: bool, reason: str = ""
@@ -161,6 +164,11 @@ class RegistrationRules:
             return Outcome.OK
         if len(existing.callees) == 1:
             self._drop(remove.realm, existing)
+            vacancies = context.tables.vacancies
+            if remove.session in vacancies.drained:
+                vacancies.add(Loss(remove.realm, [(remove.match, remove.procedure)], index))
+            else:
+                vacancies.discard(remove.realm, remove.match, remove.procedure)
         else:
             context.tables.change_callees(remove.realm, existing, removed=[own])
             self._report_removed(remove.realm, existing, [own], all_gone=False)

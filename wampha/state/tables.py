@@ -19,6 +19,7 @@ from wampha.state.commands import Owner
 from wampha.state.cookie_table import Cookies
 from wampha.state.event_table import EventTable
 from wampha.state.session_table import SessionTable
+from wampha.state.vacancies import Vacancies
 
 _META_PREFIXES: Final = ("wamp.subscription.", "wamp.registration.")
 META_INITIALS: Final = ("w", ".", "")  # only a topic or pattern with such a first character can match those
@@ -88,6 +89,7 @@ class Tables:
     registrations: dict[str, PatternIndex[Registration]] = attrs.Factory(dict)  # by realm; an empty realm has no entry
     kept: EventTable = attrs.Factory(EventTable)
     cookies: Cookies = attrs.Factory(Cookies)
+    vacancies: Vacancies = attrs.Factory(Vacancies)  # not replicated; routing may change it
     # Realm -> ids of its routes for meta events of subscriptions or registrations. Other realms have no entry.
     watched: dict[str, set[int]] = attrs.Factory(dict)
     _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # registration id -> (realm, match, procedure)

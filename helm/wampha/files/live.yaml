@@ -7,7 +7,10 @@
 - /limits/authenticator_wait_s
 - /limits/call_attempts_max
 - /limits/call_held_s
+- /limits/call_wait_s
 - /limits/calls_held_bytes_max
+- /limits/calls_waiting_bytes_max
+- /limits/calls_waiting_max
 - /limits/connections_max
 - /limits/detached_bytes_max
 - /limits/detached_sessions_max

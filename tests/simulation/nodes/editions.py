@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from tests.checkers.history import REPEATABLE
 from tests.checkers.pace import PACES
 from tests.simulation.nodes.client import REALM
 
@@ -32,7 +33,8 @@ class Edition:
         """Return the realm and listener sections of the configuration."""
         roles = [self._role("anonymous")]
         if not operated:
-            return {"realms": [{"name": REALM, "roles": roles}], "listeners": [_listener(8080, "anonymous")]}
+            realm = {"name": REALM, "roles": roles, "procedures": [{"uri": f"{REPEATABLE}*", "repeatable": True}]}
+            return {"realms": [realm], "listeners": [_listener(8080, "anonymous")]}
         pace = PACES[HASTY]
         limits = {"session_messages_per_s": pace.per_s, "session_messages_burst": pace.burst}
         if HASTY not in self.roles:

@@ -559,6 +559,7 @@ def test_a_callee_at_a_suspended_node_is_unavailable_not_unknown(cluster: Cluste
     cluster.settle()
     cluster["b"].tick(Limits().call_held_s)
     cluster.settle()
+    cluster["a"].tick(Limits().call_wait_s)
     assert caller.one().error == "wamp.error.unavailable"
     assert callee.take() == []
 

@@ -106,6 +106,8 @@ def test_procedures_are_free_before_their_callee_is_disconnected() -> None:
     assert isinstance(callee.one(), Registered)
     drain = Drain(cluster["a"])
     drain.wait()
+    cluster.hear("a")  # the drain is announced
+    drain.wait()
     assert callee.take() == [], "its row still exists, so registering on another node would fail"
     cluster.settle()
     drain.wait()

@@ -159,7 +159,7 @@ def test_the_calls_that_wait_for_registered_are_limited() -> None:
     callee.register("p")
     for value in range(3):
         caller.call("p", Payload.of([value, b"x" * 600_000]))
-    node.tick()
+    node.run(0.1)
     assert [type(each) for each in caller.take()] == [Error, Error]
     node.ledger.claim()
     assert serve(callee) == [2]

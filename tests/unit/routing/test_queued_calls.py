@@ -13,6 +13,12 @@ HELD_S = Limits().call_held_s
 
 
 @pytest.fixture
+def cluster() -> Cluster:
+    """Return nodes at which a call that comes back fails at once, instead of waiting for a failover."""
+    return Cluster("a", "b", "c", limits=Limits(call_wait_s=0))
+
+
+@pytest.fixture
 def callee(cluster: Cluster) -> Peer:
     """Join a callee at node b, which then stops serving."""
     callee = cluster["b"].join()
@@ -111,7 +117,7 @@ def test_the_next_suspension_queues_calls_again(cluster: Cluster, callee: Peer) 
 def test_a_node_that_overfills_the_queue_is_paused_until_the_queue_empties(
     serves_again: bool,
 ) -> None:
-    cluster = Cluster("a", "b", limits=Limits(calls_held_bytes_max=10_000))
+    cluster = Cluster("a", "b", limits=Limits(calls_held_bytes_max=10_000, call_wait_s=0))
     callee, caller = cluster["b"].join(), cluster["a"].join()
     callee.register("p")
     cluster.commit()
@@ -135,7 +141,7 @@ def test_a_node_that_overfills_the_queue_is_paused_until_the_queue_empties(
 
 
 def test_the_overhead_of_queued_calls_counts_until_they_are_canceled() -> None:
-    cluster = Cluster("a", "b", limits=Limits(calls_held_bytes_max=10_000))
+    cluster = Cluster("a", "b", limits=Limits(calls_held_bytes_max=10_000, call_wait_s=0))
     callee, caller = cluster["b"].join(), cluster["a"].join()
     callee.register("p")
     cluster.commit()

@@ -1,31 +1,44 @@
-"""Keep a caller's calls in order while their callee is replaced or migrates (protocol promise P3).
+"""Delay a caller's calls while their callee fails over, is replaced or migrates, and keep them in order (promise P3).
 
-The callee's old node *returns* the calls that it has queued: it reports them to the caller's node as not delivered. If
-the caller's next call reached the new callee first, the returned calls would arrive out of order.
+The caller's node *holds* (delays) a call for two reasons:
 
-So the caller's node *holds* (delays) both new and returned calls until the old node has returned everything. It then
-routes them in their original order. Calls to other callees continue meanwhile.
+* Its callee is failing over (`failover.py`). The call waits for the next callee (protocol rule 120).
+* The callee's old node is *returning* the calls that it has queued: it reports them as not delivered. The next call
+  must not reach the new callee first. So a *barrier* holds both new and returned calls until all are back (rule 38).
+
+The held calls are then routed in their original order. Calls to other callees continue meanwhile.
 """
 
 from __future__ import annotations
 
+import heapq
+import math
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
+from operator import attrgetter
 from typing import Any, Final, Protocol
 
 import attrs
 
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Ports
+from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.calls import Calls, forget_attempt
+from wampha.routing.rpc.failover import Failovers
+from wampha.routing.rpc.held_calls import HeldCalls, HeldTotals
 from wampha.routing.sessions.session import PendingCall, Session
 from wampha.state.changes import RegistrationRemoved
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
 
 _HOLD_S: Final = 2.0  # the longest wait for a node that lags behind; its lease has ended by then
+_RELEASED_MAX: Final = 500  # calls routed per event-loop iteration, about 10 ms
+_RELEASED_BYTES_MAX: Final = 512 * 1024  # half of what a new callee's node queues before REGISTERED
+_PAUSE_S: Final = 0.01  # between two such portions, so that links and callees can keep up
+_CHECK_S: Final = 50e-6  # pause for each URI whose calls keep waiting; ten times the cost of checking it
+_CHECKED_FREELY: Final = 20  # so few URIs need no pause
+_order: Final = attrgetter("order")
 
 
 class AppliedIndex(Question, frozen=True, tag="AppliedIndex"):
@@ -36,19 +49,19 @@ class AppliedIndex(Question, frozen=True, tag="AppliedIndex"):
 
 
 class HeldCallRouter(Protocol):
+    """The `Dealer` methods that decide on held calls."""
+
+    def waits_until(self, procedure: str) -> float: ...
+
     def route_held(self, pending: PendingCall) -> None: ...
 
 
 @attrs.define(eq=False, repr=False)
-class _Hold:
-    """The calls of a caller that are delayed to keep their order, and the conditions for routing them."""
+class _Barrier:
+    """The conditions under which no earlier call of a caller can come back any more."""
 
     deadline: float
-    procedures: set[tuple[str, str]] = attrs.Factory(set)  # (match, URI) of registrations whose calls are held
-    callees: set[int] = attrs.Factory(set)  # session ids of callees; calls to them are held
     awaited: dict[Owner, int] = attrs.Factory(dict)  # node that may return calls -> log index that it must reach
-    calls: dict[PendingCall, Callee | None] = attrs.Factory(dict)  # call -> the callee that returned it
-    router: HeldCallRouter | None = None
     index: int = 0  # the log index that those nodes have reached, and this node must reach too
     until_tick: bool = False  # this node's table is outdated, so an immediate retry is useless
 
@@ -56,20 +69,40 @@ class _Hold:
         return not (self.awaited or self.until_tick) and applied >= self.index
 
 
-class CallHolds:
-    """Delays a local caller's calls while its earlier calls may come back undelivered from a replaced callee.
+@attrs.define(eq=False, repr=False)
+class _Hold:
+    """The delayed calls of a caller, and the conditions for routing them."""
 
-    This keeps the calls in order. One instance serves all realms.
+    calls: HeldCalls
+    procedures: set[tuple[str, str]] = attrs.Factory(set)  # (match, URI) of registrations whose calls are held
+    callees: set[int] = attrs.Factory(set)  # session ids of callees; calls to them are held
+    returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call -> the callee that returned it
+    router: HeldCallRouter | None = None
+    barrier: _Barrier | None = None
+    vacant: float = math.inf  # the number of URIs that had no callee when calls last had to wait behind theirs
+    passing_at: float = 0.0  # from then on, calls that have a callee pass earlier calls that have none
+
+
+class CallHolds:
+    """Delays local callers' calls while their callee fails over, or earlier calls may come back undelivered.
+
+    One instance serves all realms.
     """
 
-    def __init__(self, ports: Ports, *, calls: Calls, cluster_queries: ClusterQueries) -> None:
+    def __init__(self, ports: Ports, *, calls: Calls, failovers: Failovers, cluster_queries: ClusterQueries) -> None:
         self.by_caller: Final[dict[Session, _Hold]] = {}
+        self.totals: Final = HeldTotals()
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
+        self._limits: Final = ports.limits
         self._calls: Final = calls
+        self._failovers: Final = failovers
         self._cluster_queries: Final = cluster_queries
         self._asking = False
         self._replacing = False  # this node's own callees may be returning calls right now
+        self._releasing = False
+        self._rested_at = 0.0  # `release` does nothing before that time
+        self._timer: Cancellable | None = None
         cluster_queries.answer(AppliedIndex, lambda _: self._ledger.applied, answers=int)
 
     @contextmanager
@@ -93,35 +126,60 @@ class CallHolds:
                     hold = self._hold_of(pending.caller)
                     hold.procedures |= found
                     hold.callees.add(pending.target.session)
-                    hold.awaited[owner] = self._ledger.applied
+                    self._barrier_of(hold).awaited[owner] = self._ledger.applied
         outer, self._replacing = self._replacing, True
         try:
             yield
         finally:
             self._replacing = outer
         self._ask()
-        self._release()
+        self.release()
 
-    def applies(self, pending: PendingCall, registration: Registration) -> bool:
-        """Return True if the call must be delayed, because earlier calls of its caller may come back undelivered."""
-        hold = self.by_caller.get(pending.caller)
-        if hold is None:
-            return self._replacing
-        return (
-            self._replacing
-            or (registration.match, registration.procedure) in hold.procedures
+    # ---- holding calls
+
+    def applies(self, pending: PendingCall, registration: Registration | None) -> bool:
+        """Return True if the call must be delayed, because it could overtake earlier calls of its caller.
+
+        Those are held here, or may come back undelivered.
+        """
+        hold, procedure = self.by_caller.get(pending.caller), pending.call.procedure
+        if self._replacing and registration is not None:
+            return True
+        if hold is None or (self._releasing and hold.barrier is None):
+            return False
+        if procedure in hold.calls.by_procedure:
+            return True
+        return registration is not None and (
+            (registration.match, registration.procedure) in hold.procedures
             or any(callee.session in hold.callees for callee in registration.callees)
+            or self._failovers.has_vacancy(pending.caller.realm, procedure)
         )
 
-    def add(self, pending: PendingCall, registration: Registration, router: HeldCallRouter) -> None:
-        """Delay a call that no callee has at the moment, until its caller's earlier calls can no longer come back.
+    def has_barrier(self, caller: Session) -> bool:
+        """Return True if earlier calls of this caller may still come back undelivered."""
+        hold = self.by_caller.get(caller)
+        return self._replacing or (hold is not None and hold.barrier is not None)
+
+    @property
+    def is_full(self) -> bool:
+        """True if no further call may wait for a failover. The last one that was admitted may exceed the size limit."""
+        totals, limits = self.totals, self._limits
+        return totals.calls >= limits.calls_waiting_max or totals.bytes >= limits.calls_waiting_bytes_max
+
+    def add(self, pending: PendingCall, registration: Registration | None, router: HeldCallRouter) -> None:
+        """Delay a call that no callee has at the moment, until it has one and its caller's earlier calls are back.
 
         The caller's delayed calls then go to `router` in their original order, except those that have ended.
         """
         hold = self._hold_of(pending.caller)
-        hold.procedures.add((registration.match, registration.procedure))
-        hold.callees.update(callee.session for callee in registration.callees)
-        hold.calls[pending], pending.target = pending.target, None
+        if registration is not None:
+            hold.procedures.add((registration.match, registration.procedure))
+            hold.callees.update(callee.session for callee in registration.callees)
+        if pending.target is not None:
+            hold.returned[pending], pending.target = pending.target, None
+        if pending.call.procedure not in hold.calls.by_procedure:
+            self.release_soon()
+        hold.calls.enqueue(pending)
         hold.router = router
 
     def add_until_tick(self, pending: PendingCall, registration: Registration, router: HeldCallRouter) -> None:
@@ -130,14 +188,31 @@ class CallHolds:
         The table still lists a callee whose node has answered that it lacks the registration.
         """
         self.add(pending, registration, router)
-        hold, owner = self.by_caller[pending.caller], self._ledger.owner
-        hold.until_tick = True
+        barrier, owner = self._barrier_of(self.by_caller[pending.caller]), self._ledger.owner
+        barrier.until_tick = True
         if len(pending.caller.calls) > 1:  # the other calls may be on their way back too
-            hold.awaited = {each.owner: 0 for each in registration.callees if each.owner != owner} | hold.awaited
+            barrier.awaited = {each.owner: 0 for each in registration.callees if each.owner != owner} | barrier.awaited
             self._ask()
 
+    def _hold_of(self, caller: Session) -> _Hold:
+        if caller not in self.by_caller:
+            self.by_caller[caller] = _Hold(HeldCalls(self.totals))
+        return self.by_caller[caller]
+
+    def _barrier_of(self, hold: _Hold) -> _Barrier:
+        if hold.barrier is None:
+            hold.barrier = _Barrier(self._clock.now() + _HOLD_S)
+        return hold.barrier
+
+    def clear(self) -> None:
+        """Forget all delayed calls without routing them. Called when the cluster has declared this node dead."""
+        self.by_caller.clear()
+        self._asking = False
+
+    # ---- barriers
+
     def on_tick(self) -> None:
-        """Route the calls that were delayed to keep their order, if they need not wait any longer.
+        """Route the delayed calls that need not wait any longer.
 
         For the other calls, ask the replaced callees' nodes again how far they have applied the log. The wait for those
         nodes ends after `_HOLD_S`.
@@ -145,23 +220,20 @@ class CallHolds:
         if not self.by_caller:
             return
         now = self._clock.now()
-        for hold in self.by_caller.values():
-            hold.until_tick = False
-            if now >= hold.deadline:
-                hold.awaited.clear()
-                hold.index = 0
-        self._release()
+        for barrier in self._barriers():
+            barrier.until_tick = False
+            if now >= barrier.deadline:
+                barrier.awaited = {owner: 0 for owner in barrier.awaited if self._may_lose_calls(owner)}
+                barrier.index = 0
+        self.release()
         self._ask()
 
-    def clear(self) -> None:
-        """Forget all delayed calls without routing them. Called when the cluster has declared this node dead."""
-        self.by_caller.clear()
-        self._asking = False
+    def _barriers(self) -> list[_Barrier]:
+        return [hold.barrier for hold in self.by_caller.values() if hold.barrier is not None]
 
-    def _hold_of(self, caller: Session) -> _Hold:
-        if caller not in self.by_caller:
-            self.by_caller[caller] = _Hold(self._clock.now() + _HOLD_S)
-        return self.by_caller[caller]
+    def _may_lose_calls(self, owner: Owner) -> bool:
+        """Return True if calls to a node without a link are undecided, so that they may have to be repeated."""
+        return owner in self._failovers.unlinked and bool(self._calls.outgoing(owner))
 
     def _ask(self) -> None:
         """Ask the nodes that may still send calls back how far they have applied the log.
@@ -170,38 +242,111 @@ class CallHolds:
         """
         if self._asking:
             return
-        holds = [hold for hold in self.by_caller.values() if hold.awaited]
-        nodes = dict.fromkeys(owner for hold in holds for owner in hold.awaited)
+        barriers = [barrier for barrier in self._barriers() if barrier.awaited]
+        nodes = dict.fromkeys(owner for barrier in barriers for owner in barrier.awaited)
         if not nodes:
             return
         self._asking = True
         try:
-            self._cluster_queries.ask(AppliedIndex(), partial(self._answered, holds, nodes), nodes=nodes)
+            self._cluster_queries.ask(AppliedIndex(), partial(self._answered, barriers, nodes), nodes=nodes)
         except Unavailable:
             self._asking = False
 
-    def _answered(self, holds: list[_Hold], nodes: Iterable[Owner], result: QueryResult) -> None:
+    def _answered(self, barriers: list[_Barrier], nodes: Iterable[Owner], result: QueryResult) -> None:
         """Stop waiting for the nodes that have applied the log far enough or gave no answer.
 
         Then route the delayed calls that wait for nothing else.
         """
         self._asking = False
-        for hold in holds:
-            for owner in hold.awaited.keys() & nodes:
-                index = result.answers.get(owner, hold.awaited[owner])
-                if index >= hold.awaited[owner]:
-                    hold.index = max(hold.index, index)
-                    del hold.awaited[owner]
-        self._release()
+        for barrier in barriers:
+            for owner in barrier.awaited.keys() & nodes:
+                index = result.answers.get(owner, barrier.awaited[owner])
+                if index >= barrier.awaited[owner] and not self._may_lose_calls(owner):
+                    barrier.index = max(barrier.index, index)
+                    del barrier.awaited[owner]
+        self.release()
 
-    def _release(self) -> None:
-        if self._replacing or not self._ledger.serving():
+    # ---- routing held calls
+
+    def release(self) -> None:
+        """Route a portion of the delayed calls that need not wait any longer, and schedule the next portion."""
+        if not self.by_caller or self._replacing or self._releasing or not self._ledger.serving():
             return
-        over = [caller for caller, hold in self.by_caller.items() if hold.is_over(self._ledger.applied)]
-        for hold in [self.by_caller.pop(caller) for caller in over]:
-            calls = sorted(hold.calls, key=lambda pending: pending.order)
-            for pending in reversed(calls):
-                forget_attempt(pending, hold.calls[pending])
-            for pending in calls:
-                if hold.router is not None and not pending.ended:
-                    hold.router.route_held(pending)
+        if self._clock.now() < self._rested_at:
+            self.release_soon()
+            return
+        self._releasing = True
+        try:
+            rest_s, is_done = self._release_portion()
+        finally:
+            self._releasing = False
+        self._rested_at = self._clock.now() + rest_s
+        if not is_done:
+            self.release_soon()
+
+    def release_soon(self) -> None:
+        if self.by_caller and self._timer is None:
+            self._timer = self._clock.call_later(max(0.0, self._rested_at - self._clock.now()), self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer, self._rested_at = None, 0.0
+        self.release()
+
+    def _release_portion(self) -> tuple[float, bool]:
+        """Route calls up to the limits of one portion. Return the pause that must follow, and True if none is left."""
+        calls_left, bytes_left, checked = _RELEASED_MAX, _RELEASED_BYTES_MAX, 0
+        waits: dict[tuple[str, str], bool] = {}  # (realm, URI) -> its calls keep waiting
+        for caller, hold in list(self.by_caller.items()):
+            if hold.barrier is not None and not hold.barrier.is_over(self._ledger.applied):
+                continue
+            hold.barrier = None
+            portion = []
+            for pending in self._routable(caller, hold, waits):
+                portion.append(pending)
+                calls_left -= 1
+                bytes_left -= hold.calls.by_procedure[pending.call.procedure][pending]
+                if calls_left <= 0 or bytes_left <= 0:
+                    break
+            self._route(caller, hold, portion)
+            if calls_left <= 0 or bytes_left <= 0:
+                if caller in self.by_caller:
+                    self.by_caller[caller] = self.by_caller.pop(caller)  # the next portion starts with other callers
+                return _PAUSE_S, False
+            checked += len(hold.calls.by_procedure)
+        return checked * _CHECK_S if checked > _CHECKED_FREELY else 0.0, True
+
+    def _routable(self, caller: Session, hold: _Hold, waits: dict[tuple[str, str], bool]) -> Iterator[PendingCall]:
+        """Yield the caller's held calls that need not wait, oldest first. `waits` caches the dealers' decisions.
+
+        A backend registers its procedures one after another. So a call also waits behind earlier calls that still lack
+        a callee, until none of their procedures has returned for `order_wait_s` (protocol rule 124).
+        """
+        now, ready, vacant = self._clock.now(), list[str](), list[str]()
+        for procedure in hold.calls.by_procedure:
+            assert hold.router is not None, "a held call has a router"
+            key = (caller.realm, procedure)
+            if key not in waits:
+                waits[key] = now < hold.router.waits_until(procedure)
+            (vacant if waits[key] else ready).append(procedure)
+        if not ready:
+            return
+        if len(vacant) < hold.vacant:
+            hold.vacant, hold.passing_at = len(vacant), now + self._limits.order_wait_s
+        blocking = vacant if now < hold.passing_at else ()
+        first = min((next(iter(hold.calls.of(procedure))).order for procedure in blocking), default=math.inf)
+        for pending in heapq.merge(*map(hold.calls.of, ready), key=_order):
+            if pending.order > first:
+                return
+            yield pending
+
+    def _route(self, caller: Session, hold: _Hold, portion: list[PendingCall]) -> None:
+        for pending in portion:
+            hold.calls.dequeue(pending)
+        if not hold.calls.by_procedure:
+            del self.by_caller[caller]
+        if portion or not hold.calls.by_procedure:
+            for pending in sorted(hold.returned, key=_order, reverse=True):
+                forget_attempt(pending, hold.returned.pop(pending))
+        for pending in portion:
+            if hold.router is not None and not pending.ended:
+                hold.router.route_held(pending)

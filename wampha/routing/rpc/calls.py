@@ -50,6 +50,7 @@ class Calls:
         self.queued: Final = QueuedCalls(ports)
         self.outcomes: Final = CallOutcomes(ports)
         self.watcher: CallWatcher | None = None  # set only while an operator looks at the procedures
+        self.is_closed = False  # this node stops, and has ended its sessions
         self._number = 0  # number of the last forwarded call; never reused
         self._opened = 0  # number of calls so far
 
@@ -68,7 +69,8 @@ class Calls:
     def record_attempt(self, pending: PendingCall, callee: Callee) -> bool:
         """Record that the call goes to `callee`, and return True, unless that would break the order of calls (P3).
 
-        Return False if a later call of the same caller may already have reached that callee.
+        Return False if a later call of the same caller may already have reached that callee. A call that is
+        repeated or has waited for a failover may go there all the same (protocol rules 124, 125).
 
         A call can be overtaken only when it is rerouted. That may happen if it goes to another node, or to a callee
         that may decline it. `Session.last_calls` stays None until the caller makes such a call.
@@ -78,7 +80,7 @@ class Calls:
             last_calls = pending.caller.last_calls = {}
         # A call on its first attempt is the caller's latest, so no other call can have overtaken it.
         elif pending.attempts and _overtaken(pending, callee, last_calls):
-            return False
+            return pending.failed_attempts().may_follow_later_calls(callee)
         elif len(last_calls) > pending.caller.bounds.calls:
             last_calls.clear()
             last_calls[_ANY_CALLEE] = (self._opened - 1, None)

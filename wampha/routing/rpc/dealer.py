@@ -6,18 +6,26 @@ The replicated registration table lists the callees. `registrations.py` handles 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final
 
-from wampha.errors import Canceled, ConcurrencyReached, FeatureNotSupported, ProtocolViolation, Unavailable, WampError
+from wampha.errors import (
+    Canceled,
+    ConcurrencyReached,
+    FeatureNotSupported,
+    NotAuthorized,
+    ProtocolViolation,
+    Unavailable,
+    WampError,
+)
 from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error, Options
 from wampha.messages.options import BINARY
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMore, Reply
 from wampha.names.uri import EXACT, UriRules, is_reserved
 from wampha.routing.access.entitlement import may_serve
-from wampha.routing.access.permissions import PLAIN
+from wampha.routing.access.permissions import PLAIN, Permissions
 from wampha.routing.details import call_details, details_for_callee
 from wampha.routing.meta.procedures import Procedures
 from wampha.routing.ports import Ports
@@ -25,11 +33,15 @@ from wampha.routing.replies import payload_options
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.call_holds import CallHolds
 from wampha.routing.rpc.calls import KILLNOWAIT, Calls, canceled_by_caller
+from wampha.routing.rpc.failover import Failovers
+from wampha.routing.rpc.held_calls import HeldCalls
 from wampha.routing.rpc.invocation_policy import RoundRobin
 from wampha.routing.rpc.invocations import Callees
+from wampha.routing.rpc.procedure_rules import ProcedureRule
 from wampha.routing.rpc.registrations import Offer, Offers
-from wampha.routing.rpc.rerouting import NotTaken, callee_lost, candidates
+from wampha.routing.rpc.rerouting import NotTaken, candidates
 from wampha.routing.rpc.timeouts import MILLISECOND_S
+from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.sessions.session import PendingCall, Session
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
@@ -47,10 +59,12 @@ class Dealer:
         offers: Offers,
         calls: Calls,
         holds: CallHolds,
+        failovers: Failovers,
         away: AwayCallees,
         procedures: Procedures,
         timeout_unit_s: float | None,
         queue_max: int = 0,
+        rules: Iterable[ProcedureRule] = (),
     ) -> None:
         """Create the realm's dealer. `procedures` are the router's own, such as the meta API.
 
@@ -69,6 +83,9 @@ class Dealer:
         self._calls: Final = calls
         self._holds: Final = holds
         self._holding: Final = holds.by_caller
+        self.failovers: Final = failovers
+        self._outages: Final = failovers.outages
+        self.waits: Final = WaitPolicy(ports, realm=realm, failovers=failovers, rules=rules)
         self._away: Final = away
         self._procedures: Final = procedures
         self.timeout_unit_s = timeout_unit_s
@@ -83,7 +100,7 @@ class Dealer:
     def leave(self, session: Session) -> None:
         """End the calls that an ended session made, and fail those that it was serving.
 
-        A call that it served is rerouted instead if it registered the procedure with the option `_repeatable`.
+        A call that it served is rerouted instead if it is repeatable.
         """
         self._away.discard(session)
         self._calls.caller_left(session)
@@ -118,25 +135,67 @@ class Dealer:
         if not (self._holding and self._hold(pending)):
             self._route(pending)
 
+    # ---- held calls (`call_holds.py`)
+
+    def waits_until(self, procedure: str) -> float:
+        """Return the time until which calls of this URI wait for a failover, or 0."""
+        return self.waits.until(procedure, self._registration(procedure))
+
     def route_held(self, pending: PendingCall) -> None:
+        """Route a call that was held, with its later parts, unless its caller has lost the permission meanwhile."""
+        permissions = pending.caller.permissions
+        try:
+            if isinstance(permissions, Permissions):  # an authorizer is asked once for each call
+                permissions.require("call", pending.call.procedure, pending.call.options)
+        except NotAuthorized as error:
+            self._calls.refuse(pending, error)
+            return
         if not self._hold(pending):  # an earlier call may have been held again
             self._route(pending)
+        if pending.refusals is not None and pending.refusals.parts and pending.queued_in is None:
+            parts = pending.refusals.parts[:]
+            pending.refusals.parts.clear()
+            for more, payload in parts:
+                if not pending.ended:
+                    self._send_part(pending, more, payload)
 
     def _hold(self, pending: PendingCall) -> bool:
-        """Delay the call and return True if earlier calls of its caller may still come back undelivered.
+        """Delay the call and return True if earlier calls of its caller are held, or may come back undelivered.
 
-        This keeps the caller's calls in order (`call_holds.py`). Return False if the call can be routed now.
+        This keeps the caller's calls in order. Return False if the call can be routed now.
         """
         registration = self._registration(pending.call.procedure)
-        if registration is None or not _may_wait(pending) or not self._holds.applies(pending, registration):
+        if pending.has_begun() or not self._holds.applies(pending, registration):
             return False
+        if not self._wait(pending, registration):
+            self._add_held(pending, registration, is_limited=not self._holds.has_barrier(pending.caller))
+        return True
+
+    def _wait(self, pending: PendingCall, registration: Registration | None) -> bool:
+        """Return True if the call's procedure is failing over. Then delay the call, or refuse it if too many wait."""
+        if not self.waits.must_wait(pending, registration):
+            return False
+        if pending.attempts or not self._holds.is_full:
+            self.waits.begin(pending)
+        self._add_held(pending, registration, is_limited=True)
+        return True
+
+    def _add_held(self, pending: PendingCall, registration: Registration | None, *, is_limited: bool) -> None:
+        """Pass the call to `CallHolds`. The limits apply only to new calls, since the others are already in memory."""
+        if not pending.attempts and is_limited and self._holds.is_full:
+            self._calls.refuse(pending, self.waits.overflow(pending))
+            return
         if not pending.attempts:  # from now on, later calls may overtake it
             pending.attempts = 1
             pending.caller.last_calls = pending.caller.last_calls or {}
         elif pending.target is not None:  # it was returned, and may try that callee again
-            pending.failed_attempts().forget_absent((pending.target,))
+            attempts = pending.failed_attempts()
+            attempts.forget_absent((pending.target,))
+            if attempts.having(NotTaken.UNAVAILABLE, (pending.target,)):
+                pending.target = None  # that callee got the call, so keep the attempt on record
         self._holds.add(pending, registration, self)
-        return True
+
+    # ---- details of CALL
 
     def refused(self, caller: Session, call: Call) -> None:
         """If the refused CALL starts a progressive call invocation, ignore its later parts when they arrive."""
@@ -200,11 +259,21 @@ class Dealer:
         if pending.callee is not None:
             self.callees.send_part(pending, more, payload)
             return
+        if isinstance(pending.queued_in, HeldCalls):
+            self._hold_part(pending, pending.queued_in, more, payload)
+            return
         assert pending.target is not None, "a pending call has a target"
         if not self._outbox.forward(pending.target.owner, InvokeMore(pending.number, more, payload)):
             message = "A part of the call could not be sent to the callee's node."
             self._calls.abandon(pending, KILLNOWAIT, Canceled.uri)
             self._calls.refuse(pending, Canceled(message, {"outcome": "unknown"}))
+
+    def _hold_part(self, pending: PendingCall, held: HeldCalls, more: bool, payload: Payload) -> None:
+        if self._holds.is_full:
+            held.dequeue(pending)
+            self._calls.refuse(pending, self.waits.overflow(pending))
+        else:
+            held.add_part(pending, more, payload)
 
     def _registration(self, procedure: str) -> Registration | None:
         """Return the best match for a call (advanced profile, "Calls matching multiple registrations")."""
@@ -221,6 +290,8 @@ class Dealer:
         """Send the call to a callee that has not declined it yet, or to a router procedure. Else end it with ERROR."""
         registration = self._registration(pending.call.procedure)
         if registration is not None:
+            if (self._outages or registration.match != EXACT) and self._wait(pending, registration):
+                return
             callees = registration.callees
             target = callees[0]
             if len(callees) > 1 or pending.refusals is not None or target.concurrency:
@@ -239,10 +310,19 @@ class Dealer:
             pending.failed_attempts().add(target, reason)
             if self._retry_later(pending):
                 return
+        elif self._wait(pending, None):
+            return
         elif pending.refusals is None:
             self._procedures.take(pending)
             return
-        self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
+        self._give_up(pending, registration)
+
+    def _give_up(self, pending: PendingCall, registration: Registration | None) -> None:
+        """End a call that no callee took with ERROR, unless it can wait for nodes that have no lease."""
+        if registration is not None:
+            self.waits.note_suspended(pending, registration)
+        if not self._wait(pending, registration):
+            self._calls.refuse(pending, self.waits.error(pending))
 
     def _search(self, pending: PendingCall, registration: Registration) -> None:
         """Try the registration's callees until one takes the call, or else send ERROR to the caller.
@@ -250,9 +330,12 @@ class Dealer:
         This is the slow path, for several callees, a concurrency limit or a retry.
         """
         present, full = self._away.present(registration), partial(self._full, registration.id)
+        listed: Sequence[Callee] = registration.callees
+        if self._outages and self.waits.may_wait(pending) and (reachable := self.failovers.reachable(listed)):
+            listed, present = reachable, self.failovers.reachable(present)
         while pending.attempts < self._limits.call_attempts_max:
             usable = present if pending.refusals is None else pending.refusals.queueable(present)
-            callees = present if usable else registration.callees
+            callees = present if usable else listed
             free, waits = candidates(callees, pending.refusals, full=full, queues=self.callees.queue_max > 0)
             if not free:
                 if self._retry_later(pending):
@@ -266,7 +349,7 @@ class Dealer:
             pending.failed_attempts().add(target, reason)
         else:
             self._counters.add("call_attempts_reached")
-        self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
+        self._give_up(pending, registration)
 
     def _retry_later(self, pending: PendingCall, *, returned: bool = False) -> bool:
         """Delay the call for a retry and return True if this node's registration table is outdated.
@@ -366,6 +449,8 @@ class Dealer:
     ) -> NotTaken | None:
         if target.owner in self._outbox.behind:
             return NotTaken.BEHIND
+        if self._outages and target.owner in self._outages and pending.failed_attempts().has_waited:
+            return NotTaken.UNREACHABLE  # the wait is over
         call, caller = pending.call, pending.caller
         number = self._calls.add_outgoing(pending, target.owner)
         invoke = Invoke(
@@ -406,24 +491,31 @@ class Dealer:
     def declined(self, pending: PendingCall, reason: NotTaken) -> None:
         """Reroute a call that its callee declined or lost (P6). End it with ERROR if it cannot be rerouted.
 
-        A lost call is rerouted only if its callee registered with the option `_repeatable`. A call is not rerouted
-        after the caller has canceled it, received a progressive result or sent a second part.
+        A lost call is rerouted only if the configuration declares its procedure repeatable, or its callee registered
+        with the option `_repeatable`. A call is not rerouted after the caller has canceled it, received a progressive
+        result or sent a second part.
         """
         assert pending.target is not None, "a declined call has a target"
         if pending.interrupted:
             self._calls.refuse(pending, canceled_by_caller())
             return
-        if reason is NotTaken.LOST and not pending.target.repeatable:
-            self._calls.refuse(pending, callee_lost())
+        if reason is NotTaken.LOST and self.waits.repeats(pending):
+            reason = NotTaken.ABSENT  # only the link may have failed, so the same callee may get the call again
+        elif reason is NotTaken.LOST and (not pending.target.repeatable or pending.failed_attempts().losses):
+            self._calls.refuse(pending, self.waits.lost(pending))
             return
         refusals = pending.failed_attempts()
         refusals.add(pending.target, reason)
-        serving = self._ledger.serving()
-        if reason is NotTaken.ABSENT and (self._hold(pending) or self._retry_later(pending, returned=True)):
+        serving, registration = self._ledger.serving(), self._registration(pending.call.procedure)
+        if self._wait(pending, registration) or self._hold(pending):
             return
-        if serving and pending.parts == 1 and not refusals.begun:
+        if reason is NotTaken.ABSENT and self._retry_later(pending, returned=True):
+            return
+        if serving and not pending.has_begun():
             self._counters.add("calls_rerouted")
             self._route(pending)
+        elif not serving and refusals.losses and not pending.has_begun():
+            self._add_held(pending, registration, is_limited=False)
         elif serving or refusals.invoked:
             self._calls.refuse(pending, refusals.error(pending.call.procedure))
         else:
@@ -467,9 +559,9 @@ class Dealer:
 
 
 def _may_wait(pending: PendingCall) -> bool:
-    """Return True if the call may be delayed or queued: it is not a progressive call invocation (sent in parts).
+    """Return True if the call may be retried or queued: it is not a progressive call invocation (sent in parts).
 
-    The later parts of such a call would have to wait too, without a memory limit.
+    The later parts of such a call would have to be kept too, without a memory limit.
     """
     return not pending.more and pending.parts == 1
 
@@ -480,7 +572,7 @@ def _may_take_rerouted(offer: Offer, pending: PendingCall) -> bool:
     A reload that revoked the previous callee's permission may have revoked this callee's too.
     """
     is_later = offer.session is pending.caller and pending.order <= offer.earlier_calls
-    return not is_later and may_serve(offer.session, pending.call.procedure)
+    return (not is_later or pending.failed_attempts().has_waited) and may_serve(offer.session, pending.call.procedure)
 
 
 def _not_delivered(reason: str, may_wait: bool) -> NotTaken:

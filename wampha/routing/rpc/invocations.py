@@ -106,7 +106,7 @@ class Callees:
         if offer is None and "progress" not in invoke.details:
             offer = self.unacknowledged(invoke.procedure, invoke.callee)
         if offer is None or not (self._owns(offer) or offer.retired or offer.is_pending()):
-            self._outbox.forward(source, not_delivered(invoke.call))
+            self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri if self._calls.is_closed else ""))
             return
         details, payload = invoke.details, invoke.payload
         if details or not offer.plain:

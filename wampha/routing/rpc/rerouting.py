@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import enum
+import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from wampha.errors import Canceled, ConcurrencyReached, NoAvailableCallee, NoSuchProcedure, Unavailable, WampError
+from wampha.messages.payload import Payload
 from wampha.state.tables import Callee
 
 
@@ -27,15 +29,24 @@ class NotTaken(enum.IntEnum):
 class FailedAttempts:
     """The callees that did not take one call, each with its reason."""
 
-    __slots__ = ("_reasons", "begun", "may_wait")
+    __slots__ = ("_reasons", "_waited_at", "begun", "has_waited", "losses", "may_wait", "parts")
 
     def __init__(self) -> None:
         self._reasons: Final[dict[int, NotTaken]] = {}  # callee's index -> reason
         self.begun = False  # the caller has received a progressive result
         self.may_wait = False  # the callee that was tried last may queue the call for a slot
+        self.has_waited = False  # the call has waited for a failover
+        self.losses = 0  # callees that were lost during a call that the configuration declares repeatable
+        self._waited_at: float = math.inf  # the log index when it began to wait, until its next attempt fails
+        self.parts: Final[list[tuple[bool, Payload]]] = []  # later parts that arrived while the call was held
 
     def add(self, callee: Callee, reason: NotTaken) -> None:
         self._reasons[callee.index] = reason
+        self._waited_at = math.inf
+
+    def may_follow_later_calls(self, callee: Callee) -> bool:
+        """Return True if the call is repeated, or has waited for this callee to register (protocol rules 124, 125)."""
+        return self.losses > 0 or callee.index > self._waited_at
 
     def free(self, callees: Sequence[Callee]) -> list[Callee]:
         return [callee for callee in callees if callee.index not in self._reasons]
@@ -47,9 +58,19 @@ class FailedAttempts:
         """
         return [callee for callee in callees if self._reasons.get(callee.index, NotTaken.FULL) is NotTaken.FULL]
 
+    def having(self, reason: NotTaken, callees: Iterable[Callee]) -> list[Callee]:
+        return [callee for callee in callees if self._reasons.get(callee.index) is reason]
+
+    def start_waiting(self, index: int) -> None:
+        """Allow another attempt at the callees that never got the call. `index` is the log's current index."""
+        self.has_waited = True
+        self._waited_at = index
+        for callee in [callee for callee, reason in self._reasons.items() if reason < NotTaken.UNAVAILABLE]:
+            del self._reasons[callee]
+
     def forget_absent(self, callees: Iterable[Callee]) -> list[Callee]:
         """Allow another attempt at each of `callees` whose node lacked the registration, and return those callees."""
-        absent = [callee for callee in callees if self._reasons.get(callee.index) is NotTaken.ABSENT]
+        absent = self.having(NotTaken.ABSENT, callees)
         for callee in absent:
             del self._reasons[callee.index]
         return absent
@@ -62,10 +83,12 @@ class FailedAttempts:
     @property
     def invoked(self) -> bool:
         """True if a callee got an INVOCATION for this call, or may have: it answered `unavailable` or was lost."""
-        return any(reason >= NotTaken.UNAVAILABLE for reason in self._reasons.values())
+        return self.losses > 0 or any(reason >= NotTaken.UNAVAILABLE for reason in self._reasons.values())
 
     def error(self, procedure: str) -> WampError:
         """Build the caller's ERROR for a call that no callee took."""
+        if self.losses:
+            return callee_lost()
         return _ERRORS[max(self._reasons.values(), default=NotTaken.ABSENT)](procedure)
 
 
@@ -74,8 +97,8 @@ def not_registered(procedure: str) -> NoSuchProcedure:
     return NoSuchProcedure(f"There is no callee registered for procedure <{procedure}>.")
 
 
-def callee_lost() -> Canceled:
-    return Canceled("The callee left, or its node was lost, before it answered.", {"outcome": "unknown"})
+def callee_lost(more: str = "") -> Canceled:
+    return Canceled(f"The callee left, or its node was lost, before it answered.{more}", {"outcome": "unknown"})
 
 
 def candidates(

@@ -151,16 +151,18 @@ class SessionDrain:
         if departure.closing:
             return True
         realm, now = self._realms[session.realm], self._clock.now()
-        moves = self._resumes.may_move(session)
+        moves, is_late = self._resumes.may_move(session), now >= departure.deadline
         if moves:
             busy = self._resumes.has_sent_invocations(session)
         else:
             self._resumes.cancel_move(session)  # the last other node may have left meanwhile
-            realm.offers.retire(session)
-            busy = bool(session.removals or session.invocations or realm.broker.holds_up(session))
+            if not session.registrations or realm.dealer.failovers.announce_drain(session.id) or is_late:
+                realm.offers.retire(session)
+            busy = bool(session.registrations or session.removals)
+            busy = busy or bool(session.invocations or realm.broker.holds_up(session))
         busy = busy or bool(session.pending_requests) or departure.has_earlier_calls()
         busy = busy or session.client.has_input() or session.has_waiting_messages()
-        if busy and now < departure.deadline:
+        if busy and not is_late:
             return False
         departure.closing = True
         departure.refuses_calls = self._closes and not moves

@@ -1,0 +1,553 @@
+"""Calls wait while their callee fails over, and repeatable ones are repeated (protocol rules 120-126)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from tests.support.core import ALL, EVERYTHING, Cluster, Node, Peer
+from wampha.limits import Limits, LiveLimits
+from wampha.messages.model import Error, Event, Invocation, Registered, Result
+from wampha.messages.payload import Payload
+from wampha.routing.access.permissions import Permission, Permissions
+from wampha.routing.realm_rules import RealmRules
+from wampha.routing.rpc import call_holds, failover
+from wampha.routing.rpc.procedure_rules import ProcedureRule
+from wampha.routing.rpc.waiting import REPEATS_MAX
+from wampha.state.commands import Leave
+
+WAIT_S = Limits().call_wait_s
+REALM = RealmRules("realm1", {"user": Permissions((ALL,))}, procedures=(ProcedureRule("prefix", "read.", True),))
+MISSING, UNAVAILABLE, CANCELED = "wamp.error.no_such_procedure", "wamp.error.unavailable", "wamp.error.canceled"
+
+
+class Scene(Cluster):
+    """Three nodes with a caller on node a. Procedures under `read.` are repeatable."""
+
+    def __init__(self, **limits: Any) -> None:
+        self.limits = LiveLimits.of(Limits(**limits))
+        super().__init__("a", "b", "c", limits=self.limits)
+        self.configure(REALM)
+        self.caller = self["a"].join(features=EVERYTHING)
+
+    def configure(self, rules: RealmRules) -> None:
+        for node in self.nodes.values():
+            node.router.reconfigure([rules])
+
+    def backend(self, node: str, *procedures: str, **options: Any) -> Peer:
+        backend = self[node].join(features=EVERYTHING)
+        for procedure in procedures:
+            backend.register(procedure, **options)
+        self.settle()
+        return backend
+
+    def call(self, procedure: str, *values: Any, **options: Any) -> list[int]:
+        requests = [self.caller.call(procedure, Payload.of([value]), **options) for value in values]
+        self.settle()
+        return requests
+
+    def link(self, name: str, *, is_up: bool) -> None:
+        """Break or restore the other nodes' links to a node."""
+        (self.held.discard if is_up else self.held.add)(name)
+        for node in self.nodes.values():
+            if node is not self[name]:
+                (node.local_node.unlinked.discard if is_up else node.local_node.unlinked.add)(name)
+                node.router.link_changed(self[name].owner, is_up)
+
+    def kill(self, name: str) -> None:
+        self.link(name, is_up=False)
+        self.die(name)
+        self.held.discard(name)
+
+    def run(self, seconds: float = 0.05) -> None:
+        for _ in range(round(seconds / 0.05)):
+            for node in self.nodes.values():
+                node.tick()
+            self.settle()
+
+    def errors(self) -> list[str]:
+        return [message.error for message in self.caller.take()]
+
+
+def invoked(backend: Peer) -> list[Any]:
+    """Return the first argument of each call that the backend has received."""
+    return [message.payload.args()[0] for message in backend.take() if type(message) is Invocation]
+
+
+def drain(node: Node) -> None:
+    node.router.drain(spread_s=0, answer_s=1.0, done=lambda: None)
+
+
+@pytest.fixture
+def scene() -> Scene:
+    return Scene()
+
+
+# ---- waiting
+
+
+@pytest.mark.parametrize("home", ["a", "c", "restarted"])
+def test_calls_wait_in_order_from_the_broken_link_until_the_next_callee(scene: Scene, home: str) -> None:
+    scene.backend("b", "p")
+    scene.link("b", is_up=False)
+    scene.call("p", 1, 2)
+    assert not scene.wires.get(("a", "b"))
+    scene.die("b")
+    scene.call("p", 3)
+    scene.run(WAIT_S - 0.1)
+    if home == "restarted":
+        scene.add(home).ledger.apply()
+    backend = scene.backend(home, "p")
+    scene.call("p", 4)
+    scene.run()
+    assert invoked(backend) == [1, 2, 3, 4]
+    assert scene.caller.take() == []
+    assert scene["a"].counters["calls_waited"] == 3
+
+
+def test_waiting_calls_continue_when_the_link_returns(scene: Scene) -> None:
+    backend = scene.backend("b", "p", "q")
+    scene.caller.call("p", Payload.of([1]))
+    scene.link("b", is_up=False)
+    scene.call("p", 2)
+    scene.link("b", is_up=True)
+    scene.call("q", 3)
+    scene.run()
+    assert invoked(backend) == [1, 2, 3]
+
+
+def test_the_wait_ends_ten_seconds_after_the_link_broke(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.link("b", is_up=False)
+    scene.call("p", 1)
+    scene.run(2)
+    scene.die("b")
+    scene.run(WAIT_S - 2.1)
+    assert scene.caller.take() == []
+    scene.run(0.2)
+    error = scene.caller.one()
+    assert error.error == MISSING and "within 10 s. Start the backend" in error.payload.args()[0]
+    assert scene["a"].counters["calls_waited_in_vain"] == 1
+    assert [failure.key.subject for failure in scene["a"].router.failures.of("unregistered")] == ["p"]
+    scene.call("p", 2)
+    assert scene.errors() == [MISSING]
+    assert not scene["a"].ledger.tables.vacancies.by_realm and not scene["a"].router._call_holds.by_caller
+
+
+def test_a_call_to_a_live_node_without_a_link_fails_as_not_delivered(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.link("b", is_up=False)
+    scene.call("p", 1)
+    scene.run(WAIT_S + 0.1)
+    assert scene.errors() == [UNAVAILABLE]
+    assert not scene.wires.get(("a", "b"))
+
+
+def test_a_callee_that_leaves_by_itself_is_missing_at_once_even_after_a_failover(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.kill("b")
+    scene.backend("c", "p").client_leaves()
+    scene.settle()
+    scene.call("p", 1)
+    scene.call("never.registered", 2)
+    assert scene.errors() == [MISSING, MISSING]
+
+
+def test_a_reload_changes_the_wait_and_zero_turns_it_off(scene: Scene) -> None:
+    scene.backend("b", "p", "q", "r")
+    scene.configure(
+        replace(REALM, procedures=(ProcedureRule("exact", "q", wait_s=0), ProcedureRule("exact", "r", wait_s=30)))
+    )
+    scene.kill("b")
+    _, second, _ = (scene.call(procedure, 1)[0] for procedure in "pqr")
+    assert scene.caller.one().request == second
+    scene.limits.replace(Limits(call_wait_s=0))
+    scene.run()
+    assert scene.errors() == [MISSING]
+    scene.run(20)
+    backend = scene.backend("c", "r")
+    scene.run()
+    assert invoked(backend) == [1]
+
+
+def test_a_waiting_call_blocks_no_other_message(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.kill("b")
+    other, subscriber = scene.backend("c", "other"), scene.subscribed("c", "topic")
+    scene.call("p", 1)
+    scene.caller.publish("topic")
+    scene.caller.register("own")
+    scene.call("other", 2)
+    assert isinstance(subscriber.one(), Event) and isinstance(scene.caller.one(), Registered)
+    assert invoked(other) == [2]
+
+
+def test_a_backend_gets_the_calls_of_all_its_procedures_in_order(scene: Scene) -> None:
+    scene.backend("b", "p", "q")
+    scene.kill("b")
+    for value, procedure in enumerate("pqpq"):
+        scene.call(procedure, value)
+    backend = scene.backend("c", "p")
+    scene.call("p", 4)
+    scene.run(0.5)
+    backend.register("q")
+    scene.run(0.1)
+    assert invoked(backend) == [0, 1, 2, 3, 4]
+
+
+def test_calls_pass_those_of_a_procedure_that_does_not_return_soon(scene: Scene) -> None:
+    scene.backend("b", "p", "q")
+    scene.kill("b")
+    scene.call("q", 1)
+    scene.call("p", 2)
+    backend = scene.backend("c", "p")
+    scene.run(Limits().order_wait_s + 0.1)
+    assert invoked(backend) == [2]
+    backend.register("q")
+    scene.run(0.1)
+    assert invoked(backend) == [1]
+
+
+@pytest.mark.parametrize("mode", ["skip", "kill", "killnowait"])
+def test_a_waiting_call_is_canceled_at_once(scene: Scene, mode: str) -> None:
+    scene.backend("b", "p")
+    scene.kill("b")
+    first, _ = scene.call("p", 1, 2)
+    scene.caller.cancel(first, mode=mode)
+    assert scene.errors() == [CANCELED]
+    backend = scene.backend("c", "p")
+    assert invoked(backend) == [2]
+
+
+def test_a_waiting_call_times_out_or_ends_with_its_caller(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.kill("b")
+    scene.call("p", 1, timeout=500)
+    scene.call("p", 2)
+    scene.run(0.55)
+    assert scene.errors() == ["wamp.error.timeout"]
+    scene.caller.client_leaves()
+    assert scene["a"].router._call_holds.totals.bytes == 0
+    assert invoked(scene.backend("c", "p")) == []
+
+
+def test_a_progressive_call_waits_with_its_parts(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.kill("b")
+    (request,) = scene.call("p", 1, progress=True)
+    scene.caller.call_on(request, "p", Payload.of([2]), progress=True)
+    backend = scene.backend("c", "p")
+    scene.caller.call_on(request, "p", Payload.of([3]))
+    scene.run()
+    parts = [message for message in backend.take() if type(message) is Invocation]
+    assert [(part.payload.args(), "progress" in part.details) for part in parts] == [
+        ([1], True),
+        ([2], True),
+        ([3], False),
+    ]
+
+
+def test_a_caller_that_loses_its_permission_while_it_waits_is_refused(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.kill("b")
+    scene.call("p", 1)
+    only_register = Permission(uri="", match="prefix", allow=frozenset(("register",)))
+    scene.configure(replace(REALM, roles={"user": Permissions((only_register,))}))
+    assert invoked(scene.backend("c", "p")) == []
+    assert scene.errors() == ["wamp.error.not_authorized"]
+
+
+def test_calls_wait_for_a_node_without_a_lease(scene: Scene) -> None:
+    backend = scene.backend("b", "p")
+    scene["b"].ledger.serve(False)
+    scene.call("p", 1, 2)
+    scene.run(Limits().call_held_s + 0.5)
+    scene.call("p", 3)
+    scene["b"].ledger.serve(True)
+    scene.call("p", 4)
+    scene.run(0.15)
+    assert invoked(backend) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("notices_first", [True, False])
+def test_a_backend_can_register_although_its_former_node_has_restarted(scene: Scene, notices_first: bool) -> None:
+    scene.backend("b", "p")
+    scene.hold("b")
+    if notices_first:
+        scene.link("b", is_up=False)
+    backend = scene.backend("c", "p")
+    scene.link("b", is_up=False)
+    scene["c"].local_node.unlinked.clear()  # the new process has the same name
+    scene["c"].router.node_lost(scene["b"].owner)
+    scene.run(1)
+    scene.die("b")
+    scene.run(0.1)
+    assert isinstance(backend.one(), Registered)
+
+
+# ---- patterns and shared registrations
+
+
+def test_calls_wait_for_a_pattern(scene: Scene) -> None:
+    scene.backend("b", "shop.", match="prefix")
+    scene.kill("b")
+    scene.call("shop.x", 1)
+    scene.call("shop.y", 2)
+    assert invoked(scene.backend("c", "shop.", match="prefix")) == [1, 2]
+
+
+def test_a_surviving_pattern_takes_over_when_the_node_is_dead(scene: Scene) -> None:
+    scene.backend("b", "shop.x")
+    standby = scene.backend("c", "shop.", match="prefix")
+    scene.link("b", is_up=False)
+    scene.call("shop.x", 1)
+    assert invoked(standby) == []
+    scene.die("b")
+    scene.call("shop.x", 2)
+    scene.run()
+    assert invoked(standby) == [1, 2]
+
+
+def test_a_pattern_that_registers_meanwhile_takes_no_waiting_call(scene: Scene) -> None:
+    scene.backend("b", "shop.x")
+    scene.kill("b")
+    scene.call("shop.x", 1)
+    pattern = scene.backend("c", "shop.", match="prefix")
+    scene["a"].join().call("shop.x", Payload.of([2]))
+    scene.call("shop.y", 3)
+    scene.run()
+    assert invoked(pattern) == [3]
+    assert invoked(scene.backend("c", "shop.x")) == [1, 2]
+
+
+def test_new_calls_avoid_a_shared_callee_without_a_link(scene: Scene) -> None:
+    scene.backend("b", "p", invoke="roundrobin")
+    survivor = scene.backend("c", "p", invoke="roundrobin")
+    scene.link("b", is_up=False)
+    scene.call("p", 1, 2, 3)
+    assert invoked(survivor) == [1, 2, 3]
+
+
+# ---- drains, stops and snapshots
+
+
+def test_calls_wait_for_a_drained_callee(scene: Scene) -> None:
+    old = scene.backend("b", "p")
+    drain(scene["b"])
+    scene.run(0.2)
+    assert old.client.finished
+    scene.call("p", 1, 2)
+    assert invoked(scene.backend("c", "p")) == [1, 2]
+    scene.run(failover._DRAINED_S)
+    assert not scene["a"].ledger.tables.vacancies.drained
+
+
+def test_a_silent_node_delays_a_drain_only_briefly(scene: Scene) -> None:
+    old = scene.backend("b", "p")
+    scene.hold("c")
+    drain(scene["b"])
+    scene.run(0.5)
+    assert old.client.finished
+
+
+def test_calls_wait_for_a_node_that_has_left(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene["b"].router.close()
+    scene.call("p", 1)
+    scene.log.append(Leave(scene.nodes.pop("b").owner))
+    scene.run(0.1)
+    backend = scene.backend("c", "p")
+    scene.run()
+    assert invoked(backend) == [1]
+
+
+def test_a_standalone_node_that_stops_makes_no_call_wait() -> None:
+    node = Node()
+    callee, caller = node.join(), node.join()
+    callee.registered("p")
+    caller.client.input_waits = True
+    drain(node)
+    caller.call("p")
+    assert caller.one().error == MISSING
+
+
+@pytest.mark.parametrize(("reported_max", "errors"), [(2, []), (1, [MISSING])])
+def test_a_node_that_starts_from_a_snapshot_asks_for_the_vacancies(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, reported_max: int, errors: list[str]
+) -> None:
+    monkeypatch.setattr(failover, "_VACANCIES_REPORTED_MAX", reported_max)
+    scene.backend("b", "p", "q")
+    scene.kill("b")
+    scene.run(WAIT_S / 2)
+    node = scene.nodes["d"] = Node("d", log=scene.log, up=False)
+    scene._connect(node)
+    node.ledger.install(scene["a"].ledger.machine, scene["a"].ledger.applied)
+    scene.caller = node.join()
+    scene.call("p", 1)
+    scene.call("q", 2)
+    scene.run()
+    assert scene.errors() == errors
+    scene.run(WAIT_S / 2)
+    assert len(scene.errors()) == 2 - len(errors)
+
+
+# ---- repeatable procedures
+
+
+def test_running_calls_are_repeated_before_the_waiting_ones_only_if_repeatable(scene: Scene) -> None:
+    old = scene.backend("b", "read.x", "write.x")
+    scene.call("read.x", 1)
+    (unknown,) = scene.call("write.x", 2)
+    assert invoked(old) == [1, 2]
+    scene.link("b", is_up=False)
+    scene.call("read.x", 3)
+    scene.call("write.x", 4)
+    scene.die("b")
+    error = scene.caller.one()
+    assert (error.request, error.error, error.payload.elements()[1]) == (unknown, CANCELED, {"outcome": "unknown"})
+    backend = scene.backend("c", "read.x", "write.x")
+    assert invoked(backend) == [1, 3, 4]
+    backend.result(1)
+    scene.settle()
+    assert isinstance(scene.caller.one(), Result)
+    assert scene["a"].counters["calls_repeated"] == 1
+
+
+@pytest.mark.parametrize("options", [{"invoke": "roundrobin"}, {"force_reregister": True}])
+def test_repeated_calls_come_first_if_the_backend_returns_before_its_node_is_dead(
+    scene: Scene, options: dict[str, Any]
+) -> None:
+    scene.backend("b", "read.x", **options)
+    scene.call("read.x", 1)
+    scene.link("b", is_up=False)
+    backend = scene.backend("c", "read.x", **options)
+    scene.call("read.x", 2)
+    scene.run(2.5)
+    scene.die("b")
+    scene.run(0.1)
+    assert invoked(backend) == [1, 2]
+
+
+def test_a_repeated_call_goes_to_a_shared_callee_that_has_later_calls(scene: Scene) -> None:
+    scene.backend("b", "read.x", invoke="roundrobin")
+    survivor = scene.backend("c", "read.x", invoke="roundrobin")
+    scene.call("read.x", 1, 2, 3, 4)
+    scene.kill("b")
+    scene.run()
+    assert sorted(invoked(survivor)) == [1, 2, 3, 4]
+
+
+def test_a_call_is_repeated_at_the_same_callee_after_its_link_lost_messages(scene: Scene) -> None:
+    backend = scene.backend("b", "read.x")
+    scene.link("b", is_up=False)
+    scene.link("b", is_up=True)
+    scene.caller.call("read.x", Payload.of([1]))
+    scene.link("b", is_up=False)
+    scene["a"].router.node_lost(scene["b"].owner)
+    scene.wires.clear()
+    scene.call("read.x", 2)
+    scene.link("b", is_up=True)
+    scene.run()
+    assert invoked(backend) == [1, 2]
+
+
+def test_a_callee_can_still_declare_itself_repeatable(scene: Scene) -> None:
+    scene.backend("b", "p", _repeatable=True)
+    scene.call("p", 1)
+    scene.kill("b")
+    assert invoked(scene.backend("c", "p")) == [1]
+
+
+def test_a_call_that_outlasts_the_drain_of_its_callee_is_repeated(scene: Scene) -> None:
+    scene.backend("b", "read.x")
+    scene.call("read.x", 1)
+    drain(scene["b"])
+    scene.run(3)
+    assert invoked(scene.backend("c", "read.x")) == [1]
+
+
+@pytest.mark.parametrize("home", ["a", "b"])
+def test_a_repeatable_call_has_an_unknown_outcome_if_its_only_callee_leaves_by_itself(scene: Scene, home: str) -> None:
+    backend = scene.backend(home, "read.x")
+    scene.call("read.x", 1)
+    backend.client_leaves()
+    scene.settle()
+    scene.run(0.1)
+    assert scene.errors() == [CANCELED]
+
+
+def test_a_repeated_call_that_finds_no_callee_has_an_unknown_outcome(scene: Scene) -> None:
+    scene.backend("b", "read.x")
+    scene.call("read.x", 1)
+    scene.kill("b")
+    scene.run(WAIT_S + 0.1)
+    error = scene.caller.one()
+    assert (error.error, error.payload.elements()[1]) == (CANCELED, {"outcome": "unknown"})
+
+
+def test_a_call_is_not_repeated_after_a_progressive_result_or_a_cancel(scene: Scene) -> None:
+    old = scene.backend("b", "read.x")
+    scene.call("read.x", 1, receive_progress=True)
+    scene.caller.cancel(scene.call("read.x", 2)[0], mode="kill")
+    old.result(1, progress=True)
+    scene.settle()
+    scene.kill("b")
+    assert [type(message) for message in scene.caller.take()] == [Result, Error, Error]
+    assert invoked(scene.backend("c", "read.x")) == []
+
+
+def test_a_call_that_kills_its_callees_is_repeated_only_twice(scene: Scene) -> None:
+    backends = [scene.backend("b", "read.x", invoke="first") for _ in range(REPEATS_MAX + 2)]
+    scene.call("read.x", 1)
+    for backend in backends[:-1]:
+        assert invoked(backend) == [1]
+        backend.client_leaves()
+        scene.run()
+    assert "Check if the call crashes its callees" in scene.caller.one().payload.args()[0]
+    assert invoked(backends[-1]) == []
+    assert scene["a"].counters["call_repeats_reached"] == 1
+
+
+# ---- limits
+
+
+@pytest.mark.parametrize("limits", [{"calls_waiting_max": 3}, {"calls_waiting_bytes_max": 3000}])
+def test_the_number_and_size_of_waiting_calls_are_limited(limits: dict[str, int]) -> None:
+    scene = Scene(**limits)
+    scene.backend("b", "p")
+    scene.kill("b")
+    values: Iterable[str] = [letter * 1000 for letter in "vwxyz"]
+    scene.call("p", *values)
+    errors = scene.caller.take()
+    assert [error.error for error in errors] == [UNAVAILABLE] * 2
+    assert "limits.calls_waiting_max" in errors[0].payload.args()[0]
+    assert scene["a"].counters["calls_crowded_out"] == 2
+    assert [value[0] for value in invoked(scene.backend("c", "p"))] == list("vwx")
+
+
+def test_the_parts_of_a_waiting_call_are_limited() -> None:
+    scene = Scene(calls_waiting_bytes_max=3000)
+    scene.backend("b", "p")
+    scene.kill("b")
+    (request,) = scene.call("p", 1, progress=True)
+    for _ in range(100):
+        scene.caller.call_on(request, "p", progress=True)
+    assert scene.errors() == [UNAVAILABLE]
+    assert scene["a"].router._call_holds.totals.bytes == 0
+
+
+@pytest.mark.parametrize("limit", [("_RELEASED_MAX", 2), ("_RELEASED_BYTES_MAX", 150)])
+def test_waiting_calls_are_routed_in_portions(scene: Scene, monkeypatch: pytest.MonkeyPatch, limit: Any) -> None:
+    monkeypatch.setattr(call_holds, *limit)
+    scene.backend("b", "p")
+    scene.kill("b")
+    values = [letter * 100 for letter in "vwxyz"]
+    scene.call("p", *values[:-1])
+    backend = scene.backend("c", "p")
+    scene.call("p", values[-1])
+    assert invoked(backend) == values[:2]
+    scene.run()
+    assert invoked(backend) == values[2:]

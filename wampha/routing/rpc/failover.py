@@ -1,0 +1,283 @@
+"""Find out if a procedure's callee is failing over, and since when (protocol rules 120-123).
+
+A procedure is *failing over* in two phases. First its callees are still listed, but their nodes have an *outage*: no
+link, or no lease. Then the log removes them, which leaves a *vacancy* (`state/vacancies.py`). A drain leads directly to
+the second phase. `call_holds.py` keeps the calls that wait meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice, takewhile
+from typing import Final
+
+import attrs
+
+from wampha.errors import Unavailable
+from wampha.names.patterns import PatternIndex
+from wampha.names.uri import is_reserved
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.ports import Ports
+from wampha.routing.rpc.calls import Calls
+from wampha.state.commands import Owner
+from wampha.state.tables import Callee, Registration, Tables
+from wampha.state.vacancies import Loss, Vacancy
+
+_ANNOUNCING_S: Final = 0.25  # a drain waits no longer for a silent node; it has only `answer_s` for the session
+_DRAINED_S: Final = 60.0  # time for the log to remove a drained callee's registrations
+_VACANCIES_REPORTED_MAX: Final = 10_000  # vacancies in one answer, about 10 ms of work
+
+Reported = tuple[str, int, float, list[tuple[str, str]]]  # a `Loss`: realm, index, age in seconds, procedures
+
+
+class CalleesDrained(Question, frozen=True, tag="CalleesDrained"):
+    """Announce that a drain will now remove these sessions' registrations, so that calls wait for them."""
+
+    sessions: tuple[int, ...]
+
+
+class VacantProcedures(Question, frozen=True, tag="VacantProcedures"):
+    """Ask a node for the procedures that recently lost their last callee. A snapshot does not show them."""
+
+
+class IsServing(Question, frozen=True, tag="IsServing"):
+    """Ask a node if it has a lease. The answer arrives after all calls that the node has sent back so far."""
+
+
+@attrs.define(eq=False)
+class _Outage:
+    """A period in which another node takes no calls from this one."""
+
+    since: float
+    index: int  # callees with a higher log index have registered since
+    is_asked: bool = False  # an `IsServing` is pending
+
+
+class Failovers:
+    """This node's knowledge of the callees that are failing over. One instance serves all realms."""
+
+    def __init__(
+        self, ports: Ports, *, calls: Calls, cluster_queries: ClusterQueries, longest_wait_s: Callable[[str], float]
+    ) -> None:
+        """`longest_wait_s(realm)` is the time for which the realm's vacancies must be kept."""
+        self.outages: Final[dict[Owner, _Outage]] = {}  # by node
+        self.unlinked: Final[set[Owner]] = set()  # the nodes among those that have no data link; others lack a lease
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._node: Final = ports.node
+        self._calls: Final = calls
+        self._cluster_queries: Final = cluster_queries
+        self._longest_wait_s: Final = longest_wait_s
+        self._tables = ports.ledger.tables  # a snapshot or a new cluster replaces them
+        self._asking_since: float | None = None  # set while `VacantProcedures` is pending
+        self._announcing: Final[dict[int, float]] = {}  # local session id -> time until which its drain waits
+        self._batch: list[int] = []  # sessions for the next `CalleesDrained`
+        cluster_queries.answer(CalleesDrained, self._note_drained, answers=bool)
+        cluster_queries.answer(VacantProcedures, self._report_vacancies, answers=list[Reported])
+        cluster_queries.answer(IsServing, lambda _: self._ledger.serving() and not calls.is_closed, answers=bool)
+
+    # ---- questions from the dealer
+
+    def outage_since(self, registration: Registration) -> float | None:
+        """Return since when the registration has had no callee that this node can reach, or None if it has one.
+
+        A callee that registered during an outage counts only when the calls to that node have ended or returned.
+        Otherwise later calls would overtake the repeated ones.
+        """
+        outages = {each.owner: self.outages[each.owner] for each in registration.callees if each.owner in self.outages}
+        if not outages:
+            return None
+        undecided = [outage.index for owner, outage in outages.items() if self._calls.outgoing(owner)]
+        newest = min(undecided, default=registration.callees[-1].index)
+        if any(each.index <= newest for each in registration.callees if each.owner not in outages):
+            return None
+        return max(outage.since for outage in outages.values())
+
+    def reachable(self, callees: Sequence[Callee]) -> list[Callee]:
+        return [callee for callee in callees if callee.owner not in self.outages]
+
+    def vacant_since(self, realm: str, procedure: str, best: Registration | None) -> float | None:
+        """Return when the called URI lost its last callee, or None if it did not, or `best` replaces that callee.
+
+        `best` is the best registration for the URI. A new one counts once all nodes know it. A less specific one counts
+        only if it is older than the loss, because a backend may register its patterns before its other procedures.
+        """
+        if is_reserved(procedure):
+            return None
+        for vacancy in self._ledger.tables.vacancies.matching(realm, procedure):
+            if best is None or not self._replaces(best, vacancy, procedure):
+                return self._since(vacancy.loss)
+        return self._asking_since if best is None else None
+
+    def _replaces(self, registration: Registration, vacancy: Vacancy, procedure: str) -> bool:
+        oldest = registration.callees[0]
+        if oldest.index <= vacancy.loss.index and oldest.session not in self._ledger.tables.vacancies.drained:
+            return True
+        return oldest.index <= self._ledger.safe and not _is_more_specific(vacancy, registration, procedure)
+
+    def has_vacancy(self, realm: str, procedure: str) -> bool:
+        """Return True if the called URI has recently lost its last callee, even if it has a new one."""
+        return bool(self._ledger.tables.vacancies.matching(realm, procedure))
+
+    def _since(self, loss: Loss) -> float:
+        if loss.since is None:
+            outage = None if loss.owner is None else self.outages.get(loss.owner)
+            loss.since = self._clock.now() if outage is None else outage.since
+        return loss.since
+
+    # ---- outages
+
+    def link_changed(self, owner: Owner, is_up: bool) -> None:
+        """Begin or end the outage of a node whose data link has broken or resumed."""
+        if is_up:
+            self._end_outage(owner)
+        elif owner in self._ledger.tables.up:
+            self._begin_outage(owner)
+            self.unlinked.add(owner)
+
+    def suspended(self, owner: Owner) -> None:
+        """Begin the outage of a node that has sent a call back because it has no lease."""
+        if owner != self._ledger.owner and owner in self._ledger.tables.up:
+            self._begin_outage(owner)
+
+    def _begin_outage(self, owner: Owner) -> None:
+        self.outages.setdefault(owner, _Outage(self._clock.now(), self._ledger.safe))
+
+    def _end_outage(self, owner: Owner) -> None:
+        self.outages.pop(owner, None)
+        self.unlinked.discard(owner)
+
+    def _ask_for_lease(self, owner: Owner, outage: _Outage) -> None:
+        def answered(result: QueryResult) -> None:
+            outage.is_asked = False
+            if owner not in self.unlinked and (result.unable or result.answers.get(owner)):
+                self._end_outage(owner)
+
+        with suppress(Unavailable):  # the next tick asks again
+            outage.is_asked = True
+            self._cluster_queries.ask(IsServing(), answered, nodes=(owner,))
+            return
+        outage.is_asked = False
+
+    # ---- drains
+
+    def announce_drain(self, session: int) -> bool:
+        """Announce to all nodes that a drain will remove this local callee. Return True once they know that.
+
+        The log does not show why a callee was removed, so the announcement must arrive first. Call this repeatedly.
+        """
+        if len(self._ledger.tables.up) < 2:
+            return True  # the callee has no node to fail over to
+        now, drained = self._clock.now(), self._ledger.tables.vacancies.drained
+        if session not in drained:
+            drained[session] = now
+            self._announcing[session] = now + _ANNOUNCING_S
+            self._batch.append(session)
+            if len(self._batch) == 1:
+                self._clock.call_later(0, self._announce)
+        return now >= self._announcing.get(session, now)
+
+    def _announce(self) -> None:
+        sessions, self._batch = tuple(self._batch), []
+        done = partial(self._announced, sessions)
+        try:
+            self._cluster_queries.ask(CalleesDrained(sessions), done, nodes=self._linked_nodes())
+        except Unavailable:
+            done(QueryResult({}, ()))
+
+    def _announced(self, sessions: tuple[int, ...], _: QueryResult) -> None:
+        for session in sessions:
+            self._announcing.pop(session, None)
+
+    def _note_drained(self, question: CalleesDrained) -> bool:
+        self._ledger.tables.vacancies.drained.update(dict.fromkeys(question.sessions, self._clock.now()))
+        return True
+
+    def _linked_nodes(self) -> list[Owner]:
+        own = self._ledger.owner.name
+        return [each for each in self._ledger.tables.up if each.name != own and self._node.is_linked(each.name)]
+
+    # ---- the ledger
+
+    def on_tick(self) -> None:
+        """Forget expired vacancies and the outages of dead nodes, and ask suspended nodes if they serve again."""
+        tables, now = self._ledger.tables, self._clock.now()
+        if tables is not self._tables:
+            self._adopt(tables)
+        vacancies = tables.vacancies
+        for loss in list(vacancies.losses):
+            if now >= self._since(loss) + self._longest_wait_s(loss.realm):
+                vacancies.forget(loss)
+        drained = vacancies.drained
+        for session in list(takewhile(lambda each: now >= drained[each] + _DRAINED_S, drained)):
+            del drained[session]
+        for owner, outage in list(self.outages.items()):
+            if owner not in tables.up:
+                self._end_outage(owner)
+            elif owner not in self.unlinked and not outage.is_asked:
+                self._ask_for_lease(owner, outage)
+
+    def installed(self) -> None:
+        """Find the vacancies in the log entries that a snapshot has skipped. Unregistered calls wait meanwhile."""
+        self._adopt(self._ledger.tables)
+        with suppress(Unavailable):
+            self._asking_since = self._clock.now()
+            self._cluster_queries.ask(VacantProcedures(), self._add_reported, nodes=self._linked_nodes())
+            return
+        self._asking_since = None
+
+    def _adopt(self, tables: Tables) -> None:
+        """Carry the vacancies over to new tables, and add the procedures of the nodes that those no longer list."""
+        former, self._tables = self._tables, tables
+        if former is tables:
+            return
+        tables.vacancies.drained.update(former.vacancies.drained)
+        for loss in former.vacancies.losses:
+            self._add(Loss(loss.realm, list(former.vacancies.of(loss)), loss.index, since=self._since(loss)))
+        for owner in [each for each in former.up if each not in tables.up]:
+            by_realm: dict[str, list[tuple[str, str]]] = {}
+            for realm, row in former.registrations_of(owner):
+                by_realm.setdefault(realm, []).append((row.match, row.procedure))
+            for realm, procedures in by_realm.items():
+                self._add(Loss(realm, procedures, self._ledger.applied, owner))
+
+    def _add(self, loss: Loss) -> None:
+        """Add a loss that this node has not seen in the log, without the procedures that have a callee."""
+        tables = self._ledger.tables
+        loss.index = min(loss.index, self._ledger.applied)  # a new cluster starts its log again
+        loss.procedures = [key for key in loss.procedures if tables.registration(loss.realm, *key) is None]
+        if loss.procedures:
+            tables.vacancies.add(loss)
+
+    def _report_vacancies(self, _: VacantProcedures) -> list[Reported]:
+        vacancies, now, left, reported = self._ledger.tables.vacancies, self._clock.now(), _VACANCIES_REPORTED_MAX, []
+        for loss in reversed(vacancies.losses):
+            if left and (procedures := list(islice(vacancies.of(loss), left))):
+                left -= len(procedures)
+                reported.append((loss.realm, loss.index, now - self._since(loss), procedures))
+        return reported[::-1]
+
+    def _add_reported(self, result: QueryResult) -> None:
+        self._asking_since = None
+        for reported in result.answers.values():
+            for realm, index, age_s, procedures in reported:
+                self._add(Loss(realm, procedures, index, since=self._clock.now() - age_s))
+
+    def reset(self) -> None:
+        """Stop waiting for answers. Called when the cluster has declared this node dead."""
+        self._asking_since = None
+        self._announcing.clear()
+        for outage in self.outages.values():
+            outage.is_asked = False
+
+
+def _is_more_specific(vacancy: Vacancy, registration: Registration, procedure: str) -> bool:
+    """Return True if a call of `procedure` would prefer the vacant procedure or pattern to the registration."""
+    if (vacancy.match, vacancy.procedure) == (registration.match, registration.procedure):
+        return False
+    both: PatternIndex[Vacancy | Registration] = PatternIndex()
+    for each in (vacancy, registration):
+        both.add(each.match, each.procedure, each)
+    return both.first(procedure) is vacancy

@@ -1,0 +1,119 @@
+"""Decide which calls of a realm wait for a failover, and which are repeated (protocol rules 120-126)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from wampha.auth.principals import ROUTER_AUTHID
+from wampha.errors import NoSuchProcedure, Unavailable, WampError
+from wampha.names.workers import node_of
+from wampha.routing.ports import Ports
+from wampha.routing.rpc.failover import Failovers
+from wampha.routing.rpc.procedure_rules import ProcedureRule, ProcedureRules
+from wampha.routing.rpc.rerouting import NotTaken, callee_lost
+from wampha.routing.sessions.session import PendingCall
+from wampha.state.tables import Registration
+
+REPEATS_MAX: Final = 2  # a call that loses more callees than this may be what kills them
+
+
+class WaitPolicy:
+    """One realm's decisions on the calls whose callee is failing over."""
+
+    def __init__(self, ports: Ports, *, realm: str, failovers: Failovers, rules: Iterable[ProcedureRule]) -> None:
+        self._realm: Final = realm
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._limits: Final = ports.limits
+        self._counters: Final = ports.counters
+        self._failovers: Final = failovers
+        self._rules = ProcedureRules(rules, ports.limits)
+
+    def adapt(self, rules: Iterable[ProcedureRule]) -> None:
+        self._rules = ProcedureRules(rules, self._limits)
+
+    def until(self, procedure: str, registration: Registration | None) -> float:
+        """Return the time until which calls of this URI wait, or 0. `registration` is its best match."""
+        since = None if registration is None else self._failovers.outage_since(registration)
+        if since is None:
+            since = self._failovers.vacant_since(self._realm, procedure, registration)
+        return 0.0 if since is None else since + self._rules.wait_s(procedure)
+
+    def must_wait(self, pending: PendingCall, registration: Registration | None) -> bool:
+        """Return True if the call must wait now, because its procedure is failing over."""
+        if not (self._failovers.outages or self._ledger.tables.vacancies.by_realm or registration is None):
+            return False
+        return self._clock.now() < self.until(pending.call.procedure, registration) and self.may_wait(pending)
+
+    def may_wait(self, pending: PendingCall) -> bool:
+        """Return True if the call is of a kind that waits for a failover.
+
+        The router's calls of authenticators and authorizers have their own queue (`access/auth_calls.py`). And no
+        callee can return while the cluster's last node stops.
+        """
+        caller = pending.caller
+        if caller.authid == ROUTER_AUTHID or pending.has_begun() or not self._rules.wait_s(pending.call.procedure):
+            return False
+        return caller.departure is None or len({node_of(owner.name) for owner in self._ledger.tables.up}) > 1
+
+    def note_suspended(self, pending: PendingCall, registration: Registration) -> None:
+        """Begin an outage for each node that has sent this call back because it has no lease."""
+        if self.may_wait(pending):
+            for callee in pending.failed_attempts().having(NotTaken.SUSPENDED, registration.callees):
+                self._failovers.suspended(callee.owner)
+
+    def begin(self, pending: PendingCall) -> None:
+        """Count a call that begins to wait, and let it try all callees again afterwards."""
+        attempts = pending.failed_attempts()
+        if not attempts.has_waited:
+            self._counters.add("calls_waited")
+        attempts.start_waiting(self._ledger.applied)
+        pending.attempts = min(pending.attempts, 1)
+
+    def repeats(self, pending: PendingCall) -> bool:
+        """Prepare to repeat a call whose callee was lost, and return True, if the configuration allows that."""
+        attempts = pending.failed_attempts()
+        if pending.has_begun() or not self._rules.is_repeatable(pending.call.procedure):
+            return False
+        attempts.losses += 1
+        if attempts.losses > REPEATS_MAX:
+            self._counters.add("call_repeats_reached")
+            return False
+        self._counters.add("calls_repeated")
+        return True
+
+    @staticmethod
+    def lost(pending: PendingCall) -> WampError:
+        """Build the ERROR for a call whose callee was lost, and that is not repeated."""
+        losses = pending.failed_attempts().losses
+        if losses <= REPEATS_MAX:
+            return callee_lost()
+        return callee_lost(
+            f" This happened {losses} times, so the router stopped repeating the call. Check if the call crashes its "
+            "callees."
+        )
+
+    def error(self, pending: PendingCall) -> WampError:
+        """Build the ERROR for a call that no callee took, and count it if it has waited."""
+        procedure, attempts = pending.call.procedure, pending.failed_attempts()
+        error = attempts.error(procedure)
+        if not attempts.has_waited:
+            return error
+        self._counters.add("calls_waited_in_vain")
+        if not isinstance(error, NoSuchProcedure | Unavailable) and not attempts.invoked:
+            return error
+        return type(error)(
+            f"{error.message} The call waited for a failover, but got no other callee within "
+            f"{self._rules.wait_s(procedure):g} s. Start the backend, or raise `limits.call_wait_s` or the procedure's "
+            "`wait_s`.",
+            error.kwargs,
+        )
+
+    def overflow(self, pending: PendingCall) -> Unavailable:
+        """Build the ERROR for a call that would exceed the limits on waiting calls, and count it."""
+        self._counters.add("calls_crowded_out")
+        return Unavailable(
+            f"Too many calls wait for a failover, so this call of {pending.call.procedure!r} was not delivered. Try "
+            "again later, or raise `limits.calls_waiting_max` and `limits.calls_waiting_bytes_max`."
+        )

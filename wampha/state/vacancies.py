@@ -1,0 +1,72 @@
+"""Remember the procedures that lost their last callee with its node, so that calls can wait (protocol rule 120).
+
+This is a node's own note on the log entries that it has applied. It is in no snapshot, and no command depends on it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import attrs
+import msgspec
+
+from wampha.names.patterns import PatternIndex
+from wampha.state.commands import Owner
+
+
+@attrs.define(eq=False)
+class Loss:
+    """The procedures of one realm that lost their last callee together."""
+
+    realm: str
+    procedures: list[tuple[str, str]]  # (match, URI)
+    index: int  # callees with a higher log index have registered since
+    owner: Owner | None = None  # the node that died, if known
+    since: float | None = None  # the start of the wait; routing sets it, because applying uses no clock
+
+
+class Vacancy(msgspec.Struct, frozen=True, gc=False):
+    """A procedure or pattern that has lost its last callee. It may have a new one by now."""
+
+    match: str
+    procedure: str
+    loss: Loss
+
+
+class Vacancies:
+    """The procedures that recently lost their last callee because its node died or was drained."""
+
+    def __init__(self) -> None:
+        self.by_realm: Final[dict[str, PatternIndex[Vacancy]]] = {}  # an empty realm has no entry
+        self.losses: Final[dict[Loss, None]] = {}  # oldest first
+        self.drained: Final[dict[int, float]] = {}  # id of a drained callee's session -> time of the announcement
+
+    def add(self, loss: Loss) -> None:
+        self.losses[loss] = None
+        index = self.by_realm.setdefault(loss.realm, PatternIndex())
+        for match, procedure in loss.procedures:
+            store = index.add if index.get(match, procedure) is None else index.replace
+            store(match, procedure, Vacancy(match, procedure, loss))
+
+    def matching(self, realm: str, procedure: str) -> tuple[Vacancy, ...]:
+        """Return the vacancies that match a called URI, the most specific first."""
+        index = self.by_realm.get(realm)
+        return () if index is None else index.matching(procedure)
+
+    def of(self, loss: Loss) -> Iterable[tuple[str, str]]:
+        """Return (match, URI) for the procedures whose latest loss is this one."""
+        index = self.by_realm.get(loss.realm) or PatternIndex()
+        return [key for key in loss.procedures if (vacancy := index.get(*key)) is not None and vacancy.loss is loss]
+
+    def discard(self, realm: str, match: str, procedure: str) -> None:
+        index = self.by_realm.get(realm)
+        if index is not None and index.get(match, procedure) is not None:
+            index.remove(match, procedure)
+            if not index.size:
+                del self.by_realm[realm]
+
+    def forget(self, loss: Loss) -> None:
+        for key in self.of(loss):
+            self.discard(loss.realm, *key)
+        del self.losses[loss]

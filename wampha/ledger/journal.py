@@ -24,6 +24,7 @@ from wampha.ledger.journal_replay import REPLAY_OWNER, newest_event_index
 from wampha.ledger.journal_writer import JournalWriter
 from wampha.ledger.lineage import Lineage, Version
 from wampha.ledger.stored_data import (
+    STORED_VERSION,
     StoredData,
     cluster_id,
     format_time,
@@ -251,6 +252,8 @@ class Journal:
             self.restart(data.tables, self.generation, self.index)
         elif expired:
             self.add(self.index, EndPeriod(REPLAY_OWNER, data.tables.cookies.period - 1))
+        if data.has_new_commands and not data.damaged:  # allows a rollback once their settings are removed
+            self._begin_rewrite()
 
     # ---- lineage
 
@@ -319,7 +322,9 @@ class Journal:
         self.index = index
         content = command if self.generation is None else index.to_bytes(NUMBER_BYTES) + command
         frame = pack(Frame(COMMAND, self._wall_ms(), content))
-        if self.generation is None and command[0] > 2:  # format 1 has no indexes, but they number the ordered events
+        if (
+            self.generation is None and command[0] > STORED_VERSION
+        ):  # format 1 has no indexes, but they number the ordered events
             frame = pack(Frame(END, self._wall_ms(), (index - 1).to_bytes(NUMBER_BYTES))) + frame
         if self._encoder:
             self._frames_since_snapshot += frame

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from wampha.ledger.journal_file import COMMAND, END, NUMBER_BYTES, PIECE, Frame, FrameReader
-from wampha.ledger.stored_data import Position, StoredData, drop_cookies
+from wampha.ledger.stored_data import STORED_VERSION, Position, StoredData, drop_cookies
 from wampha.state.commands import (
     Command,
     EndPeriod,
@@ -20,6 +20,7 @@ from wampha.state.commands import (
     UnreadableError,
     Up,
     decode,
+    version_of,
 )
 from wampha.state.machine import Machine
 from wampha.state.snapshot import Decoder, encode
@@ -41,6 +42,7 @@ class Replay:
         self._keep_count = 0  # number of `Keep` commands replayed
         self._erased = 0  # the mark of the last deletion in the snapshot
         self._owner_is_up = False
+        self._has_new_commands = False
         self.generation = 0
         self.snapshot_ends = 0  # file offset of the end of the snapshot
 
@@ -78,6 +80,7 @@ class Replay:
             time_ms=time_ms,
             damaged=damaged,
             erased=self._erased,
+            has_new_commands=self._has_new_commands,
         )
 
     def last_change(self) -> int:
@@ -133,6 +136,7 @@ class Replay:
 
     def _replay(self, command: Command) -> None:
         machine = self._machine
+        self._has_new_commands |= version_of(command) > STORED_VERSION
         if not self._owner_is_up:
             self._owner_is_up = True
             machine.execute(self._index, Up(REPLAY_OWNER, (), "", "", machine.reads))

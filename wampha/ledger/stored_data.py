@@ -17,6 +17,9 @@ _MARKER: Final = 1 << 63
 _RANDOM_BITS: Final = 29
 _LATEST_CLOCK_S: Final = 1 << 33  # the year 2242; leaves room for as many generations again
 
+# Any release that reads this version of the commands can use the stored data, whichever commands have produced it.
+STORED_VERSION: Final = 2
+
 
 class Position(NamedTuple):
     """The version of a copy of the stored data: (cluster generation, log index). The greater position is newer."""
@@ -58,7 +61,7 @@ class StoredData:
 
 def persistent_part(tables: Tables) -> Tables:
     """Return tables that share the events and cookies of `tables`, but have no nodes, sessions or routes."""
-    part = Tables(newest=tables.newest, cookies=tables.cookies)
+    part = Tables(newest=min(tables.newest, STORED_VERSION), cookies=tables.cookies)
     part.kept.archives.update(tables.kept.archives)
     part.kept.erasures = tables.kept.erasures
     return part

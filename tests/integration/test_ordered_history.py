@@ -1,0 +1,159 @@
+"""Ordered histories on real nodes: failover, restarts, workers, and the way back to an earlier release."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.rolling_restart import use_code
+from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.releases import FOURTH, unpacked
+from tests.support.wampclient import GOODBYE, HELLO, ROLES, AnsweredError, Session
+
+RESUME, POSITION = "wampha.history.resume", "wampha.history.position"
+AUTHENTICATE = 5
+ORDERED = {"uri": "doc.*", "ordered": True, "topic_limit": 5}
+
+
+def configure(nodes: Iterable[NodeProcess], history: dict[str, Any], folder: Path | None = None) -> None:
+    for node in nodes:
+        node.settings["realms"] = [{"name": REALM, "roles": [ALL_RIGHTS], "history": [history]}]
+        node.settings["listeners"][0]["auth"]["ticket"] = {"principals": {"joe": {"ticket": "t", "role": "anonymous"}}}
+        if folder:
+            node.settings["node"]["data_dir"] = str(folder / f"data-{node.name}")
+        if "cluster" in node.settings:
+            node.settings["cluster"]["election_timeout_s"] = 2
+
+
+def publish_as_joe(node: NodeProcess, value: Any, key: str) -> int:
+    with node.session() as session:
+        session.connection.send([GOODBYE, {}, "wamp.close.close_realm"])
+        session.connection.receive()
+        session.connection.send([HELLO, REALM, {"roles": ROLES, "authmethods": ["ticket"], "authid": "joe"}])
+        session.connection.receive()
+        session.connection.send([AUTHENTICATE, "t", {}])
+        session.connection.receive()
+        session.requests = 0
+        return session.publish("doc.1", [value], transaction_hash=key)
+
+
+def position(node: NodeProcess) -> dict[str, Any]:
+    with node.session() as session:
+        start: dict[str, Any] = session.call(POSITION)[0][0]
+        return start
+
+
+def resume(session: Session, start: dict[str, Any]) -> Any:
+    with session:
+        ((page,),) = session.call(RESUME, [session.subscribe("doc.1"), start["position"], start["epoch"]])
+        return "missed" if page["missed"] else [event["args"][0] for event in page["events"]]
+
+
+def stored(node: NodeProcess) -> list[tuple[int, Any]]:
+    with node.session() as session:
+        result = session.call("wamp.subscription.get_events", [session.subscribe("doc.1")])
+        return [(event["publication"], event["args"][0]) for event in (result[0] if result else ())]
+
+
+def test_positions_and_keys_outlast_a_node_but_only_keys_outlast_the_cluster(
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path
+) -> None:
+    cluster = fresh_cluster()
+    configure(cluster, ORDERED, tmp_path)
+    cluster.start()
+    start, first = position(cluster["a"]), publish_as_joe(cluster["a"], 1, "k")
+    cluster["a"].stop()
+    assert publish_as_joe(cluster["b"], 1, "k") == first
+    second = publish_as_joe(cluster["c"], 2, "other")
+    cluster["a"].launch().wait_until_serving()
+    for node, serializer in zip(cluster, ("json", "msgpack", "cbor"), strict=True):
+        assert resume(node.session(serializer=serializer), start) == [1, 2]
+    cluster.end()
+    cluster.start()
+    assert resume(cluster["b"].session(), start) == "missed"
+    assert publish_as_joe(cluster["a"], 1, "k") == first
+    assert stored(cluster["c"]) == [(first, 1), (second, 2)]
+
+
+def test_a_standalone_node_keeps_ids_counts_its_downtime_and_can_go_back(
+    fresh_node: Callable[..., NodeProcess], tmp_path: Path
+) -> None:
+    node, journal = fresh_node(), tmp_path / "data-node" / "journal"
+    old = {"PYTHONPATH": str(unpacked(FOURTH, tmp_path / "old"))}
+    configure([node], ORDERED, tmp_path)
+    with node.serving():
+        start, first = position(node), publish_as_joe(node, 1, "k")
+        assert resume(node.session(), start) == [1]
+    before = journal.read_bytes()
+    configure([node], {"uri": "doc.*"})
+    node.environment.update(old)
+    node.expect_log("journal cannot be read")
+    assert node.launch().exit_status() == 1
+    assert "has version 03; this release reads 2" in node.log()
+    assert journal.read_bytes() == before
+    node.environment.clear()
+    configure([node], ORDERED)
+    with node.serving():
+        assert resume(node.session(), start) == "missed"
+        assert publish_as_joe(node, 1, "k") == first
+        second = publish_as_joe(node, 2, "other")
+        assert second > first
+    configure([node], {"uri": "doc.*"})
+    inode = journal.stat().st_ino
+    with node.serving():
+        eventually(lambda: journal.stat().st_ino != inode, START_S, "a rewrite")
+    node.environment.update(old)
+    with node.serving():
+        assert stored(node) == [(first, 1), (second, 2)]
+    node.environment.clear()
+    configure([node], {"uri": "doc.*", "age_s": 1})
+    with node.serving():
+        eventually(lambda: not stored(node), START_S, "expiry")
+
+
+def test_the_settings_wait_for_the_last_old_node_and_a_cluster_can_go_back(
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path
+) -> None:
+    cluster, old = fresh_cluster(), unpacked(FOURTH, tmp_path / "old")
+    configure(cluster, ORDERED, tmp_path)
+    configure([cluster["c"]], {"uri": "doc.*"})
+    use_code([cluster["c"]], old)
+    cluster["c"].launch()
+    for name in "ab":  # without the settings at first, because the old node might otherwise come too late
+        configure([cluster[name]], {"uri": "doc.*"})
+        cluster[name].launch()
+    for node in cluster:
+        node.wait_until_serving()
+    cluster["a"].stop()
+    configure([cluster["a"]], ORDERED)
+    cluster["a"].launch().wait_until_serving()
+    with pytest.raises(AnsweredError, match="node c has an older release"):
+        position(cluster["a"])
+    ids = [publish_as_joe(cluster["a"], 1, "k")]
+    use_code(cluster, None)
+    configure(cluster, ORDERED)
+    for name in "cb":
+        cluster[name].stop()
+        cluster[name].launch().wait_until_serving()
+    start = position(cluster["b"])
+    ids.append(publish_as_joe(cluster["a"], 2, "k"))
+    assert resume(cluster["c"].session(), start) == [2]
+    configure(cluster, {"uri": "doc.*"})
+    cluster.end()
+    cluster.start()
+    use_code(cluster, old)
+    cluster["c"].stop()
+    cluster["c"].launch().wait_until_serving()
+    assert stored(cluster["c"]) == list(zip(ids, (1, 2), strict=True))
+
+
+def test_all_workers_of_a_node_share_positions(fresh_node: Callable[..., NodeProcess]) -> None:
+    node = fresh_node(node={"name": "node", "workers": 2})
+    configure([node], ORDERED)
+    with node.serving():
+        start = position(node)
+        assert len({publish_as_joe(node, 1, "k") for _ in range(4)}) == 1
+        assert [resume(node.session(), start) for _ in range(4)] == [[1]] * 4

@@ -46,7 +46,9 @@ def measure(topics: int, each: int) -> dict[str, float]:
 
     def ask(*args: Any, **kwargs: Any) -> Any:
         peer.ask(*args, **kwargs)
-        return peer.take()[-1].payload.args()
+        while not (answers := peer.take()):
+            node.clock.advance(0.01)
+        return answers[-1].payload.args()
 
     for first in range(0, topics * each, 100):
         publish(first, 100)
@@ -55,10 +57,16 @@ def measure(topics: int, each: int) -> dict[str, float]:
     exact, prefix = peer.subscribed("user.7.news"), peer.subscribed("user.7.", match="prefix")
     everything, wildcard = peer.subscribed("user.", match="prefix"), peer.subscribed("user..none", match="wildcard")
     assert len(ask("wampha.history.resume", prefix, *start)[0]["events"]) == 1
-    for name, subscription in (("topic", exact), ("prefix", prefix), ("wildcard", wildcard), ("1000 events", everything)):
+    for name, subscription in (
+        ("topic", exact),
+        ("prefix", prefix),
+        ("wildcard", wildcard),
+        ("1000 events", everything),
+    ):
         found[f"resume, {name}"] = _ms(partial(ask, "wampha.history.resume", subscription, *start), 20)
     found["get_events, topic"] = _ms(partial(ask, "wamp.subscription.get_events", exact), 20)
     found["get_events, newest 10"] = _ms(partial(ask, "wamp.subscription.get_events", everything, 10, reverse=True), 20)
+    found["start of a snapshot"] = _ms(node.ledger.machine.begin_snapshot)
     found["full garbage collection"] = _ms(gc.collect)
     node.ledger.hold = True
     node.clock.advance(_AGE_S + 1)
@@ -68,7 +76,7 @@ def measure(topics: int, each: int) -> dict[str, float]:
         steps.append(_ms(lambda: (node.ledger.commit(), node.clock.advance(0))))
     assert not node.ledger.tables.kept.archives["realm1"].has_events()
     found["longest step of expiry"] = max(steps)
-    found["start of a snapshot"] = _ms(node.ledger.machine.begin_snapshot)
+    found["snapshot of the losses"] = _ms(node.ledger.machine.begin_snapshot)
     return found
 
 

@@ -41,6 +41,7 @@ class StoredData:
     time_ms: int = 0  # the wall clock when the copy was last up to date
     damaged: bool = False  # changes may be missing, even if they are older than the position
     erased: int = 0  # `EventTable.erased` in the snapshot of the file that this copy was read from
+    has_new_commands: bool = False  # earlier releases cannot read its journal, but can read a rewritten one
     lineage: Lineage = attrs.Factory(Lineage)
 
     @property

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
@@ -19,24 +19,21 @@ from wampha.errors import (
     SubscriptionTooWide,
     Unavailable,
 )
-from wampha.messages.payload import Payload
-from wampha.messages.values import Family
-from wampha.names.patterns import covers, matcher, overlap
+from wampha.names.patterns import covers, overlap
 from wampha.names.uri import HISTORY_POSITION, HISTORY_RESUME, ID_MAX
-from wampha.routing.meta.events import describe, may_see
+from wampha.routing.meta.history_page import Page
 from wampha.routing.meta.procedures import Handler, MetaCall
 from wampha.routing.order.kinds import STORE_QUERY
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.declarations import STANDALONE, Declarations
 from wampha.routing.realm import Realm
+from wampha.routing.slices import Job, Slices
 from wampha.state.commands import ExtendedRing
-from wampha.state.history import History
-from wampha.state.stored_event import OVERHEAD_BYTES, POSITION_MIN, order_at, position_at, weight
+from wampha.state.stored_event import POSITION_MIN, position_at
 from wampha.state.tables import Route
 
 _EPOCH: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{16}")
-_EXAMINED_MAX: Final = 10_000  # events that one call examines, in about 10 ms, if most are not for its caller
 _RETRY_S: Final = 0.05  # between two attempts to answer the calls that wait for the log
 _RETRIED_MAX: Final = 50  # calls per event-loop iteration
 _START_OVER: Final = "Reload the application's state, and call without `after` to get a new position."
@@ -58,11 +55,12 @@ class _Request:
 class ResumeApi:
     """Answers from this node's tables. It asks other nodes only if a position is ahead of these tables."""
 
-    def __init__(self, ports: Ports, *, declarations: Declarations, log_delivery: LogDelivery) -> None:
+    def __init__(self, ports: Ports, *, declarations: Declarations, log_delivery: LogDelivery, slices: Slices) -> None:
         self._waiting: Final[deque[tuple[MetaCall, Handler]]] = deque()  # calls to try again
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
-        self._counters: Final = ports.counters
+        self._ports: Final = ports
+        self._slices: Final = slices
         self._clock: Final = ports.clock
         self._declarations: Final = declarations
         self._log_delivery: Final = log_delivery
@@ -114,51 +112,21 @@ class ResumeApi:
                 self._catch_up(request, call)
             self._retry(call, partial(self._try_resume, realm, request))
             return
-        call.caller.resumed_in |= {realm.retention.ordered[ring] for ring in complete}
-        page = {"events": [], "more": False, "position": now, "epoch": self._epoch, "missed": False}
         if after is not None and request.epoch != self._epoch:
             self._check_origin(request.epoch or "")
-            page["missed"] = True
-        elif after is not None:
-            history = self._intact(request.route, after, complete)
-            page |= {"missed": True} if history is None else self._page(call, request, after, history)
-        self._counters.add("history_resumes")
-        if page["missed"]:
-            self._counters.add("history_resumes_missed")
-        call.answer_with(Payload.of_cbor([page], {}) if call.payload.family is Family.CBOR else Payload.of([page]))
-
-    def _intact(self, route: Route, after: int, complete: dict[ExtendedRing, int]) -> History | None:
-        """Return a history that has all of the subscription's events after a position, or None if there is none."""
-        kept = self._ledger.tables.kept
-        archive = kept.of(route.realm)
-        for ring, since in complete.items():
-            history = (archive.histories.get((ring.match, ring.topic)) if archive else None) or History()
-            if history.losses is None:
-                has_lost = after < kept.ordering.floor
-            else:
-                has_lost = history.losses.any_after(after, route.match, route.topic)
-            if not has_lost and after >= position_at(since):
-                return history
-        return None
-
-    def _page(self, call: MetaCall, request: _Request, after: int, history: History) -> dict[str, Any]:
-        """Return the fields of the result that differ from an empty one. A page has at least one event, if any."""
-        route, in_cbor = request.route, call.payload.family is Family.CBOR
-        matches, bytes_left = matcher(route.match, route.topic), self._limits.history_bytes_answered_max
-        events: list[dict[str, Any]] = []
-        for examined, stored in enumerate(history.candidates(route.match, route.topic, order_at(after))):
-            is_wanted = matches(stored.event.topic) and may_see(call.caller, stored)
-            if is_wanted and not stored.is_numbered:  # its node accepted it before the history became ordered
-                return {"missed": True}
-            bytes_left -= weight(stored.event) - OVERHEAD_BYTES if is_wanted else 0
-            if examined == _EXAMINED_MAX or (
-                is_wanted and events and (bytes_left < 0 or len(events) == request.count_max)
-            ):
-                self._counters.add("history_answers_cut")
-                return {"events": events, "more": True, "position": position_at(*stored.order) - 1}
-            if is_wanted:
-                events.append(describe(route, stored, in_cbor=in_cbor))
-        return {"events": events}
+        call.caller.resumed_in |= frozenset(complete.values())
+        page = Page(
+            ports=self._ports,
+            call=call,
+            route=request.route,
+            rings=complete,
+            after=after,
+            epoch=request.epoch,
+            count_max=request.count_max,
+        )
+        self._slices.run(
+            (HISTORY_RESUME, realm.name), Job(page.steps(), lambda: not call.ended, call.caller.client.failed)
+        )
 
     def _check_origin(self, epoch: str) -> None:
         """Raise ForeignPosition if the epoch is from a cluster with another name. A standalone node has no name."""
@@ -174,13 +142,13 @@ class ResumeApi:
     def _epoch(self) -> str:
         return self._ledger.tables.kept.ordering.epoch
 
-    def _complete(self, realm: Realm, rings: tuple[ExtendedRing, ...], deadline: float) -> dict[ExtendedRing, int]:
-        """Return those of the histories that all nodes keep in order, each with the log index since when.
+    def _complete(self, realm: Realm, rings: tuple[ExtendedRing, ...], deadline: float) -> dict[ExtendedRing, bytes]:
+        """Return those of the histories that all nodes keep in order, each with its name in declarations.
 
         Return none if the call should wait for the nodes' declarations. Raise Unavailable if waiting is useless.
         """
         since, ids = self._ledger.tables.kept.ordering.since, realm.retention.ordered
-        complete = {ring: since[ids[ring]] for ring in rings if ids[ring] in since}
+        complete = {ring: ids[ring] for ring in rings if ids[ring] in since}
         if not complete:
             if (obstacle := self._declarations.obstacle(ids[ring] for ring in rings)) is not None:
                 raise Unavailable(f"Cannot resume: {obstacle}.")

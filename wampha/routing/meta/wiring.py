@@ -121,7 +121,7 @@ class MetaApis:
             realms=realms.by_name, cluster_queries=cluster_queries, policy_reload=policy_reload
         )
         self._testaments: Final = TestamentApi(ports, realms=realms.by_name, session_updates=session_updates)
-        self._resume: Final = ResumeApi(ports, declarations=declarations, log_delivery=log_delivery)
+        self._resume: Final = ResumeApi(ports, declarations=declarations, log_delivery=log_delivery, slices=slices)
         self._event_fence: Final = EventFence(ports, publisher=self)
         self._request_fence: Final = RequestFence(
             ports, pipelines=pipelines, log_waits=log_waits, cluster_queries=cluster_queries, publisher=self

@@ -17,7 +17,7 @@ from wampha.messages.model import Error, Event, Publish, Published, Result
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.values import Family
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
-from wampha.routing.meta import history_resume
+from wampha.routing.meta import events, history_page, history_resume
 from wampha.routing.pubsub import history_expiry
 from wampha.routing.pubsub.erasures import Target
 from wampha.routing.pubsub.event_keys import key_of
@@ -168,7 +168,7 @@ def test_a_quiet_history_expires_on_all_nodes(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_results_are_limited_and_continue_without_a_gap(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(history_resume, "_EXAMINED_MAX", 7)
+    monkeypatch.setattr(history_page, "_EXAMINED_MAX", 7)
     place = Place(limits=Limits(history_events_answered_max=4, history_bytes_answered_max=1024))
     subscription, page = place.subscribed(), place.ask(POSITION)
     values = [*range(10), "x" * 700, "y" * 2000, "z" * 700]
@@ -183,6 +183,25 @@ def test_results_are_limited_and_continue_without_a_gap(monkeypatch: pytest.Monk
         pages.append([event["args"][0] for event in page["events"]])
     assert [len(each) for each in pages] == [4, 4, 3, 1, 1, 0, 0]
     assert [value for each in pages for value in each] == values
+
+
+def test_many_long_results_are_built_in_slices(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    subscription, start, clock = place.subscribed(), place.ask(POSITION), place.cluster["b"].clock
+    for number in range(30):
+        place.publish(number)
+    place.client.take()
+
+    def slowly(*args: Any, **kwargs: Any) -> Any:
+        clock._now += 0.001
+        return events.describe(*args, **kwargs)
+
+    monkeypatch.setattr(history_page, "describe", slowly)
+    began = clock.now()
+    place.client.ask(RESUME, subscription, start["position"], start["epoch"])
+    assert clock.now() - began < 0.015
+    publication = place.publish("later")
+    page = place.answer()
+    assert (len(page["events"]), page["position"] < publication) == (30, True)
 
 
 def test_resuming_needs_only_the_permission_to_subscribe_and_replays_only_visible_events() -> None:

@@ -46,10 +46,9 @@ FIRST_SEEDS = {
     "early-start-ignores-meta-subscribers": 16,
     "goodbye-is-answered-at-once": 11,
     "lost-connection-ends-at-once": 49,
-    "unregister-ignores-other-nodes": 92,
-    "meta-call-ignores-other-nodes": 9,
+    "unregister-ignores-other-nodes": 11,
+    "meta-call-ignores-other-nodes": 0,
     "forced-register-ignores-calls": 225,
-    "kill-has-no-fence": 288,
     "meta-events-are-not-confirmed": 16,
     "meta-events-have-no-fence": 15,
     "fence-ignores-postponed-answers": 1906,
@@ -60,6 +59,7 @@ UNNOTICED = {
     "store_query-holds-nothing": "without an authorizer, the call is answered in its turn",
     "testament-holds-nothing": "the session's end follows its testaments in the log anyway",
     "testament-waits-for-nothing": "a testament has no effect before the session's end",
+    "kill-has-no-fence": "the race is too rare; `unit/routing/order/test_meta_events.py` has it",
     "early-start-ignores-waiting-calls": "no seed has produced this race yet",
 }
 

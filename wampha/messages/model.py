@@ -97,6 +97,11 @@ class Event(Hot, frozen=True):
     details: Options
     payload: Payload
 
+    @property
+    def is_ordered(self) -> bool:
+        """True if the event is from an ordered history. Its subscriber must never miss it without notice."""
+        return self.details.get("_publication") == self.publication
+
 
 class Invocation(Hot, frozen=True):
     request: int

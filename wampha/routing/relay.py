@@ -23,7 +23,7 @@ from wampha.messages.relayed import (
 )
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.meta.wiring import MetaApis
-from wampha.routing.order.link_order import marked_index
+from wampha.routing.order.link_order import asks_for_arrival, marked_index
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
@@ -95,7 +95,7 @@ class Relay:
             self._counters.add("forwards_of_the_dead")
             return
         if self._held and source in self._held:
-            self._hold(self._held[source], relayed)
+            self._hold(source, relayed)
             return
         if relayed.__class__ is Forward:  # the most common type skips the table
             realm = self._realms.get(relayed.realm)
@@ -119,7 +119,26 @@ class Relay:
             held.resume_link()
         self._held.clear()
 
-    def _hold(self, held: _Held, relayed: Relayed) -> None:
+    def suspended(self) -> None:
+        """Decline the held calls that another callee can take. Called when this node has lost its lease."""
+        for source, held in self._held.items():
+            messages, held.bytes = tuple(held.messages), 0
+            held.messages.clear()
+            for relayed in messages:
+                self._hold(source, relayed)
+
+    def _passes(self, relayed: Relayed) -> bool:
+        """Return True if a message need not wait for stored events, because no client of this node gets it."""
+        if type(relayed) is not Invoke:
+            return asks_for_arrival(relayed)
+        row = None if self._ledger.serving() else self._ledger.tables.registered(relayed.realm, relayed.registration)
+        return row is not None and len(row.callees) > 1
+
+    def _hold(self, source: Owner, relayed: Relayed) -> None:
+        if self._passes(relayed):
+            self._handlers[type(relayed)](source, relayed)
+            return
+        held = self._held[source]
         held.messages.append(relayed)
         held.bytes += _size(relayed)
         if held.bytes > _HELD_BYTES_MAX:

@@ -17,7 +17,7 @@ from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.unusual import OPENING_BYTES, opening_bytes_max
 from wampha.messages.validation import SESSION_FORMS
 from wampha.routing.replies import CALL, INVOCATION
-from wampha.routing.sessions.end_reasons import LOST, Ending, EndReason
+from wampha.routing.sessions.end_reasons import EVENTS_MISSED, LOST, Ending, EndReason
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.sockets import address_of, close_system_socket, has_unread_data
 from wampha.transport.connection_details import connection_details
@@ -372,7 +372,7 @@ class ClientConnection:
     def unsendable(self, message: Any, problem: WamphaError) -> None:
         """Handle a message that is too large for this client, or that its serializer cannot represent.
 
-        * EVENT: skip it.
+        * EVENT: skip it. If it is from an ordered history, end the session, so that the client notices the gap.
         * RESULT: send an ERROR instead. For a progressive result, let the dealer end the call.
         * INVOCATION: give the dealer an ERROR in the callee's name.
         * ERROR: send it without its payload.
@@ -383,6 +383,9 @@ class ClientConnection:
             counters.add("events_undeliverable")
             if self._client_handler is not None and self._client_handler.session is not None:
                 log_undelivered([self._client_handler.session], message, problem)
+                if message.is_ordered:  # not now: the broker is iterating over subscribers
+                    self.outbox.group = None
+                    self.service.reactor.callLater(0, self._client_handler.dismiss, EVENTS_MISSED)
             return
         counters.add("messages_unsendable")
         if isinstance(message, Result) and "progress" in message.details:

@@ -12,6 +12,7 @@ from wampha.metrics import Counters
 from wampha.state.commands import Owner
 from wampha.transport.backpressure import Backpressure, Reactor
 from wampha.transport.frames import FrameGroup
+from wampha.transport.slow_clients import RequiredFrame
 from wampha.transport.write_batching import Flushable, WriteBatcher
 
 if TYPE_CHECKING:
@@ -87,7 +88,7 @@ class Delivery:
                 group = client.group
                 frame = frames.get(group)
                 if frame is None:
-                    frame = frames[group] = self._frame(group, event)
+                    frame = frames[group] = self._frame(group, event)  # type: ignore[arg-type]  # None has a frame
             if frame:
                 queue = client.queue
                 if not queue:
@@ -96,14 +97,21 @@ class Delivery:
             elif group is not None:
                 skipped.append(session)
         if skipped:
+            self._undeliverable(skipped, event)
+
+    def _undeliverable(self, skipped: Sequence[Receiver], event: Any) -> None:
+        if event.is_ordered:
+            for session in skipped:
+                session.client.send(event)  # this fails again, and the connection ends the session
+        else:
             self._counters.add("events_undeliverable", len(skipped))
             log_undelivered(skipped, event, self._problem)
 
-    def _frame(self, group: FrameGroup | None, event: Any) -> bytes:
+    def _frame(self, group: FrameGroup, event: Any) -> bytes:
         """Return the event's frame for clients of one wire format, or b"" if it is too large or not serializable."""
-        assert group is not None
         try:
-            return group.frame(event)
+            frame = group.frame(event)
+            return RequiredFrame(frame) if event.details and event.is_ordered and type(frame) is bytes else frame
         except WamphaError as error:
             self._problem = error
         except Exception as error:  # a failure in one format must not affect the others

@@ -168,6 +168,13 @@ class SlowClients:
 # several times the limit.
 FRAME_OVERHEAD_BYTES: Final = 64
 
+
+class RequiredFrame(bytes):
+    """The frame of an event that no policy may drop, because it is from an ordered history (protocol rule 108)."""
+
+    __slots__ = ()
+
+
 _add: Final = deque.append  # `super()` would double the cost per event
 
 _JOINED: Final = -1  # the position of the frames that were queued before the backlog began, joined into one piece
@@ -353,6 +360,9 @@ class DropNewest(Backlog):
     COUNTER = "events_dropped_newest"
 
     def append(self, frame: bytes) -> None:
+        if type(frame) is RequiredFrame:
+            self.add_required(frame)
+            return
         held = self.held_bytes + len(frame) + FRAME_OVERHEAD_BYTES
         if held > self._room_bytes and (self._in_transport <= _RECHECK_BYTES or self._full(held)):
             self.lost(1)
@@ -389,6 +399,9 @@ class DropOldest(Backlog):
     COUNTER = "events_dropped_oldest"
 
     def append(self, frame: bytes) -> None:
+        if type(frame) is RequiredFrame:
+            self.add_required(frame)
+            return
         _add(self, frame)
         self.held_bytes = held = self.held_bytes + len(frame) + FRAME_OVERHEAD_BYTES
         if held > self._room_bytes and (self._in_transport <= _RECHECK_BYTES or self._full(held)):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from tests.checkers import history as h
@@ -10,7 +11,7 @@ from tests.checkers.kept import StoredEvent
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
 from wampha.metrics import Counters
-from wampha.state.changes import NodeGone
+from wampha.state.changes import EventsStored, NodeGone
 from wampha.state.commands import Entrusted, Keep, Outcome, Owner, decode
 from wampha.state.machine import Machine
 
@@ -43,6 +44,8 @@ class WatchedMachine(Machine):
         for change in self._apply_context.changes[known:]:
             if isinstance(change, NodeGone):
                 watch.check_end(host, place, change.owner)
+            elif isinstance(change, EventsStored):
+                watch.on_stored(self._cluster, change)
         if index % DIGEST_EVERY == 0:
             watch.check_digest(host, place, self.digest())
         return outcome
@@ -69,6 +72,7 @@ class Watch:
             tuple[str, str], float
         ] = {}  # (reporting node, peer) -> time since which their data link is down
         self._looks = 0
+        self.on_stored: Callable[[int | None, EventsStored], None] = lambda *_: None  # gets the cluster's id
 
     # ---- the log
 

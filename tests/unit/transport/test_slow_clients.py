@@ -9,6 +9,7 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from twisted.internet import unix
 from twisted.logger import LogLevel, globalLogPublisher
 
@@ -59,6 +60,28 @@ def test_a_client_that_does_not_read_loses_events_and_stays(policy: SlowPolicy) 
     assert bench.counted[counter] == 1001 - len(kept)
     assert bench.slow.total_bytes == 0
     assert len(bench.slow) == 0
+
+
+@pytest.mark.parametrize("policy", DROPPING)
+def test_an_ordered_event_is_never_dropped_and_disconnects_instead(policy: SlowPolicy) -> None:
+    bench = open_bench(policy, client_queue_bytes_max=64 * KIB)
+    transport = bench.open_rawsocket()
+
+    def publish_ordered(publication: int) -> None:
+        ordered = replace(event(b" " * KIB, publication), details={"_publication": publication})
+        bench.delivery.deliver(subscribers(bench), ordered)
+
+    transport.full()
+    for number in range(1000, 1020):
+        publish(bench, *range(20))
+        publish_ordered(number)
+    transport.drained()
+    assert [each for each in heard(transport) if each >= 1000] == list(range(1000, 1020))
+    transport.full()
+    for number in range(100):
+        publish_ordered(number)
+    bench.clock.advance(0)
+    assert transport.aborted
 
 
 @pytest.mark.parametrize("policy", DROPPING)

@@ -48,6 +48,10 @@ _PUBLICATIONS: Final[Mapping[str, Callable[[Order, Order, int, int], tuple[Order
 }
 
 
+class _UnknownPublication(InvalidArgument):
+    """A filter of `get_events` names an event that this node's history lacks."""
+
+
 class HistoryApi:
     """Implements `wamp.subscription.get_events` for one realm. It reads the local tables and asks no other node."""
 
@@ -59,7 +63,7 @@ class HistoryApi:
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
 
-    def get_events(self, call: MetaCall) -> None:
+    def get_events(self, call: MetaCall, *, is_current: bool = False) -> None:
         """Answer with a subscription's past events, leaving out those that the caller may not see.
 
         The result has the keyword `more` if the router's size limits for one answer left events out.
@@ -72,13 +76,23 @@ class HistoryApi:
         if backwards is None:
             backwards = self._live_realm.rules.history_as_list
         reader = HistoryReader(self._ledger.tables.kept.of(self._realm), self._retention, route)
-        events = _selected(call, reader, backwards=backwards)
+        try:
+            events = _selected(call, reader, backwards=backwards)
+        except _UnknownPublication:
+            if is_current:
+                raise
+            call.read(self._get_current_events)  # another node may have delivered it before this one has applied it
+            return
         limit = call.optional(1, "limit", int, "a positive integer")
         if limit is not None and limit < 1:
             raise InvalidArgument(f"{GET_EVENTS}: limit must be a positive integer.")
         if limit is None and self._live_realm.rules.history_as_list:
             limit = _CROSSBAR_LIMIT
         self._answer(call, route, islice((stored for stored in events if may_see(call.caller, stored)), limit))
+
+    def _get_current_events(self, call: MetaCall) -> None:
+        call.missing = ()
+        self.get_events(call, is_current=True)
 
     def _answer(self, call: MetaCall, route: Route, events: Iterator[StoredEvent]) -> None:
         """Answer with as many events as the limits for one answer allow, but at least one if there is any."""
@@ -115,7 +129,7 @@ def _selected(call: MetaCall, reader: HistoryReader, *, backwards: bool) -> Iter
             raise InvalidArgument(f"{GET_EVENTS}: {name} must be a publication id.")
         found = reader.find(publication)
         if found is None:
-            raise InvalidArgument(f"{GET_EVENTS}: {name}: {publication} is not in this history, or not any more.")
+            raise _UnknownPublication(f"{GET_EVENTS}: {name}: {publication} is not in this history, or not any more.")
         after, before = narrow(after, before, *found.order)
     times = []
     for name, compare in _TIMES.items():

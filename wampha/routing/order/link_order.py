@@ -50,6 +50,12 @@ class AfterStored(Question, frozen=True, tag="AfterStored"):
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(AfterStored).decode
+_ARRIVAL: Final = _encode(Passed())
+
+
+def asks_for_arrival(relayed: Relayed) -> bool:
+    """Return True if this message only asks for a confirmation of arrival. It needs no order with stored events."""
+    return type(relayed) is Query and relayed.question == _ARRIVAL
 
 
 def marked_index(marker: Query) -> int:
@@ -86,6 +92,7 @@ class LinkOrder:
         self._node: Final = ports.node
         self._cluster_queries: Final = cluster_queries
         self._log_delivery: Final = log_delivery
+        self._timer: StallTolerantTimer | None = None
         cluster_queries.answer_later(Passed, self._asked, answers=bool)
 
     # ---- messages after stored events
@@ -119,7 +126,7 @@ class LinkOrder:
             self._outbox.before_forward(self._before_forward)
 
     def _before_forward(self, owner: Owner, relayed: Relayed) -> None:
-        if owner in self._markers:
+        if owner in self._markers and not asks_for_arrival(relayed):
             self._outbox.forward(owner, Query(0, _encode(AfterStored(self._markers.pop(owner)))))
         if type(relayed) not in _NO_TRAFFIC:
             self._quiet.discard(owner)
@@ -153,18 +160,19 @@ class LinkOrder:
         confirmed()
 
     def confirm_reachable(self, done: Callback) -> None:
-        """Call `done` like `confirm` for all nodes, but skip those without a link, and limit the wait (rule 102)."""
+        """Call `done` like `confirm` for all nodes, but skip those without a link, and limit the wait (rule 102).
+
+        Don't call this again before `done` has run.
+        """
         asking, is_linked = self._asking, self._node.is_linked
         up = [owner for owner in self._ledger.tables.up if is_linked(owner.name)]
-        owners = [owner for owner in up if owner not in asking or not asking[owner].is_overdue]
-        own, timer, is_done = self._ledger.owner, None, False
+        is_done = False
 
         def finish() -> None:
             nonlocal is_done
-            if timer is not None:
-                timer.cancel()
-            if not is_done and own == self._ledger.owner:
+            if not is_done:
                 is_done = True
+                self._cancel_timer()
                 done()
 
         def expire() -> None:
@@ -173,14 +181,21 @@ class LinkOrder:
                 each.is_overdue = True
             finish()
 
-        self.confirm(owners, finish)
+        self.confirm([owner for owner in up if owner not in asking or not asking[owner].is_overdue], finish)
         if not is_done:
-            timer = StallTolerantTimer(self._clock, self._limits.order_wait_s / 2, expire)
+            self._timer = StallTolerantTimer(self._clock, self._limits.order_wait_s / 2, expire)
 
     def reset(self) -> None:
+        """Drop all waits. Called when this node stops or is declared dead."""
         self._asking.clear()
         self._markers.clear()
         self._quiet.clear()
+        self._cancel_timer()
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
 
     def _await(self, owner: Owner, callback: Callback) -> None:
         asking = self._asking.get(owner)

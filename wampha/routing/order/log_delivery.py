@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from itertools import count
 from typing import Final, Protocol
 
+from wampha.routing.order.pace import Pace
 from wampha.routing.ports import Ports
 from wampha.state.changes import EventsStored
 from wampha.state.stored_event import StoredEvent
@@ -19,6 +20,8 @@ from wampha.state.tables import Tables
 
 _PORTION_S: Final = 0.005  # time for stored events per event-loop iteration; one may have very many subscribers
 _PORTION_EVENTS_MAX: Final = 500
+_LATE_S: Final = 0.2  # if an entry's events wait longer, the publishers must pause
+_BACKLOG_ENTRIES_MAX: Final = 500  # of up to 256 KiB each; above this, delivery takes no break
 
 Callback = Callable[[], None]
 
@@ -32,30 +35,32 @@ class Subscribers(Protocol):
 class LogDelivery:
     """The stored events that this node has applied and not delivered yet, and the actions that wait for them."""
 
-    def __init__(self, ports: Ports, *, subscribers: Subscribers) -> None:
+    def __init__(self, ports: Ports, *, subscribers: Subscribers, pace: Pace) -> None:
         self._backlog: Final[deque[tuple[str, StoredEvent]]] = deque()  # (realm, event), in log order
+        self._entries: Final[deque[tuple[int, float]]] = deque()  # (log index, when added) of the backlog's entries
         self._waits: Final[list[tuple[int, int, Callback]]] = []  # a heap of (log index, tie-break, callback)
         self._tie_breaks: Final = count()
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._subscribers: Final = subscribers
-        self._tables: Tables | None = None  # those of the last snapshot that `installed` has seen
-        self._added = 0  # the stored events up to this log index are delivered or in the backlog
+        self._pace: Final = pace
+        self.tables: Tables | None = None  # the tables that `added` refers to; a snapshot replaces the ledger's
+        self.added = 0  # the stored events up to this log index are delivered or in the backlog
         self._is_running = False
         self._is_scheduled = False
 
     def __repr__(self) -> str:
-        return f"<LogDelivery added={self._added} backlog={len(self._backlog)} waits={len(self._waits)}>"
+        return f"<LogDelivery added={self.added} backlog={len(self._backlog)} waits={len(self._waits)}>"
 
     def has_delivered(self, index: int) -> bool:
         """Return True if this node has applied the log up to `index`, and delivered the stored events in it."""
         if self._backlog:
             return index < self._backlog[0][1].index
-        if index <= self._added:
+        if index <= self.added:
             return True
         # The ledger runs the callbacks of proposals before it reports the changes of the same entries.
         tables = self._ledger.tables
-        is_reported = tables.kept.last_index <= self._added and (self._tables is None or self._tables is tables)
+        is_reported = tables.kept.last_index <= self.added and (self.tables is None or self.tables is tables)
         return is_reported and index <= self._ledger.applied
 
     def when_delivered(self, index: int, callback: Callback) -> None:
@@ -71,32 +76,55 @@ class LogDelivery:
 
     def add(self, entries: Iterable[EventsStored]) -> None:
         """Queue the events of log entries that this node has just applied. `advance` delivers them."""
+        if self.tables is None:
+            self.tables = self._ledger.tables
         for entry in entries:
-            if entry.index > self._added:
-                self._added = entry.index
-                if entry.from_log:
+            if entry.index > self.added:
+                self.added = entry.index
+                if entry.from_log and entry.events:
                     self._backlog.extend(entry.events)
+                    self._entries.append((entry.index, self._clock.now()))
 
-    def installed(self) -> None:
-        """Continue after the last entry of a snapshot that has replaced the tables."""
-        self._tables, self._added = self._ledger.tables, self._ledger.applied
+    def installed(self, recovered: Sequence[tuple[str, StoredEvent]]) -> None:
+        """Continue after a snapshot has replaced the tables. `recovered` has skipped events, in log order."""
+        self.tables, self.added = self._ledger.tables, self._ledger.applied
+        if recovered:
+            self._backlog.extend(recovered)
+            self._entries.append((self.added, self._clock.now()))
 
     def advance(self) -> None:
         """Deliver a portion of the queued events, and run the callbacks that are due. Call this as the log advances."""
-        if (self._backlog or self._waits) and not (self._is_running or self._is_scheduled):
+        is_due = not self._is_scheduled or len(self._entries) > _BACKLOG_ENTRIES_MAX
+        if (self._backlog or self._waits) and is_due and not self._is_running:
             self._is_running = True
             try:
                 self._deliver_portion()
             finally:
                 self._is_running = False
                 if self._backlog:
-                    self._is_scheduled = True
-                    self._clock.call_later(0, self._continue)
+                    self._continue_later()
+                else:
+                    self._entries.clear()
 
     def reset(self) -> None:
         """Drop the queued events and callbacks. Called when this node stops or is declared dead."""
         self._backlog.clear()
+        self._entries.clear()
         self._waits.clear()
+
+    def _continue_later(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._clock.call_later(0, self._continue)
+        self._forget_delivered()
+        if self._clock.now() > self._entries[0][1] + _LATE_S:
+            self._pace.slow_down()
+
+    def _forget_delivered(self) -> int:
+        """Return the number of entries that have events in the backlog, which must not be empty."""
+        while self._entries[0][0] < self._backlog[0][1].index:
+            self._entries.popleft()
+        return len(self._entries)
 
     def _continue(self) -> None:
         self._is_scheduled = False
@@ -108,7 +136,7 @@ class LogDelivery:
         while True:
             while waits and self.has_delivered(waits[0][0]):
                 heapq.heappop(waits)[2]()
-            if not backlog or left <= 0:
+            if not backlog or (left <= 0 and self._forget_delivered() <= _BACKLOG_ENTRIES_MAX):
                 return
             deliver(*backlog.popleft())
             left = left - 1 if now() < until else 0

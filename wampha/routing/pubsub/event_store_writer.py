@@ -18,6 +18,7 @@ from wampha.limits import KIB
 from wampha.routing.log_writer import LogWriter
 from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.log_delivery import LogDelivery
+from wampha.routing.order.pace import Pace
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.large_events import retained_bytes_max
 from wampha.state.apply_events import FROM_LOG_SINCE
@@ -60,11 +61,13 @@ class _Applied(NamedTuple):
 class EventStoreWriter(LogWriter[_Write]):
     """Writes retained and history events to the replicated log in batches, in order of arrival."""
 
-    def __init__(self, ports: Ports, *, log_delivery: LogDelivery, link_order: LinkOrder) -> None:
+    def __init__(self, ports: Ports, *, log_delivery: LogDelivery, link_order: LinkOrder, pace: Pace) -> None:
         super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX, facts_max=PLACES)
         self._waiting_bytes = 0
         self._log_delivery: Final = log_delivery
         self._link_order: Final = link_order
+        self._pace: Final = pace
+        self._is_paused = False  # a timer ends the pause
         self._applied: Final[deque[_Applied]] = deque()
         self._unconfirmed: list[_Write] = []  # they arrived during a wait for the links
         self._is_confirming = False
@@ -131,7 +134,17 @@ class EventStoreWriter(LogWriter[_Write]):
         return command
 
     def _write(self) -> bool:
-        return not self._is_forwarding and super()._write()
+        if self._is_forwarding or self._is_paused:
+            return False
+        if self._waiting and not self._batch and (pause_s := self._pace.pause_s()):
+            self._is_paused = True
+            self._clock.call_later(pause_s, self._end_pause)
+            return False
+        return super()._write()
+
+    def _end_pause(self) -> None:
+        self._is_paused = False
+        self._write()
 
     def applied(self, entries: Sequence[EventsStored]) -> None:
         """Finish the pending batch if it is among these entries, which this node has just applied."""

@@ -29,8 +29,8 @@ MESSAGE_OVERHEAD_BYTES: Final = 256  # Python's memory for a queued message with
 class WaitingMessages:
     """The queued messages of one session, oldest first.
 
-    Events can be dropped from either end, but other messages must stay. So there are two queues, and a sequence number
-    restores the order between them.
+    Events can be dropped from either end, but ordered events and other messages must stay. So there are two queues,
+    and a sequence number restores the order between them.
     """
 
     __slots__ = ("_count", "_events", "_others", "_policy", "dropped", "held_bytes")
@@ -47,7 +47,7 @@ class WaitingMessages:
         return len(self._events) + len(self._others)
 
     def __iter__(self) -> Iterator[Any]:
-        """Iterate over the messages that are not events, oldest first."""
+        """Iterate over the messages that may not be dropped, oldest first."""
         return (message for _, message, _ in self._others)
 
     def add(self, message: Any, room_bytes: int) -> bool:
@@ -56,7 +56,7 @@ class WaitingMessages:
         Return False if the queue is still too large. The message is queued even then.
         """
         size = _size(message)
-        is_event = type(message) is Event
+        is_event = type(message) is Event and not message.is_ordered
         if self._policy is SlowPolicy.DROP_NEWEST and is_event and self.held_bytes + size > room_bytes:
             self.dropped += 1
             return True
@@ -190,7 +190,7 @@ class SessionOutbox:
     def group(self) -> Any:
         """The connection's wire format (`Client.group`), or `_UNFRAMED` while events must be queued unserialized."""
         client = self._client
-        if client is None or self._waiting_messages or self.ended or (self.queue and type(self.queue[-1]) is not bytes):
+        if client is None or self._waiting_messages or self.ended or (self.queue and type(self.queue[-1]) is Event):
             return _UNFRAMED
         group = client.group
         return _UNFRAMED if group is None else group
@@ -226,8 +226,8 @@ class SessionOutbox:
         """Send the events batched in this event-loop iteration. Queue them if disconnected or older messages wait."""
         if not self.queue:
             return
-        frames = [item for item in self.queue if type(item) is bytes]
-        messages = [item for item in self.queue if type(item) is not bytes]  # these come after the frames
+        frames = [item for item in self.queue if type(item) is not Event]
+        messages = [item for item in self.queue if type(item) is Event]  # these come after the frames
         self.queue.clear()
         if frames and self._client is not None:
             self.sent += len(frames)

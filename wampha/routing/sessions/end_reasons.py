@@ -67,6 +67,9 @@ SUSPENDED: Final = Ending(
     EndReason.UNAVAILABLE, Unavailable.uri, "This node cannot serve clients at the moment; connect to another one."
 )
 ID_TAKEN: Final = Ending(EndReason.SENT_AWAY, Unavailable.uri, "Another session has this id; connect again.")
+EVENTS_MISSED: Final = Ending(
+    EndReason.SENT_AWAY, "wampha.close.events_missed", "An ordered event could not be delivered; connect and resume."
+)
 # Only for resumable sessions:
 NOT_RESUMED: Final = Ending(EndReason.LOST, "wamp.error.timeout", "The session was not resumed in time.")
 OVERFLOWED: Final = Ending(

@@ -38,7 +38,7 @@ from wampha.metrics import Counters
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
 from wampha.routing.realm_rules import RealmRules, ResumptionRules
 from wampha.routing.sessions.client_features import Undeclared
-from wampha.state.commands import VERSION, AddRegistration, AddRoute, Owner, Ring, Up
+from wampha.state.commands import VERSION, AddRegistration, AddRoute, DeclareOrdered, ExtendedRing, Owner, Ring, Up
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.delivery import Delivery
 from wampha.transport.listener_context import Service
@@ -166,7 +166,7 @@ class Company:
                     session_messages_burst=10,
                 )
             },
-            histories=(Ring("prefix", "a.", 5, 1000),),
+            histories=(Ring("prefix", "a.", 5, 1000), ExtendedRing("prefix", "a.x", 5, 1000, True, 2)),
             resumption=ResumptionRules(_GRACE_S, 4096, 10_000),
             call_queue_max=3,
             realms=[
@@ -236,6 +236,8 @@ class Company:
                 _NEIGHBOUR, 3, "realm1", "exact", "far.procedure", "roundrobin", 5, 0, 0, False, False, 0, None
             )
         )
+        (declared,) = ledger.tables.kept.ordering.declared.values()
+        log.append(DeclareOrdered(_NEIGHBOUR, 1, declared.histories, "unused"))
         ledger.apply()
 
     # ---- connections

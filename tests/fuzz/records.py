@@ -33,7 +33,7 @@ from wampha.state.commands import (
 from wampha.state.machine import Machine, SnapshotRestore
 
 _A, _B = Owner("a", 1), Owner("b", 2)
-_FOUNDED: Final = (Lead(1, "a"), Up(_A, (), "127.0.0.1:1", "0"), Up(_B, (), "127.0.0.1:2", "0"))
+_FOUNDED: Final = (Lead(1, "a"), Up(_A, (), "127.0.0.1:1", "0", 3), Up(_B, (), "127.0.0.1:2", "0", 3))
 _COUNTERS: Final = Counters()
 _LENGTH: Final = 2  # bytes in each record's length prefix
 

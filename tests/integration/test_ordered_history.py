@@ -9,9 +9,14 @@ from typing import Any
 import pytest
 
 from tests.integration.rolling_restart import use_code
+from tests.integration.test_backup import standalone
+from tests.integration.test_one_to_three import Publisher, reload, start_others
+from tests.support.commands import commands
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.releases import FOURTH, unpacked
 from tests.support.wampclient import GOODBYE, HELLO, ROLES, AnsweredError, Session
+
+pytestmark = pytest.mark.integration
 
 RESUME, POSITION = "wampha.history.resume", "wampha.history.position"
 AUTHENTICATE = 5
@@ -157,3 +162,53 @@ def test_all_workers_of_a_node_share_positions(fresh_node: Callable[..., NodePro
         start = position(node)
         assert len({publish_as_joe(node, 1, "k") for _ in range(4)}) == 1
         assert [resume(node.session(), start) for _ in range(4)] == [[1]] * 4
+
+
+def test_reloads_hold_publications_briefly_and_growing_into_a_cluster_causes_no_gap(
+    fresh_cluster: Callable[[], Cluster],
+) -> None:
+    cluster = fresh_cluster()
+    configure(cluster, ORDERED)
+    a, section = cluster["a"], cluster["a"].settings.pop("cluster")
+    configure([a], {"uri": "doc.*"})
+    a.launch().wait_until_serving()
+    configure([a], ORDERED)
+    reload(a, None)
+    start = position(a)
+    publish_as_joe(a, 1, "k")
+    reload(a, section)
+    start_others(cluster)
+    publish_as_joe(cluster["b"], 2, "other")
+    follower = cluster["c"].session()
+    ((page,),) = follower.call(RESUME, [follower.subscribe("doc.1"), start["position"], start["epoch"]])
+    assert (page["missed"], len(page["events"])) == (False, 2)
+    with follower, a.session() as session:
+        publisher = Publisher(session)
+        publisher.start()
+        try:
+            for history in ({"uri": "doc.*"}, ORDERED):
+                configure([a], history)
+                reload(a, section)
+                count = publisher.count
+                eventually(lambda count=count: publisher.count > count + 1, START_S, "further publications", a.log)
+        finally:
+            publisher.stopping.set()
+            publisher.join()
+        assert follower.is_sent_away()
+    assert resume(a.session(), start) == "missed"
+
+
+def test_a_restore_keeps_ids_and_keys_and_counts_as_missed(tmp_path: Path) -> None:
+    node, file = standalone(tmp_path, data_dir="data"), str(tmp_path / "backup")
+    configure([node], ORDERED)
+    config = ("-c", str(tmp_path / "node.yaml"))
+    with node.serving(), commands(tmp_path) as wampha:
+        first = publish_as_joe(node, 1, "k")
+        assert wampha("backup", file, *config).code == 0
+        start = position(node)
+        publish_as_joe(node, 2, "lost")
+        node.stop()
+        assert wampha("restore", file, *config).code == 0
+        node.launch().wait_until_serving()
+        assert resume(node.session(), start) == "missed"
+        assert publish_as_joe(node, 1, "k") == first < publish_as_joe(node, 3, "new")

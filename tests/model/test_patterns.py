@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from itertools import takewhile
+from itertools import product, takewhile
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wampha.names.patterns import PatternIndex
+from wampha.names import patterns as module
+from wampha.names.patterns import PatternIndex, matcher
 from wampha.names.uri import EXACT, MATCHES, PREFIX
 
 component = st.sampled_from(["", "a", "b", "ab", "c"])
@@ -71,3 +72,15 @@ def test_the_index_finds_what_a_linear_scan_finds_in_the_fixed_order(steps: list
         index.remove(match, uri)
     assert not index._lengths
     assert not index._tree.next, "nothing stays behind"
+
+
+def test_a_pattern_covers_another_exactly_if_it_matches_all_its_uris() -> None:
+    uris = [".".join(parts) for count in (1, 2, 3, 4) for parts in product(("a", "ab", "z"), repeat=count)]
+    patterns = [
+        *(("exact", each) for each in ("a", "a.a", "a.ab")),
+        *(("prefix", each) for each in ("", "a", "a.", "a.a", "ab", "a.a.")),
+        *(("wildcard", each) for each in (".", "a.", ".a", "a.a", "a..a", "..")),
+    ]
+    for outer, inner in product(patterns, repeat=2):
+        expected = all(map(matcher(*outer), filter(matcher(*inner), uris)))
+        assert module.covers(*outer, *inner) == expected, (outer, inner)

@@ -816,6 +816,14 @@ def test_history_mistakes_are_reported(files: Files, line: str, wrong: str, plac
     assert sentence in problem
 
 
+@pytest.mark.parametrize(("settings", "warns"), [("limit: 100000", False), ("limit: 100000, ordered: true", True)])
+def test_a_limit_that_bytes_max_defeats_gets_a_warning_only_with_new_settings(
+    files: Files, settings: str, warns: bool
+) -> None:
+    text = SMALLEST + f"realm_templates:\n  - name: t.*\n    history: [{{uri: doc.*, {settings}}}]\n"
+    assert any("holds at most 13797 events" in line for line in warnings(files, text)) == warns
+
+
 # ---- templates of realms
 
 TEMPLATE = SMALLEST + "realm_templates:\n  - name: tenants.*\n    roles: [{name: tenant}]\n"

@@ -62,8 +62,8 @@ _NEIGHBOUR: Final = Owner("b", 7)
 _FORWARDED_MAX: Final = 10**6  # bytes of one frame
 _OBJECTS_MORE_MAX: Final = 200_000  # allowed growth, for the bounded caches of verdicts, options and matchers
 
-# The neighbour answers only the questions that meta events wait for. All others time out.
-_ANSWERS: Final = {"StandsAt": encode(0), "RequestsAnswered": encode(True)}
+# The neighbour answers only the questions that meta events and stored events wait for. All others time out.
+_ANSWERS: Final = {"StandsAt": encode(0), **dict.fromkeys(("RequestsAnswered", "Passed", "AfterStored"), encode(True))}
 _OWN: Final = Permission(uri="own.", match="prefix", allow=frozenset())
 _RESTRICTED: Final = (
     Permission(uri="a.topic", match="exact", allow=frozenset(("publish",)), disclose=frozenset(("publish",))),

@@ -18,7 +18,7 @@ from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.values import Family
 from wampha.routing.access.permissions import Authorizer, Permission, Permissions
 from wampha.routing.meta import events, history_page, history_resume
-from wampha.routing.pubsub import history_expiry
+from wampha.routing.pubsub import history_expiry, lowered_limits
 from wampha.routing.pubsub.erasures import Target
 from wampha.routing.pubsub.event_keys import key_of
 from wampha.routing.realm_rules import RealmRules, RealmTemplate
@@ -147,6 +147,19 @@ def test_a_busy_topic_does_not_displace_a_quiet_one_with_a_limit_per_topic() -> 
     for number in range(30):
         place.publish(number, "doc.busy")
     assert place.resume(subscription, start) == ["quiet"]
+
+
+@pytest.mark.parametrize("lowered", [Ring("prefix", "log.", 2, 10**6), Ring("prefix", "log.", 100, 700)])
+def test_a_much_lower_limit_takes_effect_in_steps(lowered: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lowered_limits, "_EXCESS_MAX", 10)
+    place, sizes = Place(PLAIN), []
+    for number in range(30):
+        place.publish(number, "log.1")
+    place.configure("a", lowered)
+    for number in range(4):
+        place.publish(number, "log.1")
+        sizes.append(len(place.cluster["b"].ledger.tables.kept.archives["realm1"].histories["prefix", "log."].events))
+    assert sizes[:2] + sizes[3:] == [20, 10, 2]
 
 
 def test_a_quiet_history_expires_on_all_nodes(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -152,6 +152,15 @@ def decode_data(body: bytes) -> DataFrame:
     return frame
 
 
+def messages_in(data: bytes) -> Iterator[Relayed]:
+    """Yield the messages in the output of `encode_batch` or `encode_envelopes`. May raise FrameError."""
+    for frame in map(decode_data, FrameReader(len(data)).frames(data)):
+        if isinstance(frame, Batch):
+            yield from frame.relayed
+        elif isinstance(frame, Envelope):
+            yield frame.relayed
+
+
 class FrameReader:
     """Splits received chunks into frames, in linear time for all chunk and frame sizes.
 

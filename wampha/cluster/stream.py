@@ -23,6 +23,7 @@ from __future__ import annotations
 import enum
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from wampha.cluster.frames import (
@@ -35,13 +36,15 @@ from wampha.cluster.frames import (
     encode_envelopes,
     frames_end,
     is_batch,
+    messages_in,
 )
-from wampha.messages.relayed import CancelInvoke, Query, QueryReply, Relayed, SessionsReported
+from wampha.messages.relayed import CancelInvoke, Invoke, Query, QueryReply, Relayed, SessionsReported
 from wampha.state.commands import Owner
 
 # The receiver decodes a batch in one step. A few thousand events take a few milliseconds.
 _BATCH_BYTES_MAX: Final = 1 << 18
 _BATCH_MESSAGES_MAX: Final = 2048
+_SEARCHED_BYTES_MAX: Final = 1024 * 1024  # decoded when a link breaks, in at most 20 ms
 ACK_BYTES: Final = 1024 * 1024  # acknowledge at once after this many bytes; otherwise with the next keep-alive
 
 # Dropping these is not a gap. When two nodes lose each other, both end their calls, and a query reports the nodes that
@@ -164,6 +167,21 @@ class Stream:
     def unsent_bytes(self) -> int:
         """Return how many queued bytes were never written to any connection. This scans the whole queue."""
         return sum(len(data) for last, data in self._ready if last > self._written)
+
+    def first_unsent_call(self) -> int | None:
+        """Return the number of the oldest queued call that was never written to any connection, or None.
+
+        Also return None if the first `_SEARCHED_BYTES_MAX` of the unwritten data have no call.
+        """
+        left = _SEARCHED_BYTES_MAX
+        with suppress(FrameError):
+            for data in (data for last, data in self._ready if last > self._written):
+                if left <= 0:
+                    break
+                left -= len(data)
+                if invoke := next((each for each in messages_in(data) if isinstance(each, Invoke)), None):
+                    return invoke.call
+        return None
 
     def oldest_bytes(self) -> int:
         """Return the size of the oldest batch of messages that the peer has not acknowledged, or 0 if there is none."""

@@ -70,8 +70,11 @@ class MessageReceiver(DataReceiver, Protocol):
         Called when their messages may never arrive. If messages are known to be lost, `on_gap` is called first.
         """
 
-    def on_link_changed(self, owner: Owner, is_up: bool) -> None:
-        """Note that messages to the peer `owner` flow again, or do not flow. This must not forward anything."""
+    def on_link_changed(self, owner: Owner, is_up: bool, unsent_from: int | None = None) -> None:
+        """Note that messages to the peer `owner` flow again, or do not flow. This must not forward anything.
+
+        The calls from number `unsent_from` on are queued, but have never left this node.
+        """
 
     def on_relieved(self, owner: Owner) -> None:
         """Resume the senders that were paused because the peer `owner` read too slowly. It has caught up."""
@@ -404,7 +407,7 @@ class Streams:
             return
         entry.link = None
         entry.stream.disconnect()
-        self._receiver.on_link_changed(peer, False)
+        self._receiver.on_link_changed(peer, False, entry.stream.first_unsent_call())
         if entry.ended:
             self._end_stream(entry)
         elif entry.stream.state is State.BROKEN:

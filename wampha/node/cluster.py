@@ -241,8 +241,8 @@ class LinkMessageDispatcher(LinkOwner):
     def on_owner_lost(self, owner: Owner) -> None:
         self._parts.router.node_lost(owner)
 
-    def on_link_changed(self, owner: Owner, is_up: bool) -> None:
-        self._parts.router.link_changed(owner, is_up)
+    def on_link_changed(self, owner: Owner, is_up: bool, unsent_from: int | None = None) -> None:
+        self._parts.router.link_changed(owner, is_up, unsent_from)
 
     def on_relieved(self, owner: Owner) -> None:
         self._parts.delivery.unblock(owner)

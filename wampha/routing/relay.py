@@ -29,7 +29,6 @@ from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.queued_calls import not_delivered
-from wampha.routing.rpc.rerouting import NotTaken
 from wampha.state.commands import Owner
 
 _HELD_BYTES_MAX: Final = 1024 * KIB  # per link; above this, the node stops reading from the link
@@ -109,8 +108,8 @@ class Relay:
 
         Called when that node has died, or its link has lost messages.
         """
-        for pending in self._calls.node_lost(owner):
-            self._realms[pending.caller.realm].dealer.declined(pending, NotTaken.LOST)
+        for pending, reason in self._calls.node_lost(owner):
+            self._realms[pending.caller.realm].dealer.declined(pending, reason)
         self._cluster_queries.node_lost(owner)
 
     def reset(self) -> None:

@@ -240,7 +240,7 @@ class Peer:
             "on_chunk_end": lambda: self.events.append(("chunk",)),
             "on_gap": lambda gap: self.events.append(("gap", gap.source, gap.target, gap.frames)),
             "on_relieved": lambda owner: self.events.append(("relieved", owner)),
-            "on_link_changed": lambda owner, is_up: None,
+            "on_link_changed": lambda *_: None,
             "on_chunk": lambda link: None,
         }
         node.update({asked: changes.pop(asked) for asked in tuple(changes) if asked in node})

@@ -9,10 +9,12 @@ import pytest
 from msgspec import msgpack, structs
 
 from tests.unit.cluster.harness import forward
+from wampha.cluster import stream as stream_module
 from wampha.cluster.channels import DataCarrier
 from wampha.cluster.frames import Ack, Batch, Envelope, EnvelopeBatch, FrameError, FrameReader, Resume, decode_data
 from wampha.cluster.stream import ACK_BYTES, Loss, State, Stream
-from wampha.messages.relayed import Relayed
+from wampha.messages.payload import NOTHING
+from wampha.messages.relayed import THE_ROUTER, Invoke, Relayed
 from wampha.metrics import Counters
 from wampha.state.commands import Owner
 
@@ -389,3 +391,20 @@ def test_version_4_batches_are_accepted_even_if_partly_received():
             carrier.receive(content)
         assert told == list(range(1, received + 1))
         stream.connect()
+
+
+@pytest.mark.parametrize("has_batches", [False, True])
+def test_the_first_call_that_was_never_written_is_found(has_batches: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    stream = new()
+    stream.connect(batches=has_batches)
+    stream.resume(Resume(100, 0, 0, 1, 100))
+    calls = [Invoke(number, "realm1", 1, "p", 1, THE_ROUTER, {}, NOTHING) for number in (11, 12, 13, 14)]
+    for chunk in ([calls[0]], [calls[1]], [forward()], [forward(), *calls[2:]]):
+        stream.gathered.extend(chunk)
+        stream.seal()
+    stream.take(MIB)
+    stream.take(1)  # a chunk counts as written from its first byte on
+    stream.disconnect()
+    assert stream.first_unsent_call() == 13
+    monkeypatch.setattr(stream_module, "_SEARCHED_BYTES_MAX", 1)
+    assert stream.first_unsent_call() is None

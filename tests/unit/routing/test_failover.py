@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, EVERYTHING, Cluster, Node, Peer
+from wampha.errors import RetryLater
 from wampha.limits import Limits, LiveLimits
 from wampha.messages.model import Error, Event, Invocation, Registered, Result
 from wampha.messages.payload import Payload
@@ -129,7 +130,7 @@ def test_the_wait_ends_ten_seconds_after_the_link_broke(scene: Scene) -> None:
     assert scene.caller.take() == []
     scene.run(0.2)
     error = scene.caller.one()
-    assert error.error == MISSING and "within 10 s. Start the backend" in error.payload.args()[0]
+    assert error.error == MISSING and "no callee returned in time. Start the backend" in error.payload.args()[0]
     assert scene["a"].counters["calls_waited_in_vain"] == 1
     assert [failure.key.subject for failure in scene["a"].router.failures.of("unregistered")] == ["p"]
     scene.call("p", 2)
@@ -286,6 +287,53 @@ def test_a_backend_can_register_although_its_former_node_has_restarted(scene: Sc
     scene.die("b")
     scene.run(0.1)
     assert isinstance(backend.one(), Registered)
+
+
+def test_a_call_that_never_left_the_queue_of_its_link_waits_too(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.hold("b")
+    sent, _ = scene.call("p", 1, 2)
+    scene["a"].router.link_changed(scene["b"].owner, False, scene.wires["a", "b"][-1][2].call)
+    scene.call("p", 3)
+    scene.kill("b")
+    assert scene.caller.one().request == sent
+    assert invoked(scene.backend("c", "p")) == [2, 3]
+
+
+def test_a_call_counts_as_sent_once_its_link_has_resumed(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.hold("b")
+    scene.call("p", 1)
+    scene["a"].router.link_changed(scene["b"].owner, False, scene.wires["a", "b"][-1][2].call)
+    scene.link("b", is_up=True)
+    scene.kill("b")
+    assert scene.errors() == [CANCELED]
+
+
+@pytest.mark.parametrize("home", ["a", "c"])
+def test_calls_that_waited_queue_for_a_callee_with_limited_concurrency(scene: Scene, home: str) -> None:
+    scene.backend("b", "p", concurrency=1)
+    scene.kill("b")
+    scene.call("p", 1, 2, 3)
+    backend = scene.backend(home, "p", concurrency=1)
+    scene.call("p", 4)
+    for invocation in range(1, 5):
+        assert invoked(backend) == [invocation]
+        backend.result(invocation)
+        scene.settle()
+    scene.run(WAIT_S + 0.1)
+    scene.caller.take()
+    scene.call("p", 5, 6)
+    assert scene.errors() == ["crossbar.error.max_concurrency_reached"]
+
+
+def test_a_drained_caller_learns_that_its_waiting_call_was_not_delivered(scene: Scene) -> None:
+    scene.backend("b", "p")
+    scene.kill("b")
+    scene.call("p", 1)
+    drain(scene["a"])
+    scene.run(3)
+    assert scene.caller.take()[0].error == UNAVAILABLE
 
 
 # ---- patterns and shared registrations
@@ -526,6 +574,26 @@ def test_the_number_and_size_of_waiting_calls_are_limited(limits: dict[str, int]
     assert "limits.calls_waiting_max" in errors[0].payload.args()[0]
     assert scene["a"].counters["calls_crowded_out"] == 2
     assert [value[0] for value in invoked(scene.backend("c", "p"))] == list("vwx")
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_at_the_limit_a_caller_is_paused_while_the_link_may_still_resume(returns: bool) -> None:
+    scene = Scene(calls_waiting_max=1)
+    backend, other = scene.backend("b", "p"), scene.backend("c", "other")
+    scene.link("b", is_up=False)
+    scene.call("p", 1)
+    scene.call("other", 2)
+    assert invoked(other) == [2]
+    with pytest.raises(RetryLater) as paused:
+        scene.call("p", 3)
+    if returns:
+        scene.link("b", is_up=True)
+    else:
+        scene["a"].router.node_lost(scene["b"].owner)
+    scene.run()
+    assert scene["a"].outbox.reliefs == [paused.value.awaited]
+    scene.call("p", 3)
+    assert (invoked(backend), scene.errors()) == (([1, 3], []) if returns else ([], [UNAVAILABLE]))
 
 
 def test_the_parts_of_a_waiting_call_are_limited() -> None:

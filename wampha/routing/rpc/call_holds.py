@@ -21,7 +21,7 @@ from typing import Any, Final, Protocol
 
 import attrs
 
-from wampha.errors import Unavailable
+from wampha.errors import RetryLater, Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.calls import Calls, forget_attempt
@@ -51,7 +51,7 @@ class AppliedIndex(Question, frozen=True, tag="AppliedIndex"):
 class HeldCallRouter(Protocol):
     """The `Dealer` methods that decide on held calls."""
 
-    def waits_until(self, procedure: str) -> float: ...
+    def is_failing_over(self, procedure: str) -> bool: ...
 
     def route_held(self, pending: PendingCall) -> None: ...
 
@@ -95,12 +95,14 @@ class CallHolds:
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._limits: Final = ports.limits
+        self._outbox: Final = ports.outbox
         self._calls: Final = calls
         self._failovers: Final = failovers
         self._cluster_queries: Final = cluster_queries
         self._asking = False
         self._replacing = False  # this node's own callees may be returning calls right now
         self._releasing = False
+        self._is_pausing = False  # a client is paused because too many calls are held
         self._rested_at = 0.0  # `release` does nothing before that time
         self._timer: Cancellable | None = None
         cluster_queries.answer(AppliedIndex, lambda _: self._ledger.applied, answers=int)
@@ -155,16 +157,19 @@ class CallHolds:
             or self._failovers.has_vacancy(pending.caller.realm, procedure)
         )
 
-    def has_barrier(self, caller: Session) -> bool:
-        """Return True if earlier calls of this caller may still come back undelivered."""
-        hold = self.by_caller.get(caller)
-        return self._replacing or (hold is not None and hold.barrier is not None)
+    def has_calls(self, caller: Session, procedure: str) -> bool:
+        return caller in self.by_caller and procedure in self.by_caller[caller].calls.by_procedure
 
     @property
     def is_full(self) -> bool:
         """True if no further call may wait for a failover. The last one that was admitted may exceed the size limit."""
         totals, limits = self.totals, self._limits
         return totals.calls >= limits.calls_waiting_max or totals.bytes >= limits.calls_waiting_bytes_max
+
+    def pause(self) -> RetryLater:
+        """Return the exception that stops reading from a client until the next tick."""
+        self._is_pausing = True
+        return RetryLater(self)
 
     def add(self, pending: PendingCall, registration: Registration | None, router: HeldCallRouter) -> None:
         """Delay a call that no callee has at the moment, until it has one and its caller's earlier calls are back.
@@ -217,6 +222,9 @@ class CallHolds:
         For the other calls, ask the replaced callees' nodes again how far they have applied the log. The wait for those
         nodes ends after `_HOLD_S`.
         """
+        if self._is_pausing:
+            self._is_pausing = False
+            self._outbox.unblock(self)
         if not self.by_caller:
             return
         now = self._clock.now()
@@ -326,7 +334,7 @@ class CallHolds:
             assert hold.router is not None, "a held call has a router"
             key = (caller.realm, procedure)
             if key not in waits:
-                waits[key] = now < hold.router.waits_until(procedure)
+                waits[key] = hold.router.is_failing_over(procedure)
             (vacant if waits[key] else ready).append(procedure)
         if not ready:
             return

@@ -7,19 +7,22 @@ call's timeout.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, TypeVar
 
-from wampha.errors import Canceled, TimedOut, WampError
+from wampha.errors import Canceled, TimedOut, Unavailable, WampError
 from wampha.messages.model import NO_OPTIONS, Call, Error, Interrupt, Options, Result
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import CallEnd, CancelInvoke, Reply
 from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import CALL, error_payload, refusal
+from wampha.routing.rpc.held_calls import HeldCalls
 from wampha.routing.rpc.outcomes import CallOutcomes, CallWatcher
 from wampha.routing.rpc.queued_calls import QueuedCalls
+from wampha.routing.rpc.rerouting import NotTaken
 from wampha.routing.rpc.timeouts import Timeouts
 from wampha.routing.sessions.session import BaseCall, IncomingCall, PendingCall, Session
 from wampha.state.commands import Owner
@@ -47,6 +50,7 @@ class Calls:
         self._outgoing: Final[dict[Owner, dict[int, PendingCall]]] = {}  # callee's node -> number -> call
         self._loads: Final[dict[int, int]] = {}  # index of a remote callee -> pending calls from this node
         self._incoming: Final[dict[Owner, dict[int, IncomingCall]]] = {}  # caller's node -> number -> call
+        self._unsent_from: Final[dict[Owner, float]] = {}  # unlinked node -> number of the first call that never left
         self.queued: Final = QueuedCalls(ports)
         self.outcomes: Final = CallOutcomes(ports)
         self.watcher: CallWatcher | None = None  # set only while an operator looks at the procedures
@@ -264,8 +268,9 @@ class Calls:
         Call this before the router closes the session, or moves it to another node.
         """
         for pending in _latest_first(session.calls):
+            is_unsent = isinstance(pending.queued_in, HeldCalls) and not pending.failed_attempts().invoked
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
-            self._end_canceled(pending, _dismissed())
+            self._end_canceled(pending, _dismissed_unsent() if is_unsent else _dismissed())
 
     def caller_left(self, session: Session) -> None:
         """End the calls that a closed session made, without ERROR ("Caller Leaving During an RPC Invocation")."""
@@ -388,15 +393,25 @@ class Calls:
         for number in self._outgoing.get(owner, ()):
             self._outbox.forward(owner, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
 
-    def node_lost(self, owner: Owner) -> list[PendingCall]:
-        """Drop the calls from a lost node, interrupting their callees. Remove and return the calls forwarded to it."""
-        sent = list(self._outgoing.pop(owner, {}).values())
+    def link_changed(self, owner: Owner, is_up: bool, unsent_from: int | None) -> None:
+        """Note which forwarded calls cannot have reached a node, until its link resumes (protocol rule 121)."""
+        if is_up:
+            self._unsent_from.pop(owner, None)
+        elif unsent_from is not None and self._outgoing.get(owner):
+            self._unsent_from[owner] = unsent_from
+
+    def node_lost(self, owner: Owner) -> list[tuple[PendingCall, NotTaken]]:
+        """Drop the calls from a lost node, interrupting their callees. Remove and return the calls forwarded to it.
+
+        Each has the reason LOST, or UNREACHABLE if it never left this node.
+        """
+        sent, unsent_from = list(self._outgoing.pop(owner, {}).values()), self._unsent_from.pop(owner, math.inf)
         for pending in sent:
             self._unload(pending)
         for each in _latest_first(self._incoming.pop(owner, {})):
             self._stop(each, KILLNOWAIT, Canceled.uri)
         self.queued.discard_from(owner)
-        return sent
+        return [(each, NotTaken.LOST if each.number < unsent_from else NotTaken.UNREACHABLE) for each in sent]
 
     def nodes(self) -> list[Owner]:
         """Return the nodes that have or had calls to or from this node. A node may appear repeatedly."""
@@ -409,6 +424,7 @@ class Calls:
         ERRORs.
         """
         self._outgoing.clear()
+        self._unsent_from.clear()
         for calls in self._incoming.values():
             for served in calls.values():
                 self._stop(served, SKIP, Canceled.uri)
@@ -458,6 +474,12 @@ def _timeout_message(call: Call, seconds: float) -> str:
 
 def _dismissed() -> Canceled:
     return Canceled("The router ended the caller's session, or moved it to another node.", _UNKNOWN)
+
+
+def _dismissed_unsent() -> Unavailable:
+    return Unavailable(
+        "The router ended the caller's session, or moved it to another node; the call was not delivered. Repeat it."
+    )
 
 
 def _send_dismissed(client: Client, requests: list[int]) -> None:

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final
 
+from wampha.auth.principals import ROUTER_AUTHID
 from wampha.errors import (
     Canceled,
     ConcurrencyReached,
     FeatureNotSupported,
-    NotAuthorized,
     ProtocolViolation,
     Unavailable,
     WampError,
@@ -25,7 +25,7 @@ from wampha.messages.payload import Payload
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMore, Reply
 from wampha.names.uri import EXACT, UriRules, is_reserved
 from wampha.routing.access.entitlement import may_serve
-from wampha.routing.access.permissions import PLAIN, Permissions
+from wampha.routing.access.permissions import PLAIN
 from wampha.routing.details import call_details, details_for_callee
 from wampha.routing.meta.procedures import Procedures
 from wampha.routing.ports import Ports
@@ -116,6 +116,8 @@ class Dealer:
             return
         procedure, options, details = call.procedure, call.options, NO_OPTIONS
         self._uris.check(procedure)
+        if self._holding and self._holds.is_full and self._has_room_soon(caller, procedure):
+            raise self._holds.pause()
         verdict = caller.permissions.require("call", procedure, options)
         if options or verdict is not PLAIN:
             details = call_details(caller, options, verdict)
@@ -137,17 +139,26 @@ class Dealer:
 
     # ---- held calls (`call_holds.py`)
 
-    def waits_until(self, procedure: str) -> float:
-        """Return the time until which calls of this URI wait for a failover, or 0."""
-        return self.waits.until(procedure, self._registration(procedure))
+    def is_failing_over(self, procedure: str) -> bool:
+        """Return True if calls of this URI must wait for a callee now."""
+        return self.waits.is_failing_over(procedure, self._registration(procedure))
+
+    def _has_room_soon(self, caller: Session, procedure: str) -> bool:
+        """Return True if a new call would be held only briefly, so that at the limit it pauses its caller (rule 126).
+
+        That is so while a broken link may still resume, and while the calls that have waited are being routed.
+        """
+        registration = self._registration(procedure)
+        if registration is None or caller.authid == ROUTER_AUTHID:
+            return False
+        if self.waits.is_failing_over(procedure, registration):
+            return self.failovers.may_resume(registration)
+        return self._holds.has_calls(caller, procedure)
 
     def route_held(self, pending: PendingCall) -> None:
-        """Route a call that was held, with its later parts, unless its caller has lost the permission meanwhile."""
-        permissions = pending.caller.permissions
-        try:
-            if isinstance(permissions, Permissions):  # an authorizer is asked once for each call
-                permissions.require("call", pending.call.procedure, pending.call.options)
-        except NotAuthorized as error:
+        """Route a call that was held, with its later parts. End it if it has waited in vain, or is now forbidden."""
+        error = self.waits.refusal(pending, self._registration(pending.call.procedure))
+        if error is not None:
             self._calls.refuse(pending, error)
             return
         if not self._hold(pending):  # an earlier call may have been held again
@@ -168,23 +179,21 @@ class Dealer:
         if pending.has_begun() or not self._holds.applies(pending, registration):
             return False
         if not self._wait(pending, registration):
-            self._add_held(pending, registration, is_limited=not self._holds.has_barrier(pending.caller))
+            self._add_held(pending, registration)
         return True
 
     def _wait(self, pending: PendingCall, registration: Registration | None) -> bool:
         """Return True if the call's procedure is failing over. Then delay the call, or refuse it if too many wait."""
         if not self.waits.must_wait(pending, registration):
             return False
-        if pending.attempts or not self._holds.is_full:
+        if self._holds.is_full and not pending.attempts:  # other calls are already in memory
+            self._calls.refuse(pending, self.waits.overflow(pending))
+        else:
             self.waits.begin(pending)
-        self._add_held(pending, registration, is_limited=True)
+            self._add_held(pending, registration)
         return True
 
-    def _add_held(self, pending: PendingCall, registration: Registration | None, *, is_limited: bool) -> None:
-        """Pass the call to `CallHolds`. The limits apply only to new calls, since the others are already in memory."""
-        if not pending.attempts and is_limited and self._holds.is_full:
-            self._calls.refuse(pending, self.waits.overflow(pending))
-            return
+    def _add_held(self, pending: PendingCall, registration: Registration | None) -> None:
         if not pending.attempts:  # from now on, later calls may overtake it
             pending.attempts = 1
             pending.caller.last_calls = pending.caller.last_calls or {}
@@ -290,19 +299,19 @@ class Dealer:
         """Send the call to a callee that has not declined it yet, or to a router procedure. Else end it with ERROR."""
         registration = self._registration(pending.call.procedure)
         if registration is not None:
-            if (self._outages or registration.match != EXACT) and self._wait(pending, registration):
-                return
             callees = registration.callees
             target = callees[0]
             if len(callees) > 1 or pending.refusals is not None or target.concurrency:
                 self._search(pending, registration)
                 return
             offer = self._active.get((registration.id, target.session))
-            if offer is not None and offer.never_reroutes and pending.caller.last_calls is None:
+            if offer is not None and offer.is_direct and pending.caller.last_calls is None:
                 pending.target = target
                 pending.attempts += 1
                 pending.registration = registration.id
                 reason = self._invoke_local(pending, offer, waits=False)
+            elif (self._outages or registration.match != EXACT) and self._wait(pending, registration):
+                return
             else:
                 reason = self._try_callee(pending, registration, target, waits=False)
             if reason is None:
@@ -322,21 +331,24 @@ class Dealer:
         if registration is not None:
             self.waits.note_suspended(pending, registration)
         if not self._wait(pending, registration):
-            self._calls.refuse(pending, self.waits.error(pending))
+            self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
 
     def _search(self, pending: PendingCall, registration: Registration) -> None:
         """Try the registration's callees until one takes the call, or else send ERROR to the caller.
 
         This is the slow path, for several callees, a concurrency limit or a retry.
         """
+        if (self._outages or registration.match != EXACT) and self._wait(pending, registration):
+            return
         present, full = self._away.present(registration), partial(self._full, registration.id)
+        queues = self.callees.queue_max > 0 or self.failovers.has_vacancy(self._realm, pending.call.procedure)
         listed: Sequence[Callee] = registration.callees
-        if self._outages and self.waits.may_wait(pending) and (reachable := self.failovers.reachable(listed)):
+        if self._outages and self.waits.is_on(pending) and (reachable := self.failovers.reachable(listed)):
             listed, present = reachable, self.failovers.reachable(present)
         while pending.attempts < self._limits.call_attempts_max:
             usable = present if pending.refusals is None else pending.refusals.queueable(present)
             callees = present if usable else listed
-            free, waits = candidates(callees, pending.refusals, full=full, queues=self.callees.queue_max > 0)
+            free, waits = candidates(callees, pending.refusals, full=full, queues=queues)
             if not free:
                 if self._retry_later(pending):
                     return
@@ -449,8 +461,6 @@ class Dealer:
     ) -> NotTaken | None:
         if target.owner in self._outbox.behind:
             return NotTaken.BEHIND
-        if self._outages and target.owner in self._outages and pending.failed_attempts().has_waited:
-            return NotTaken.UNREACHABLE  # the wait is over
         call, caller = pending.call, pending.caller
         number = self._calls.add_outgoing(pending, target.owner)
         invoke = Invoke(
@@ -515,7 +525,7 @@ class Dealer:
             self._counters.add("calls_rerouted")
             self._route(pending)
         elif not serving and refusals.losses and not pending.has_begun():
-            self._add_held(pending, registration, is_limited=False)
+            self._add_held(pending, registration)
         elif serving or refusals.invoked:
             self._calls.refuse(pending, refusals.error(pending.call.procedure))
         else:

@@ -52,6 +52,7 @@ class _Outage:
 
     since: float
     index: int  # callees with a higher log index have registered since
+    is_given_up: bool = False  # the link stayed broken for so long that it has lost messages
     is_asked: bool = False  # an `IsServing` is pending
 
 
@@ -95,6 +96,11 @@ class Failovers:
             return None
         return max(outage.since for outage in outages.values())
 
+    def may_resume(self, registration: Registration) -> bool:
+        """Return True if the link to a callee's node has just broken, and can still resume without a loss."""
+        owners = self.unlinked.intersection(callee.owner for callee in registration.callees)
+        return not all(self.outages[owner].is_given_up for owner in owners)
+
     def reachable(self, callees: Sequence[Callee]) -> list[Callee]:
         return [callee for callee in callees if callee.owner not in self.outages]
 
@@ -136,6 +142,11 @@ class Failovers:
         elif owner in self._ledger.tables.up:
             self._begin_outage(owner)
             self.unlinked.add(owner)
+
+    def give_up(self, owner: Owner) -> None:
+        """Note that the link to a node has lost messages."""
+        if owner in self.outages:
+            self.outages[owner].is_given_up = True
 
     def suspended(self, owner: Owner) -> None:
         """Begin the outage of a node that has sent a call back because it has no lease."""

@@ -34,7 +34,7 @@ from wampha.routing.rpc.early_calls import EarlyCall, EarlyCalls
 from wampha.routing.rpc.queued_calls import not_delivered
 from wampha.routing.rpc.registrations import Offer, Offers
 from wampha.routing.rpc.rerouting import NotTaken
-from wampha.routing.sessions.session import IncomingCall, PendingCall, Session
+from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.commands import Owner
 
@@ -71,6 +71,7 @@ class Callees:
     ) -> None:
         self._realm: Final = realm
         self._uris: Final = uris
+        self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._counts: Final = ports.counters.values
         self._outbox: Final = ports.outbox
@@ -170,7 +171,7 @@ class Callees:
             self.fill_slots(offer)  # queued calls arrived before this one
         if slots is not None and (slots.full or slots.queue):
             # Queueing a progressive call would queue its later parts too, without a memory limit.
-            if not waits or "progress" in details or len(slots.queue) >= self.queue_max:
+            if not waits or "progress" in details or not self._has_room(offer, slots):
                 self._counters.add("callees_full")
                 return False
             self._counters.add("calls_queued")
@@ -178,6 +179,18 @@ class Callees:
             return True
         self.send(offer, work, details, payload)
         return True
+
+    def _has_room(self, offer: Offer, slots: ConcurrencySlots) -> bool:
+        """Return True if another call may wait for a slot.
+
+        After a failover, the calls that have waited arrive in a burst. The queue may then grow to the limits for those.
+        """
+        if len(slots.queue) < self.queue_max:
+            return True
+        limits, vacancies = self._limits, self._ledger.tables.vacancies.by_realm.get(self._realm)
+        has_failed_over = vacancies is not None and vacancies.get(offer.key.match, offer.key.uri) is not None
+        is_small = len(slots.queue) < limits.calls_waiting_max and slots.bytes < limits.calls_waiting_bytes_max
+        return has_failed_over and is_small
 
     def send(self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload) -> None:
         """Send the INVOCATION. If the callee has a concurrency limit, one of its slots must be free."""

@@ -44,6 +44,11 @@ class FailedAttempts:
         self._reasons[callee.index] = reason
         self._waited_at = math.inf
 
+    @property
+    def is_waiting(self) -> bool:
+        """True if the call has waited for a failover, and no callee has failed to take it since."""
+        return self._waited_at < math.inf
+
     def may_follow_later_calls(self, callee: Callee) -> bool:
         """Return True if the call is repeated, or has waited for this callee to register (protocol rules 124, 125)."""
         return self.losses > 0 or callee.index > self._waited_at

@@ -6,8 +6,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from wampha.auth.principals import ROUTER_AUTHID
-from wampha.errors import NoSuchProcedure, Unavailable, WampError
+from wampha.errors import NotAuthorized, Unavailable, WampError
 from wampha.names.workers import node_of
+from wampha.routing.access.permissions import Permissions
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.procedure_rules import ProcedureRule, ProcedureRules
@@ -33,18 +34,22 @@ class WaitPolicy:
     def adapt(self, rules: Iterable[ProcedureRule]) -> None:
         self._rules = ProcedureRules(rules, self._limits)
 
-    def until(self, procedure: str, registration: Registration | None) -> float:
-        """Return the time until which calls of this URI wait, or 0. `registration` is its best match."""
+    def is_failing_over(self, procedure: str, registration: Registration | None) -> bool:
+        """Return True if calls of this URI must wait for a callee now. `registration` is its best match."""
         since = None if registration is None else self._failovers.outage_since(registration)
         if since is None:
             since = self._failovers.vacant_since(self._realm, procedure, registration)
-        return 0.0 if since is None else since + self._rules.wait_s(procedure)
+        return since is not None and self._clock.now() < since + self._rules.wait_s(procedure)
 
     def must_wait(self, pending: PendingCall, registration: Registration | None) -> bool:
         """Return True if the call must wait now, because its procedure is failing over."""
         if not (self._failovers.outages or self._ledger.tables.vacancies.by_realm or registration is None):
             return False
-        return self._clock.now() < self.until(pending.call.procedure, registration) and self.may_wait(pending)
+        return self.is_failing_over(pending.call.procedure, registration) and self.may_wait(pending)
+
+    def is_on(self, pending: PendingCall) -> bool:
+        """Return True unless the configuration turns the wait off for this call's procedure."""
+        return self._rules.wait_s(pending.call.procedure) > 0
 
     def may_wait(self, pending: PendingCall) -> bool:
         """Return True if the call is of a kind that waits for a failover.
@@ -53,7 +58,7 @@ class WaitPolicy:
         callee can return while the cluster's last node stops.
         """
         caller = pending.caller
-        if caller.authid == ROUTER_AUTHID or pending.has_begun() or not self._rules.wait_s(pending.call.procedure):
+        if caller.authid == ROUTER_AUTHID or pending.has_begun() or not self.is_on(pending):
             return False
         return caller.departure is None or len({node_of(owner.name) for owner in self._ledger.tables.up}) > 1
 
@@ -74,7 +79,8 @@ class WaitPolicy:
     def repeats(self, pending: PendingCall) -> bool:
         """Prepare to repeat a call whose callee was lost, and return True, if the configuration allows that."""
         attempts = pending.failed_attempts()
-        if pending.has_begun() or not self._rules.is_repeatable(pending.call.procedure):
+        is_own = pending.caller.authid == ROUTER_AUTHID
+        if is_own or pending.has_begun() or not self._rules.is_repeatable(pending.call.procedure):
             return False
         attempts.losses += 1
         if attempts.losses > REPEATS_MAX:
@@ -94,19 +100,25 @@ class WaitPolicy:
             "callees."
         )
 
-    def error(self, pending: PendingCall) -> WampError:
-        """Build the ERROR for a call that no callee took, and count it if it has waited."""
-        procedure, attempts = pending.call.procedure, pending.failed_attempts()
-        error = attempts.error(procedure)
-        if not attempts.has_waited:
-            return error
+    def refusal(self, pending: PendingCall, registration: Registration | None) -> WampError | None:
+        """Return the ERROR for a held call whose caller has lost its permission, or that has waited in vain."""
+        procedure, permissions, attempts = pending.call.procedure, pending.caller.permissions, pending.refusals
+        try:
+            if isinstance(permissions, Permissions):  # an authorizer is asked once for each call
+                permissions.require("call", procedure, pending.call.options)
+        except NotAuthorized as denied:
+            return callee_lost() if attempts is not None and attempts.losses else denied
+        if attempts is None or not attempts.is_waiting:
+            return None
+        if registration is not None:
+            if self._failovers.reachable(registration.callees):
+                return None
+            attempts.add(registration.callees[0], NotTaken.UNREACHABLE)
         self._counters.add("calls_waited_in_vain")
-        if not isinstance(error, NoSuchProcedure | Unavailable) and not attempts.invoked:
-            return error
+        error = attempts.error(procedure)
         return type(error)(
-            f"{error.message} The call waited for a failover, but got no other callee within "
-            f"{self._rules.wait_s(procedure):g} s. Start the backend, or raise `limits.call_wait_s` or the procedure's "
-            "`wait_s`.",
+            f"{error.message} The call waited for a failover, but no callee returned in time. Start the backend, or "
+            f"raise `limits.call_wait_s` or the procedure's `wait_s` (now {self._rules.wait_s(procedure):g} s).",
             error.kwargs,
         )
 

@@ -25,6 +25,7 @@ from wampha.state.stored_event import (
     order_of,
     position_at,
     weight,
+    weights,
 )
 
 DROPS_MAX: Final = 2000  # events that expiry or a lowered limit drops per log entry, in about 10 ms
@@ -32,7 +33,6 @@ _FEW_EVENTS: Final = 100  # a query examines this many events without consulting
 _MERGED_TOPICS_MAX: Final = 1000  # a query merges the events of this many topics, in about 3 ms
 _BATCH_MIN: Final = 4  # fewer events are cheaper to add one by one
 
-_event_of: Final = attrgetter("event")
 _topic_of: Final = attrgetter("event.topic")
 
 
@@ -79,7 +79,7 @@ class History:
                 self.add(stored, ring)
             return
         oldest = list(islice(self.events, max(0, self.events.size - ring.events_max)))
-        self.bytes -= sum(map(weight, map(_event_of, oldest)))
+        self.bytes -= sum(weights(oldest))
         for stored in islice(self.events, len(oldest), None):
             if self.bytes <= ring.bytes_max:
                 break
@@ -89,7 +89,7 @@ class History:
 
     def _append_all(self, events: list[StoredEvent], ring: Ring) -> bool:
         """Append the events like `restore`. Return False, and change nothing, if they need more than `add_all` does."""
-        sizes = list(map(weight, map(_event_of, events)))
+        sizes = weights(events)
         fits = self.events.size <= ring.events_max and self.bytes <= ring.bytes_max
         limits_topics = type(ring) is ExtendedRing and ring.topic_events_max
         if not fits or limits_topics or events[0].key or max(sizes) > LARGE_BYTES:

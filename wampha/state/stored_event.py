@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
@@ -19,6 +20,7 @@ Order = tuple[int, int]  # a place in the log: (index, place)
 FIRST: Final[Order] = (-1, 0)  # before all events
 LAST: Final[Order] = (1 << 64, 0)  # after all events
 order_of: Final = attrgetter("index", "place")  # faster than `StoredEvent.order`
+_event_of: Final = attrgetter("event")
 
 
 class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -49,3 +51,11 @@ def order_at(position: int) -> Order:
 def weight(event: KeptEvent) -> int:
     """Estimate an event's memory use in bytes. With an ASCII topic, this also exceeds its size in the log."""
     return OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)
+
+
+def weights(events: Iterable[StoredEvent]) -> list[int]:
+    """Return the `weight` of each event, in half the time of calling it."""
+    return [
+        OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)
+        for event in map(_event_of, events)
+    ]

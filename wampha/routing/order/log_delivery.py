@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import count
+from operator import attrgetter
 from typing import Final, Protocol
 
 from wampha.routing.order.pace import Pace
@@ -25,11 +26,14 @@ _BACKLOG_ENTRIES_MAX: Final = 500  # of up to 256 KiB each; above this, delivery
 
 Callback = Callable[[], None]
 
+_audience_of: Final = attrgetter("index", "event.topic", "event.publisher", "event.to_publisher", "event.lists")
+
 
 class Subscribers(Protocol):
     """The `Router` method that reaches this node's subscribers."""
 
-    def deliver_stored(self, realm: str, stored: StoredEvent) -> None: ...
+    def deliver_stored(self, realm: str, stored: StoredEvent, alike: Iterator[StoredEvent]) -> None:
+        """Deliver `stored`, and as many of the following events as it takes from `alike`."""
 
 
 class LogDelivery:
@@ -138,5 +142,15 @@ class LogDelivery:
                 heapq.heappop(waits)[2]()
             if not backlog or (left <= 0 and self._forget_delivered() <= _BACKLOG_ENTRIES_MAX):
                 return
-            deliver(*backlog.popleft())
-            left = left - 1 if now() < until else 0
+            queued = len(backlog)
+            realm, stored = backlog.popleft()
+            deliver(realm, stored, self._take_alike(realm, stored, left - 1))
+            left = left - queued + len(backlog) if now() < until else 0
+
+    def _take_alike(self, realm: str, first: StoredEvent, count_max: int) -> Iterator[StoredEvent]:
+        """Remove and yield the next events, as long as they have the same log entry and receivers as `first`."""
+        backlog, audience = self._backlog, _audience_of(first)
+        for _ in range(count_max):
+            if not backlog or backlog[0][0] != realm or _audience_of(backlog[0][1]) != audience:
+                return
+            yield backlog.popleft()[1]

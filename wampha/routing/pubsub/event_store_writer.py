@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -45,9 +46,13 @@ StoreRequest = Entrusted | Clear | Expire
 _EXTENDED: Final = frozenset((ExtendedEntrusted, Expire))  # the requests that only `ExtendedKeep` can carry
 
 
-class _Write(NamedTuple):
+class _Write(msgspec.Struct):
     request: StoreRequest
     callback: OnStored
+    size: int  # see `_weight`
+
+
+_request_of: Final = attrgetter("request")
 
 
 class _Applied(NamedTuple):
@@ -82,8 +87,9 @@ class EventStoreWriter(LogWriter[_Write]):
         `callback` gets None if the realm has no room for this retained event. It may run before this returns, and never
         runs if this node stops or is declared dead first.
         """
-        self._waiting_bytes += _weight(request)
-        self._queue([_Write(request, callback)])
+        size = _weight(request)
+        self._waiting_bytes += size
+        self._queue([_Write(request, callback, size)])
 
     def _queue(self, writes: list[_Write]) -> None:
         if self._is_confirming:
@@ -113,8 +119,10 @@ class EventStoreWriter(LogWriter[_Write]):
         if not requests:
             done()
             return
-        self._waiting_bytes += sum(map(_weight, requests))
-        self._queue([*(_Write(request, _ignore) for request in requests[:-1]), _Write(requests[-1], lambda _: done())])
+        writes = [_Write(request, _ignore, _weight(request)) for request in requests]
+        writes[-1].callback = lambda _: done()
+        self._waiting_bytes += sum(write.size for write in writes)
+        self._queue(writes)
 
     def check_room(self) -> None:
         """Raise NodeBehind if over 1 MiB waits to be written. The client's message is then retried, not refused."""
@@ -123,11 +131,11 @@ class EventStoreWriter(LogWriter[_Write]):
             raise NodeBehind(self._ledger.owner)
 
     def _size(self, fact: _Write) -> int:
-        return _weight(fact.request)
+        return fact.size
 
     def _command_of(self, batch: Sequence[_Write]) -> Command:
-        self._waiting_bytes -= sum(map(self._size, batch))
-        limits, requests = self._limits, tuple(write.request for write in batch)
+        self._waiting_bytes -= sum(map(attrgetter("size"), batch))
+        limits, requests = self._limits, tuple(map(_request_of, batch))
         bytes_max = retained_bytes_max(limits, self._ledger.tables.kept, requests)
         kind: Any = Keep if _EXTENDED.isdisjoint(map(type, requests)) else ExtendedKeep
         command: Keep = kind(self._ledger.owner, self._number, limits.retained_topics_max, bytes_max, requests)
@@ -163,7 +171,7 @@ class EventStoreWriter(LogWriter[_Write]):
         from_log = not any(tables.up[owner] < handled.index for owner in older)
         ids = {
             place: position_at(handled.index, place)
-            for place, (request, _) in enumerate(self._batch)
+            for place, request in enumerate(map(_request_of, self._batch))
             if isinstance(request, ExtendedEntrusted) and any(ring.ordered for ring in request.rings)
         }
         known = tuple((ids | dict(handled.repeated)).items())
@@ -183,7 +191,8 @@ class EventStoreWriter(LogWriter[_Write]):
         deleted, stored = Kept(index, 0, False), Kept(index, 0, entry.from_log)
         results: deque[tuple[OnStored, Kept | None]] = deque()
         safe = 0
-        for place, (request, callback) in enumerate(batch):
+        for place, write in enumerate(batch):
+            request, callback = write.request, write.callback
             if not isinstance(request, Entrusted):
                 safe, result = index, deleted
             elif (stored_id := ids.get(place, request.event.publication)) == request.event.publication:
@@ -263,5 +272,8 @@ def _weight(request: StoreRequest) -> int:
     if not isinstance(request, Entrusted):
         return _PATTERN_BYTES + len((request.realm + request.topic).encode())
     event = request.event
-    names = "".join((request.realm, event.topic, *(ring.topic for ring in request.rings)))
-    return weight(event) - len(event.topic) + len(names.encode()) + _PATTERN_BYTES * len(request.rings)
+    size, names = weight(event) - len(event.topic), request.realm + event.topic
+    for ring in request.rings:
+        size += _PATTERN_BYTES
+        names += ring.topic
+    return size + len(names.encode())

@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import hashlib
 import shutil
+import signal
 import tempfile
 import threading
 import time
@@ -180,6 +181,7 @@ def main() -> None:
     parser.add_argument("--gap", type=float, default=7.0, help="seconds between two starts")
     parser.add_argument("--places", type=int, default=100, help="number of cuts")
     given = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the nodes are stopped
     with tempfile.TemporaryDirectory(prefix="backups") as folder:
         run(Path(folder), topics=given.topics, orders=given.orders.split(","), gap_s=given.gap, places=given.places)
 

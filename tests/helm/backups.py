@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import signal
 import subprocess
 from typing import Final
 
@@ -83,6 +84,7 @@ def drill(kubernetes: Kubernetes, image: str) -> None:
 
 
 def main() -> None:
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the pods are stopped
     with alone():
         edition = of_working_tree()
         with Kubernetes() as kubernetes, Release(kubernetes) as release:

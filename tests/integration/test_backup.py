@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import pty
+import shutil
 import socket
 import threading
 import urllib.error
@@ -16,9 +17,10 @@ from typing import Any
 import pytest
 
 from tests.chaos import backups
+from tests.integration.test_data_dir import log_in
 from tests.support import warm
 from tests.support.commands import LIMIT_S, Commands, commands, environment
-from tests.support.nodes import NodeProcess, client_settings, free_ports
+from tests.support.nodes import ALL_RIGHTS, START_S, Cluster, NodeProcess, client_settings, eventually, free_ports
 from tests.support.wampclient import EVENT
 
 pytestmark = pytest.mark.integration
@@ -53,6 +55,60 @@ def back_up_to(descriptor: int, folder: Path) -> int:
 
 def test_a_cluster_is_backed_up_under_load_erased_and_restored(tmp_path: Path) -> None:
     backups.run(tmp_path, topics=3000, orders=["bca"], gap_s=0, places=3)
+
+
+def retained(node: NodeProcess) -> list[str]:
+    with node.session() as session:
+        topics: list[str] = session.call("wampha.retained.list", ["t.", {"match": "prefix"}])[0][0]
+    return topics
+
+
+def test_three_voters_return_to_a_copied_journal_and_revive_no_login(tmp_path: Path, wampha: Commands) -> None:
+    """Restore the copy with the command, over newer journals. Then restore a kept journal by hand."""
+    cluster, (door,), copy = Cluster(tmp_path), free_ports(1), tmp_path / "copy"
+    auth = {"ticket": {"principals": {"joe": {"ticket": "secret", "role": ALL_RIGHTS["name"]}}}, "cookie": {}}
+    cluster["a"].settings["listeners"].append({"endpoint": f"tcp:{door}:interface=127.0.0.1", "auth": auth})
+    for node in cluster:
+        node.settings["node"]["data_dir"] = node.name
+        node.settings["cluster"]["election_timeout_s"] = 1
+
+    def store(topic: str) -> None:
+        with cluster["a"].session() as session:
+            session.publish(topic, ["x"], retain=True)
+        for node in cluster:
+            journal = tmp_path / node.name / "journal"
+            eventually(lambda path=journal: path.exists() and topic.encode() in path.read_bytes(), START_S, "the disk")
+
+    def kill_all() -> None:
+        cluster.check_logs()
+        for node in cluster:
+            node.kill()
+
+    try:
+        cluster.start()
+        _, cookie = log_in(door, None)
+        store("t.saved")
+        shutil.copy(tmp_path / "b" / "journal", copy)
+        store("t.later")
+        kill_all()
+        assert wampha("restore", str(copy), "-c", str(tmp_path / "c.yaml")).code == 0
+        cluster.start()
+        for node in cluster:  # a and b may serve their own data until they hear c
+            eventually(lambda each=node: each.status()["data_from"] == "c", START_S, "the backup is used", node.log)
+            node.wait_until_serving()
+            assert retained(node) == ["t.saved"]
+        assert log_in(door, cookie)[0] == "ticket"
+        store("t.restored")
+        kill_all()
+        kept = [next((tmp_path / node.name).glob("journal.unused-*")) for node in cluster]
+        assert all(b"t.later" in path.read_bytes() for path in kept)
+        for node in cluster:
+            (tmp_path / node.name / "journal").unlink()
+        shutil.copy(kept[0], tmp_path / "b" / "journal")
+        cluster.start()
+        assert retained(cluster["a"]) == ["t.later", "t.saved"] and log_in(door, cookie)[0] == "ticket"
+    finally:
+        cluster.tear_down()
 
 
 def test_a_standalone_node_returns_to_its_backup(tmp_path: Path, wampha: Commands) -> None:

@@ -6,6 +6,7 @@ operation's lowest CPU time over many rounds instead, and the time of the system
 """
 
 import argparse
+import math
 import select
 import socket
 import sys
@@ -19,6 +20,7 @@ from typing import Any
 from bench import stored_counts
 from bench.errors import run_program
 from bench.operations import Operation, TurnedNode, operations
+from wampha.observe import reactor_lag
 
 PART_MIN = 0.04  # smaller shares are not listed
 ROUNDS = 100  # the fastest round counts
@@ -140,6 +142,8 @@ def run(argv: Sequence[str]) -> int:
     parser.add_argument("--stored", action="store_true", help="count for stored events on three nodes")
     parser.add_argument("--functions", type=int, default=0, metavar="N", help="with --stored, also list N functions")
     options = parser.parse_args(argv)
+    if not options.times:  # counting slows the node down, and it would record its iterations as long ones
+        reactor_lag._SHORT_S = math.inf  # type: ignore[misc]
     if options.stored:
         print(*stored_counts.rows(options.functions), sep="\n")
         return 0

@@ -56,6 +56,10 @@ HEADING: Final = (
 )
 
 
+def _history(options: argparse.Namespace) -> list[dict[str, object]]:
+    return [{**HISTORY, "ordered": True} if options.ordered else HISTORY]
+
+
 def _start(stack: ExitStack, launches: Sequence[Launch]) -> list[RouterProcess]:
     servers = [stack.enter_context(RouterProcess(launch, None)) for launch in launches]
     for server in servers:
@@ -131,7 +135,9 @@ def compare(stack: ExitStack, directory: Path, loads: Sequence[Load], options: a
     if options.other:
         routers[f", {options.other.name}"] = Wampha(Path(sys.executable), options.other.resolve(), monitored=True)
     groups = {
-        note: wampha_group(stack, f"wampha{note}", router.launch_cluster(directory / str(number), NODES, [HISTORY]))
+        note: wampha_group(
+            stack, f"wampha{note}", router.launch_cluster(directory / str(number), NODES, _history(options))
+        )
         for number, (note, router) in enumerate(routers.items())
     }
     nats = nats_group(stack, program, directory)
@@ -147,7 +153,7 @@ def compare(stack: ExitStack, directory: Path, loads: Sequence[Load], options: a
 
 def profile(stack: ExitStack, directory: Path, loads: Sequence[Load], options: argparse.Namespace) -> None:
     """Print the share of each part of a node in the CPU time of stored events."""
-    launches = Wampha(Path(sys.executable), monitored=True).launch_cluster(directory, NODES, [HISTORY])
+    launches = Wampha(Path(sys.executable), monitored=True).launch_cluster(directory, NODES, _history(options))
     files = [launch.directory / "samples.json" for launch in launches]
     group = wampha_group(stack, "wampha", list(map(sampled, launches, files)))
     samples = {}
@@ -165,6 +171,7 @@ def run(argv: Sequence[str]) -> int:
     parser.add_argument("--rounds", type=int, default=5, help="rounds of each load (default: %(default)s)")
     parser.add_argument("--scale", type=float, default=1.0, help="multiply the events of a round by this")
     parser.add_argument("--stored", action="store_true", help="leave out plain events")
+    parser.add_argument("--ordered", action="store_true", help="store the events in an ordered history")
     parser.add_argument("--other", type=Path, metavar="CHECKOUT", help="also measure another checkout of wampha")
     parser.add_argument("--profile", action="store_true", help="profile wampha's nodes, without NATS")
     parser.add_argument("--functions", type=int, default=0, metavar="N", help="with --profile, also list N functions")

@@ -26,7 +26,8 @@ from tests.support.transports import websocket_request
 from wampha.config.load import load
 from wampha.twisted_internals import use_fast_polling
 
-SINGLE_EVENTS: Final = 100
+ORDERED: Final = "ordered"  # a topic whose events are numbered
+SINGLE_EVENTS: Final = 50
 PART_MIN: Final = 0.04  # smaller shares are not listed
 CALLS: Final = {  # column -> the function that it counts
     "frames": "ControlCarrier.add",
@@ -85,7 +86,7 @@ class TurnedCluster:
         self.tracer: Tracer | None = None
         use_fast_polling(reactor)
         with tempfile.TemporaryDirectory() as directory:
-            history = [{"uri": STORED, "limit": IN_FLIGHT}]
+            history = [{"uri": STORED, "limit": IN_FLIGHT}, {"uri": ORDERED, "limit": IN_FLIGHT, "ordered": True}]
             launches = Wampha(Path(sys.executable)).launch_cluster(Path(directory), 3, history)
             nodes = [Node(settings=load(each.directory / "wampha.yaml"), reactor=reactor) for each in launches]
         nodes[0].reactor_lag.watch(reactor)
@@ -126,10 +127,10 @@ def rows(functions: int) -> list[str]:
     cluster = TurnedCluster()
     publisher, *subscribers = clients = [cluster.join(port) for port in cluster.ports]
     for subscriber in subscribers:
-        subscriber.send([32, 1, {}, STORED])
+        subscriber.send([32, 1, {}, STORED], [32, 2, {}, ORDERED])
     for _ in range(200):  # a new leader waits for its predecessors' leases
         cluster.run(0.01)
-    publish = [16, 1, {"acknowledge": True}, STORED, [0.5, PADDING]]
+    publish, ordered = ([16, 1, {"acknowledge": True}, topic, [0.5, PADDING]] for topic in (STORED, ORDERED))
 
     def count(name: str, messages: list[list[Any]], at_once: int, answer: bytes) -> str:
         for client in clients:
@@ -138,17 +139,20 @@ def rows(functions: int) -> list[str]:
         for first in range(0, len(messages), at_once):
             publisher.send(*messages[first : first + at_once])
             cluster.run()
+        cluster.run(0.0, wait_s=0.05)  # a busy kernel may deliver late
         cluster.tracer = None
         if publisher.received().count(answer) != len(messages):
             raise BenchError(f"Not every request of '{name}' was answered.")
         return tracer.row(name, len(messages), functions)
 
-    count("fill the history", [publish] * IN_FLIGHT, IN_FLIGHT, b"[17,")
+    publisher.send(*[publish, ordered] * IN_FLIGHT)  # a full history drops an event for each new one
+    cluster.run(wait_s=0.05)
     subscriptions = [[32, number + 1, {}, f"com.new.{number}"] for number in range(IN_FLIGHT + SINGLE_EVENTS)]
     return [
         HEADING,
         count("a stored event in a burst", [publish] * IN_FLIGHT, IN_FLIGHT, b"[17,"),
         count("a stored event by itself", [publish] * SINGLE_EVENTS, 1, b"[17,"),
+        count("an ordered event in a burst", [ordered] * IN_FLIGHT, IN_FLIGHT, b"[17,"),
         count("SUBSCRIBE in a burst", subscriptions[:IN_FLIGHT], IN_FLIGHT, b"[33,"),
         count("SUBSCRIBE by itself", subscriptions[IN_FLIGHT:], 1, b"[33,"),
         _idle(cluster, functions),

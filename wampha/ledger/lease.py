@@ -75,8 +75,8 @@ class LeaseBook:
         Never call this for a voter that has lost its Raft state and may not vote yet (protocol rule 11). An observer's
         echo counts only if it becomes a voter.
         """
-        if stamp <= now:
-            self._echoes[peer] = max(stamp, self._echoes.get(peer, stamp))
+        if self._echoes.get(peer, -math.inf) < stamp <= now:  # under load, most pings repeat their echo
+            self._echoes[peer] = stamp
             if peer in self._voters:
                 self._echoed_by_majority = self._majority_of_echoes()
 

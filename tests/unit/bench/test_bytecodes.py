@@ -6,6 +6,8 @@ import re
 import subprocess
 import sys
 
+import pytest
+
 from bench.routers import REPOSITORY
 
 
@@ -35,3 +37,14 @@ def test_times_include_a_row_for_the_system_calls() -> None:
     times = {name: figure for name, figure, _ in _rows("--times", "--rounds", "2")}
     assert len(times) == 8
     assert min(times["the system calls of an event by itself"], times["an event by itself"]) > 0
+
+
+@pytest.mark.slow
+def test_a_stored_event_needs_few_frames_and_no_timers() -> None:
+    rows = {name: (figure, rest.split("|")) for name, figure, rest in _rows("--stored")}
+    assert len(rows) == 6
+    assert rows["a stored event in a burst"][0] < rows["a stored event by itself"][0] / 4
+    frames, _, timers, _, writes = map(float, rows["a stored event by itself"][1][:5])
+    assert frames < 9.5, "Forwarded, Placed and one Claim, and for each follower an Append, an Answer and a Ping"
+    assert timers < 0.5
+    assert writes < 9.5

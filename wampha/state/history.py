@@ -107,14 +107,16 @@ class History:
         """Remove the history's first events like `drop`, but leave `bytes` to the caller."""
         self.events.remove_oldest(len(oldest))
         for topic, same in groupby(oldest, _topic_of):
-            own = self.topics[topic]
-            own.remove_oldest(len(list(same)))
+            own, dropped = self.topics[topic], list(same)
+            own.remove_oldest(len(dropped))
             if not own.size:
                 del self.topics[topic]
                 self._names.remove(topic)
-        if self.keys or self.large or self.losses is not None:
+            if self.losses is not None:
+                self.losses.add(topic, position_at(*max(map(order_of, dropped))))
+        if self.keys or self.large:
             for stored in oldest:
-                self._record_drop(stored)
+                self._unlist(stored)
 
     def _add_extended(self, stored: StoredEvent, ring: ExtendedRing) -> None:
         """Append an event, then drop the oldest events of its topic and of the history to fit the limits in `ring`.
@@ -153,7 +155,7 @@ class History:
             self.large_bytes += size
 
     def drop(self, stored: StoredEvent) -> None:
-        """Remove one of the history's events. Every deletion must use this method, which records the loss."""
+        """Remove one of the history's events. Every deletion must record the loss, as this method does."""
         event = stored.event
         self.events.remove(stored)
         self.bytes -= weight(event)
@@ -163,17 +165,18 @@ class History:
         else:
             del self.topics[event.topic]
             self._names.remove(event.topic)
-        self._record_drop(stored)
+        if self.losses is not None:
+            self.losses.add(event.topic, position_at(stored.index, stored.place))
+        self._unlist(stored)
 
-    def _record_drop(self, stored: StoredEvent) -> None:
+    def _unlist(self, stored: StoredEvent) -> None:
+        """Remove a dropped event from `keys` and `large`."""
         event = stored.event
         if stored.key and self.keys.get(stored.key) == event.publication:
             del self.keys[stored.key]
         if self.large.size and (size := weight(event)) > LARGE_BYTES:
             self.large.remove(stored)
             self.large_bytes -= size
-        if self.losses is not None:
-            self.losses.add(event.topic, position_at(stored.index, stored.place))
 
     def drop_oldest_large(self) -> None:
         if self.large:

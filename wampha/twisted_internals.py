@@ -157,13 +157,25 @@ class NewConnections:
         port.doRead = accept_some
 
 
+def read_first(transport: Any) -> None:
+    """Read this connection in every iteration, even if thousands of others are ready, until it pauses or closes.
+
+    Otherwise a lease would expire while its renewal waits behind them. This needs `NewConnections.watch`.
+    """
+    prefer = getattr(getattr(getattr(transport, "reactor", None), "_poller", None), "prefer", None)
+    if prefer is not None and transport.fileno() in transport.reactor._reads:
+        prefer(transport.fileno())
+
+
 class _Pollers:
-    """Two epoll objects behind the interface of one: for established connections and for new ones."""
+    """Several epoll objects behind the interface of one: for established, preferred and new connections."""
 
     def __init__(self, established: select.epoll) -> None:
         self.accepting = False  # descriptors that are registered now are new connections
         self._established: Final = established
         self._new: Final = select.epoll()
+        self._first: Final = select.epoll()  # polled if more established connections are ready than one poll returns
+        self._preferred: Final[set[int]] = set()  # the descriptors in `_first`; they are also in `_established`
         self._reads_left: Final[dict[int, int]] = {}  # new descriptor -> reads until it counts as established
         self._events: Final[dict[int, int]] = {}  # new descriptor -> event mask
         # Polling the second epoll object wakes the reactor for new connections. Twisted skips unknown descriptors.
@@ -183,7 +195,19 @@ class _Pollers:
         else:
             self._established.register(descriptor, events)
 
+    def prefer(self, descriptor: int) -> None:
+        """Let an established connection that is being read pass the others."""
+        if descriptor not in self._preferred:
+            self._first.register(descriptor, select.EPOLLIN)
+            self._preferred.add(descriptor)
+
+    def _end_preference(self, descriptor: int) -> None:
+        self._preferred.remove(descriptor)
+        self._first.unregister(descriptor)
+
     def modify(self, descriptor: int, events: int) -> None:
+        if descriptor in self._preferred and not events & select.EPOLLIN:
+            self._end_preference(descriptor)
         if descriptor in self._events:
             self._events[descriptor] = events
             self._new.modify(descriptor, events)
@@ -191,6 +215,8 @@ class _Pollers:
             self._established.modify(descriptor, events)
 
     def unregister(self, descriptor: int) -> None:
+        if descriptor in self._preferred:
+            self._end_preference(descriptor)
         if descriptor in self._events:
             self._forget(descriptor)
         else:
@@ -199,6 +225,8 @@ class _Pollers:
     def poll(self, timeout: float, count: int) -> list[tuple[int, int]]:
         """Return the events of up to `count` established connections, and of a few new ones."""
         found = self._established.poll(timeout, count)
+        if self._preferred and len(found) == count:
+            found = [*dict(self._first.poll(0) + found).items()]
         if self._more or self._new_ready in found:
             new = self._new.poll(0, _NEWCOMERS_MAX)
             self._more = len(new) == _NEWCOMERS_MAX

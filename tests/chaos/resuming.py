@@ -19,6 +19,7 @@ import resource
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -38,6 +39,7 @@ class Follower:
         self.topic: Final = f"user.{number}"
         self.values: Final[list[Any]] = []
         self.missed = False
+        self.failures: Final[list[str]] = []  # of attempts to connect and catch up
         self.session: MassSession
         self._position: int | None = None
         self._epoch: str | None = None
@@ -50,10 +52,11 @@ class Follower:
                 self.session = await join_at("127.0.0.1", ports[attempt % len(ports)], _WAIT_S, self._on_live)
                 await self._catch_up()
                 return time.monotonic()
-            except AnsweredError:
+            except AnsweredError as error:
+                self.failures.append(str(error).partition("{}, ")[2][:80])
                 self.session.drop()
-            except (OSError, ConnectionEndedError):
-                pass
+            except (OSError, ConnectionEndedError) as error:
+                self.failures.append(type(error).__name__)
             await asyncio.sleep(0.5)
         raise TimeoutError(self.topic)
 
@@ -95,6 +98,10 @@ def _leases_lost(nodes: Sequence[NodeProcess]) -> int:
     return sum(node.status()["counters"].get("leases_lost", 0) for node in nodes)
 
 
+def _cpu_s(nodes: Sequence[NodeProcess]) -> float:
+    return sum(int(Path(f"/proc/{node.pid}/schedstat").read_text().split()[0]) for node in nodes) / 1e9
+
+
 async def _trial(cluster: Cluster, clients: int, topics: int, *, kills_leader: bool) -> dict[str, Any]:
     publisher = await join_at("127.0.0.1", cluster["a"].port, _WAIT_S)
     await _publish(publisher, topics, "before")
@@ -110,7 +117,9 @@ async def _trial(cluster: Cluster, clients: int, topics: int, *, kills_leader: b
     victim.kill()
     await _publish(publisher, clients, "away")
     lost_by_kill, started_at = _leases_lost(survivors), time.monotonic()
+    cpu_before_s = _cpu_s(survivors)
     ends = sorted(await asyncio.gather(*(each.attach(ports[:: 1 - n % 2 * 2]) for n, each in enumerate(followers))))
+    cpu_s = _cpu_s(survivors) - cpu_before_s
     await _publish(publisher, clients, "after")
     async with asyncio.timeout(_WAIT_S):
         while any("after" not in each.values for each in followers):
@@ -122,6 +131,8 @@ async def _trial(cluster: Cluster, clients: int, topics: int, *, kills_leader: b
         "recovery_and_publishing_s": round(started_at - killed_at, 2),
         "half_continued_s": round(ends[clients // 2] - started_at, 2),
         "all_continued_s": round(ends[-1] - started_at, 2),
+        "cpu_of_both_nodes_s": round(cpu_s, 2),
+        "failed_attempts": Counter(failure for each in followers for failure in each.failures),
         "wrong_clients": sum(each.missed or each.values != ["away", "after"] for each in followers),
         "leases_lost_by_kill": lost_by_kill - lost_before,
         "leases_lost_by_clients": _leases_lost(survivors) - lost_by_kill,

@@ -11,7 +11,7 @@ import pytest
 from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.protocol import Factory
 
-from wampha.twisted_internals import NewConnections
+from wampha.twisted_internals import NewConnections, read_first
 
 TURN: Final = 8  # established sockets per poll
 SHARE: Final = 32  # new connections read or accepted per iteration
@@ -82,6 +82,14 @@ def test_established_connections_are_read_in_every_iteration(scene: Scene) -> No
         turn = scene.turn()
         assert there in turn
         assert len(set(turn) & set(crowd)) == SHARE
+
+
+def test_a_control_link_is_read_once_in_every_iteration_until_it_pauses(scene: Scene) -> None:
+    *_, link = scene.others(100)
+    read_first(SimpleNamespace(reactor=scene.reactor, fileno=lambda: link))
+    assert all(scene.turn().count(link) == 1 for _ in range(30))
+    scene.reactor.removeReader(scene.readers[-1])
+    assert not any(link in scene.turn() for _ in range(30))
 
 
 def test_new_connections_keep_their_share_and_order_under_load(scene: Scene) -> None:

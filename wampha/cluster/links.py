@@ -43,6 +43,7 @@ from wampha.limits import Limits
 from wampha.logger import Logger
 from wampha.metrics import Counters, Distribution
 from wampha.state.commands import Owner
+from wampha.twisted_internals import read_first
 
 
 class LinkOwner(MessageReceiver, Identified, Members, Protocol):
@@ -370,6 +371,7 @@ class Links:
             batches = handshake.version >= BATCHES_SINCE
             link.carry(self._streams.attach(link.peer, handshake.incarnation, link, batches=batches))
         else:
+            read_first(link.transport)
             self._control.on_open(name, link)
             self._refusals.clear_errors(name, link.host)
             self._contacts.on_control_link(name, dialled=bool(link.handshake.expects))

@@ -299,12 +299,12 @@ class RaftLedger:
             return
         if name not in self._peers.connected or not self._running or self._cluster_identity.refused:
             return
-        body = frame.body if type(frame) is Raft else frame
-        if type(body) is not Claim or body.index > self.applied:  # a claim leaves nothing to process
-            may_be_heartbeat = (self._idle or self._settled) and type(body) in _HEARTBEATS
-            if may_be_heartbeat and not (type(body) is Append and body.entries):
-                self._on_heartbeat(name, data, frame, type(body))
-                return
+        body: Any = frame.body if type(frame) is Raft else frame
+        kind = type(body)
+        if (self._idle or self._settled) and kind in _HEARTBEATS and not (kind is Append and body.entries):
+            self._on_heartbeat(name, data, frame, kind)
+            return
+        if kind is not Claim or body.index > self.applied:  # a claim leaves nothing to process
             self._schedule_processing()  # first, so that its frames and the answer to this one share a write
         self._guarded(self._peers.received, name, frame)
 

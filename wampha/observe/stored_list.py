@@ -1,6 +1,6 @@
 """Lists the retained events and event histories of all realms, from the replicated tables. It shows no payloads.
 
-A realm may have 500,000 retained topics. So the search first finds the best sort key in each part of the table
+A realm may have 500,000 retained topics. So the search first finds a bound for the sort keys in each part of the table
 (`state/retained_table.py`), and then builds rows only for the parts that can be among the first.
 """
 
@@ -17,6 +17,7 @@ from wampha.observe.searches import ListQuery, Scan, Searches, SearchResult, mat
 from wampha.routing.ports import Ledger
 from wampha.state.event_table import Archive
 from wampha.state.retained_part import Part
+from wampha.state.retained_table import View
 from wampha.state.stored_event import weight
 
 
@@ -35,6 +36,7 @@ class _Sort(NamedTuple):
 
     of_row: Callable[[_Stored], int]
     of_topics: Callable[[Part, Collection[str]], Iterable[int]]  # the same values, without building rows
+    of_part: Callable[[Part], int]  # no topic of the part has a higher value
 
 
 def _sizes(part: Part, topics: Collection[str]) -> Iterable[int]:
@@ -48,9 +50,9 @@ def _times(part: Part, topics: Collection[str]) -> Iterable[int]:
 
 
 STORED_SORTS: Final[Mapping[str, _Sort]] = {
-    "uri": _Sort(lambda _: 0, lambda _, topics: [0] * len(topics)),
-    "size": _Sort(attrgetter("bytes"), _sizes),
-    "last": _Sort(attrgetter("last_ms"), _times),
+    "uri": _Sort(lambda _: 0, lambda _, topics: [0] * len(topics), lambda _: 0),
+    "size": _Sort(attrgetter("bytes"), _sizes, attrgetter("largest")),
+    "last": _Sort(attrgetter("last_ms"), _times, attrgetter("latest_ms")),
 }
 
 
@@ -76,6 +78,7 @@ class StoredList:
     def _scan(self, query: ListQuery) -> Scan:
         sort, total = STORED_SORTS[query.sort], 0
         first = _FirstRows(sort, query.limit)
+        views: list[View] = []  # they keep the parts unchanged
         parts: list[tuple[tuple[int, str], str, Part]] = []  # (no row of the part sorts before this, realm, part)
         for realm, archive in list(self._ledger.tables.kept.archives.items()):
             if query.realm not in (None, realm):
@@ -83,10 +86,11 @@ class StoredList:
             histories = [row for row in _history_rows(realm, archive) if matches(query.search, row.uri)]
             total += len(histories)
             first.add(histories)
-            for part in archive.retained.view().parts:
+            views.append(archive.retained.view())
+            for part in views[-1].parts:
                 if topics := _found(part, query.search):
                     total += len(topics)
-                    parts.append(((-max(sort.of_topics(part, topics)), min(topics)), realm, part))
+                    parts.append(((-sort.of_part(part), min(topics)), realm, part))
                 yield
         for best, realm, part in sorted(parts, key=itemgetter(0)):
             if not first.admits(best):

@@ -1,4 +1,4 @@
-"""Stores the retained events of up to 1,000 topics that are next to each other by name."""
+"""Stores the retained events of up to 500 topics that are next to each other by name."""
 
 from __future__ import annotations
 
@@ -34,7 +34,19 @@ class Part:
     500,000 tuples. So only a topic with several events has a tuple.
     """
 
-    __slots__ = ("_matches", "_text", "bytes", "earlier", "is_ordered", "is_shared", "large_bytes", "last", "size")
+    __slots__ = (
+        "_matches",
+        "_text",
+        "bytes",
+        "earlier",
+        "is_ordered",
+        "large_bytes",
+        "largest",
+        "last",
+        "latest_ms",
+        "readers",
+        "size",
+    )
 
     def __init__(self) -> None:
         self.last: dict[str, StoredEvent] = {}  # topic -> its newest event; the newest of them comes last
@@ -42,10 +54,12 @@ class Part:
         self._matches: dict[tuple[str, str], _Matches] | None = None  # by (match, pattern), until the topics change
         self._text: str | None = None  # see `text`
         self.is_ordered = True  # False while `last` may have another order, as after restoring a snapshot
-        self.is_shared = False  # a reader may have this part, so its events must stay as they are
+        self.readers = 0  # the views that have this part; while there is one, its events must stay as they are
         self.size = 0  # the number of events
         self.bytes = 0
         self.large_bytes = 0  # the part of `bytes` in events above `LARGE_BYTES`
+        self.largest = 0  # no topic has more bytes
+        self.latest_ms = 0  # no event has a later time
 
     def __del__(self, disposal: Disposal = DISPOSAL) -> None:  # at exit, the default outlives the module's names
         disposal.add(self.last)
@@ -68,11 +82,17 @@ class Part:
                 del self.earlier[topic]
         if events:
             self.last[events[-1].event.topic] = events[-1]  # the key shares the event's string
-            self._count(events, 1)
+            self._add(events)
             if len(events) > 1:
                 self.earlier[topic] = events[:-1]
         if not (former and events):
             self._matches = self._text = None
+
+    def _add(self, events: Events) -> None:
+        before = self.bytes
+        self._count(events, 1)
+        self.largest = max(self.largest, self.bytes - before)
+        self.latest_ms = max(self.latest_ms, events[-1].event.time_ms)
 
     def _count(self, events: Events, sign: int) -> None:
         for stored in events:
@@ -95,6 +115,7 @@ class Part:
         self.size += other.size
         self.bytes += other.bytes
         self.large_bytes += other.large_bytes
+        self.largest, self.latest_ms = max(self.largest, other.largest), max(self.latest_ms, other.latest_ms)
         self.is_ordered, self._matches, self._text = False, None, None
 
     def split(self) -> tuple[str, Part]:
@@ -104,8 +125,8 @@ class Part:
         part.last = {topic: stored for topic, stored in self.last.items() if topic >= first}
         self.last = {topic: stored for topic, stored in self.last.items() if topic < first}
         part.earlier = {topic: self.earlier.pop(topic) for topic in list(self.earlier) if topic >= first}
-        for events in (tuple(part.last.values()), *part.earlier.values()):
-            part._count(events, 1)
+        for topic in part.last:
+            part._add(part.get(topic))
         self.size -= part.size
         self.bytes -= part.bytes
         self.large_bytes -= part.large_bytes

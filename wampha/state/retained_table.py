@@ -2,7 +2,7 @@
 
 No step handles all topics: with 500,000 of them, even the growth of one dictionary blocks the event loop for 0.1 s.
 A reader takes a `View`, which it can search over several event-loop iterations. Taking one copies no events. Instead,
-the table copies a part before it next changes that part.
+the table copies a part before changing it, as long as a view has that part.
 """
 
 from __future__ import annotations
@@ -17,18 +17,22 @@ from wampha.names.uri import EXACT, PREFIX
 from wampha.state.retained_part import Events, Part, order_of
 from wampha.state.stored_event import StoredEvent
 
-PART_TOPICS_MAX: Final = 1000
+PART_TOPICS_MAX: Final = 500  # larger parts make searches faster, but one log entry may have to copy 400 of them
 
 
 class View:
     """The parts that may have topics of a prefix or wildcard pattern, as they were at one moment."""
 
     def __init__(self, parts: list[Part], match: str, pattern: str) -> None:
-        self.parts: Final = parts  # by name
+        self.parts: Final = parts  # by name; a part stays as it is only while this view exists
         self._match: Final = match
         self._pattern: Final = pattern
         for part in parts:
-            part.is_shared = True
+            part.readers += 1
+
+    def __del__(self) -> None:
+        for part in self.parts:
+            part.readers -= 1
 
     def __len__(self) -> int:
         """Return the number of events in these parts."""
@@ -116,7 +120,7 @@ class RetainedTable(Mapping[str, Events]):
         """Replace a topic's events, or with none delete the topic. The last event must be the table's newest."""
         at = bisect_right(self._firsts, topic) - 1
         part = self._parts[at]
-        if part.is_shared:
+        if part.readers:
             part = self._parts[at] = part.copy()
         count, size, large_size = len(part.last), part.bytes, part.large_bytes
         part.put(topic, events)

@@ -12,6 +12,7 @@ from tests.support.core import ALL, Cluster, Peer
 from wampha.limits import Limits
 from wampha.messages.model import Event, Published, Result, Subscribed
 from wampha.messages.payload import Payload
+from wampha.messages.values import Family
 from wampha.names.patterns import matcher
 from wampha.routing import slices
 from wampha.routing.access.permissions import Permission
@@ -176,15 +177,18 @@ def test_no_answer_is_sent_without_a_lease() -> None:
     assert kinds(place.client) == [Subscribed, *[Event] * COUNT]
 
 
-def test_a_list_shows_the_topics_of_one_moment() -> None:
+@pytest.mark.parametrize("family", Family)
+def test_a_list_shows_the_topics_of_one_moment(family: Family) -> None:
     place = Place()
     topics = place.stored()
-    place.client.ask("wampha.retained.list", "", {"match": "prefix"})
+    for pattern in ("", "none"):
+        data = Payload.of([pattern, {"match": "prefix"}]).data_in(family)
+        place.client.call("wampha.retained.list", Payload(family, 1, data))
     place.step()
     place.clear("com.99.state")
     place.publish("com.99.new")
     assert place.finish() > 10
-    assert place.client.one().payload.args() == [topics]
+    assert sorted(each.payload.args() for each in place.client.take()) == [[[]], [topics]]
 
 
 @pytest.mark.parametrize(

@@ -90,6 +90,14 @@ def test_deletions_leave_few_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(table.view().parts) < len(table) / 2
 
 
+def test_a_part_is_copied_only_while_a_view_has_it() -> None:
+    table = filled(20)
+    view, part = table.view(), table.part_from("")[0]
+    del view
+    table.clear("exact", "a.1.x")
+    assert table.part_from("")[0] is part
+
+
 def test_a_part_caches_few_patterns() -> None:
     (part,) = filled(20).view().parts
     assert [part.newest_first("wildcard", f".{number}.")[0] for number in range(30)] == [1] * 20 + [0] * 10

@@ -7,6 +7,8 @@ from functools import partial
 from typing import Final
 
 from wampha.errors import InvalidArgument, NodeBehind, PayloadSizeExceeded, Unavailable
+from wampha.messages.payload import Payload
+from wampha.messages.values import Family, dump
 from wampha.names.uri import EXACT
 from wampha.routing.meta.listing import match_of
 from wampha.routing.meta.procedures import MetaCall
@@ -49,18 +51,18 @@ class RetainedApi:
         call.insist()
 
     def _list(self, call: MetaCall, match: str, pattern: str) -> Iterator[None]:
-        """List the topics as they are at the first step."""
+        """List the topics as they are at the first step. Serializing 100,000 of them at once would take 70 ms."""
         archive, count_max = self._ledger.tables.kept.of(self._realm.name), self._limits.meta_list_max
-        topics: list[str] = []
-        count = 0
+        family, count = call.payload.family, 0
+        pieces: list[bytes] = []
         for part, *search in archive.retained.view(match, pattern).searches() if archive else ():
             found = part.topics(*search)
             count += len(found)
-            if count <= count_max:
-                topics += sorted(found)
+            if found and count <= count_max:
+                pieces.append(_items(family, sorted(found)))
             yield
         if count <= count_max:
-            call.answer(topics)
+            call.answer_with(_only_argument(family, pieces, count))
         else:
             cause = f"{count} entries; `limits.meta_list_max` allows {count_max}"
             call.refuse(PayloadSizeExceeded(f"The list is too long to return: {cause}."))
@@ -89,3 +91,21 @@ class RetainedApi:
         match, topic = match_of(call), call.text(0, "topic")
         self._realm.uris.check_pattern(match, topic)
         return match, topic
+
+
+def _items(family: Family, topics: list[str]) -> bytes:
+    """Serialize a list without its brackets or header."""
+    data = dump(family, topics)
+    return data[1:-1] if family is Family.JSON else data[len(_header(family, len(topics))) :]
+
+
+def _header(family: Family, count: int) -> bytes:
+    """Return the start of a list with `count` items in MessagePack or CBOR. Both write a zero as one byte."""
+    return dump(family, [0] * count)[: -count or None]
+
+
+def _only_argument(family: Family, pieces: list[bytes], count: int) -> Payload:
+    """Return the payload whose only argument is the list of the `count` serialized items in `pieces`."""
+    if family is Family.JSON:
+        return Payload(family, 1, b"[[%b]]" % b",".join(pieces))
+    return Payload(family, 1, b"".join((_header(family, 1), _header(family, count), *pieces)))

@@ -21,7 +21,7 @@ from wampha.state.commands import Clear
 from wampha.state.retained_table import PART_TOPICS_MAX, RetainedTable
 
 _AT_ONCE_TOPICS_MAX: Final = 10_000  # that the patterns in the log may make a node test; up to 50 ms of work
-_BATCH_TOPICS: Final = 1000  # a batch ends with the part of the table that reaches this number
+_BATCH_TOPICS: Final = 1500  # a batch ends with the part of the table that reaches this number
 _CLEARS_WAITING_MAX: Final = 10_000  # patterns; further ones are refused
 _DROPS_PARTS: Final = 3  # nodes that read this version of the log delete a prefix quickly, whatever it matches
 

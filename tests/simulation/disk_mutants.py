@@ -1,13 +1,16 @@
-"""Mutants of the rules for stored data (protocol rules 60-69). `test_power_failures.py` detects each of them."""
+"""Mutants of the rules for stored data. `test_power_failures.py` detects `MUTANTS`, and `test_slips.py` the others."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 from unittest.mock import patch
 
-from wampha.ledger import bootstrap
+import msgspec
+
+from wampha.ledger import bootstrap, journal_load, storage
 from wampha.ledger.bootstrap import Bootstrap
 from wampha.ledger.cluster_identity import ClusterIdentity
 from wampha.ledger.data_choice import DataChoice, position_of
@@ -15,18 +18,21 @@ from wampha.ledger.engine import Engine
 from wampha.ledger.journal import Journal
 from wampha.ledger.journal_file import FILE
 from wampha.ledger.journal_writer import JournalWriter
+from wampha.ledger.lineage import Lineage, Version
 from wampha.ledger.storage import Storage
 from wampha.ledger.stored_data import Position, StoredData
 
-MUTANTS: Final[dict[str, Callable[[], AbstractContextManager[Any]]]] = {}  # name -> context manager with the bug
+Mutants = dict[str, Callable[[], AbstractContextManager[Any]]]  # name -> context manager with the bug
+MUTANTS: Final[Mutants] = {}  # of the rules for power failures
+SLIP_MUTANTS: Final[Mutants] = {}  # of the rules for an operator's slips
 
 
-def _wrapped(name: str, owner: Any, attribute: str) -> Callable[[Callable[..., Any]], None]:
+def _wrapped(name: str, owner: Any, attribute: str, into: Mutants = MUTANTS) -> Callable[[Callable[..., Any]], None]:
     """Define a mutant that replaces a method. The decorated function gets the original as its first argument."""
 
     def add(instead: Callable[..., Any]) -> None:
         original = getattr(owner, attribute)
-        MUTANTS[name] = lambda: patch.object(owner, attribute, lambda *args: instead(original, *args))
+        into[name] = lambda: patch.object(owner, attribute, lambda *args, **named: instead(original, *args, **named))
 
     return add
 
@@ -99,3 +105,77 @@ def _each_voter_adds_its_own_retained_events(original: Any, self: Bootstrap, dat
 @_wrapped("66-journal-only", Storage, "offer_tables")
 def _a_survivor_offers_nothing(original: Any, self: Storage, *args: Any) -> None:
     self.offer = StoredData()
+
+
+# ---- slips
+
+
+def _replaced(name: str, owner: Any, attribute: str, value: Any) -> None:
+    SLIP_MUTANTS[name] = lambda: patch.object(owner, attribute, value)
+
+
+def _nothing(*_: Any) -> None:
+    pass
+
+
+_replaced("66-holds-both", Storage, "release", _nothing)
+_replaced("66-not-reloaded", Journal, "load_again", _nothing)
+_replaced("74-by-position", DataChoice, "_best", lambda _, ranked: ranked[0] if ranked else None)
+_replaced("75-emptied", Storage, "emptied", False)
+_replaced("75-stalled", storage, "STALLED_S", math.inf)
+_replaced("76-not-kept", JournalWriter, "keep_as_unused", _nothing)
+# A restart or a founding counts as a change of the data.
+_replaced("76-any-position", Version, "points_since", lambda *_: ())
+_replaced("77-ignored", journal_load, "read_restored_ms", lambda _: 0)
+_replaced("77-joins", Bootstrap, "_gives_way", lambda *_: False)
+_replaced("77-mark-stays", Journal, "end_restore", _nothing)
+_replaced("78-cookies", DataChoice, "keeps_cookies", True)
+_replaced("79-forgotten", JournalWriter, "_mark_incomplete", _nothing)
+
+
+@_wrapped("73-no-ancestors", Version, "successor", SLIP_MUTANTS)
+def _only_the_last_founding_is_known(original: Any, self: Version, new_id: int, *, alone: bool) -> Lineage:
+    return msgspec.structs.replace(original(self, new_id, alone=alone), ancestors=(self.point,))
+
+
+@_wrapped("73-standalone-inherits", Version, "successor", SLIP_MUTANTS)
+def _a_standalone_node_keeps_the_id(original: Any, self: Version, new_id: int, *, alone: bool) -> Any:
+    return original(self, self.lineage.id or new_id, alone=alone)
+
+
+@_wrapped("74-no-majority", DataChoice, "_best", SLIP_MUTANTS)
+def _a_majority_does_not_overrule_another_lineage(original: Any, self: DataChoice, ranked: list[str]) -> Any:
+    with patch.object(self, "_voters", [*self._voters, "x", "y", "z"]):
+        return original(self, ranked)
+
+
+def _is_final_without_data(self: DataChoice) -> bool:
+    return _IS_FINAL.fget(self) or (not self._ranked and len(self._states) > len(self.missing))
+
+
+_IS_FINAL: Final[Any] = DataChoice.is_final
+_replaced("75-no-data", DataChoice, "is_final", property(_is_final_without_data))
+
+
+@_wrapped("75-silent", Storage, "tick", SLIP_MUTANTS)
+def _a_loading_voter_does_not_answer(original: Any, self: Storage, now: float, *, has_leader: bool) -> None:
+    original(self, now, has_leader=has_leader)
+    self.stalled = self.loading
+
+
+@_wrapped("76-by-position", Journal, "_passed_over_topics", SLIP_MUTANTS)
+def _only_a_greater_position_is_kept(original: Any, self: Journal, successor: Version) -> Any:
+    origin = successor.lineage.ancestors[:1]
+    return None if origin and origin[0][1:] >= self.version[1:] else original(self, successor)
+
+
+@_wrapped("77-ends-early", Storage, "adopt", SLIP_MUTANTS)
+def _the_mark_ends_with_the_first_write(original: Any, self: Storage, data: StoredData) -> None:
+    original(self, data)
+    assert self.journal is not None
+    self.journal.end_restore()
+
+
+@_wrapped("77-wins-twice", DataChoice, "_with_restores", SLIP_MUTANTS)
+def _any_backup_wins(original: Any, self: DataChoice) -> Any:
+    return next(filter(self._has_backup, self._ranked), None) or original(self)

@@ -53,12 +53,25 @@ class WrittenFile(BytesIO):
 
     def __init__(self, disk: Disk, inode: Inode) -> None:
         self.disk, self.inode = disk, inode
+        super().__init__()
 
     def write(self, data: Any) -> int:
         self.inode.data += data[: len(data) // 2] if self.disk.full else data
         if self.disk.full:
             raise OSError(errno.ENOSPC, "No space left on device")
         return len(data)
+
+    def writelines(self, lines: Any) -> None:
+        self.write(b"".join(lines))
+
+    def truncate(self, size: int | None = None) -> int:
+        del self.inode.data[size:]
+        self.inode.synced = min(self.inode.synced, len(self.inode.data))
+        return len(self.inode.data)
+
+    def seek(self, offset: int, whence: int = 0) -> int:
+        assert offset == len(self.inode.data)
+        return offset
 
     def tell(self) -> int:
         return len(self.inode.data)
@@ -100,8 +113,8 @@ class SimulatedDirectory(DataDirectory):
     def open(self, name: str, mode: str) -> IO[bytes]:
         if mode == "rb":
             return BytesIO(self._disk.files[name].data)
-        assert mode == "wb"
-        self._disk.files[name] = Inode()
+        if mode == "wb" or name not in self._disk.files:
+            self._disk.files[name] = Inode()
         return WrittenFile(self._disk, self._disk.files[name])
 
     def sync(self, file: IO[bytes]) -> None:

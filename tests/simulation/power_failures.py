@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import lru_cache
 from io import BytesIO
+from pathlib import Path
 from typing import Final
 from unittest.mock import patch
 
@@ -22,9 +23,10 @@ from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.world import REALM, Host, World
 from wampha.ledger import bootstrap
 from wampha.ledger.journal import Journal
-from wampha.ledger.journal_file import FILE, HEADS, FrameReader
+from wampha.ledger.journal_file import FILE, FrameReader
+from wampha.ledger.journal_load import read_format
 from wampha.ledger.journal_replay import Replay
-from wampha.ledger.stored_data import generation_of
+from wampha.ledger.stored_data import StoredData, generation_of
 from wampha.ledger.voter_files import VoterRecord
 from wampha.metrics import Counters
 from wampha.state import snapshot
@@ -52,12 +54,15 @@ def writes_in(tables: Tables) -> list[int]:
     return [stored.event.publication for stored in history.events] if history else []
 
 
+def data_on_disk(content: bytes) -> StoredData:
+    file = BytesIO(content)
+    file_format = read_format(file, Path(FILE))
+    return Replay(Machine(Counters()), file_format).load(FrameReader(file)) if file_format else StoredData()
+
+
 @lru_cache(maxsize=16)
 def writes_on_disk(content: bytes) -> list[int]:
-    file = BytesIO(content)
-    if file.readline() != HEADS[2]:
-        return []
-    return writes_in(Replay(Machine(Counters()), 2).load(FrameReader(file)).tables)
+    return writes_in(data_on_disk(content).tables)
 
 
 class DiskWorld(World):

@@ -1,0 +1,55 @@
+"""Voters with `data_dir` keep their data through upgrades and rollbacks, whichever release founds the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.integration.rolling_restart import restart, use_code
+from tests.support.nodes import META_REALM, START_S, Cluster, eventually
+from tests.support.releases import THIRD, unpacked
+
+pytestmark = pytest.mark.integration
+
+
+def test_journals_with_and_without_a_lineage_work_together(
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path
+) -> None:
+    cluster, earlier, topics = fresh_cluster(), unpacked(THIRD, tmp_path / "earlier"), []
+    for node in cluster:
+        node.settings["node"]["data_dir"] = str(tmp_path / f"data-{node.name}")
+    journals = [tmp_path / f"data-{node.name}" / "journal" for node in cluster]
+
+    def check_and_store() -> None:
+        with cluster["b"].session(realm=META_REALM) as session:
+            assert sorted(session.call("wampha.retained.list", ["step.", {"match": "prefix"}])[0][0]) == topics
+            topics.append(f"step.{len(topics)}")
+            session.publish(topics[-1], [], acknowledge=True, retain=True)
+        newest = topics[-1].encode()
+        eventually(lambda: all(path.exists() and newest in path.read_bytes() for path in journals), START_S, "journals")
+        assert not list(tmp_path.glob("data-*/journal.unused*"))
+
+    def found_with(earlier_nodes: str) -> None:
+        for node in cluster:
+            if node.running():
+                node.kill()
+            use_code([node], earlier if node.name in earlier_nodes else None)
+        cluster.start()
+        check_and_store()
+
+    def roll(folder: Path | None) -> None:
+        use_code(cluster, folder)
+        for node in cluster:
+            restart(node)
+        check_and_store()
+
+    found_with("abc")
+    roll(None)  # the voters know no lineage
+    found_with("")
+    assert all("ancestors" in path.with_name("lineage.json").read_text() for path in journals)
+    roll(earlier)
+    found_with("a")  # the earlier release is the founder
+    found_with("abc")
+    found_with("")

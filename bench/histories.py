@@ -66,7 +66,7 @@ def measure(topics: int, each: int) -> dict[str, float]:
         found[f"resume, {name}"] = _ms(partial(ask, "wampha.history.resume", subscription, *start), 20)
     found["get_events, topic"] = _ms(partial(ask, "wamp.subscription.get_events", exact), 20)
     found["get_events, newest 10"] = _ms(partial(ask, "wamp.subscription.get_events", everything, 10, reverse=True), 20)
-    found["start of a snapshot"] = _ms(node.ledger.machine.begin_snapshot)
+    found["start of a snapshot"] = _ms(lambda: node.ledger.machine.begin_snapshot().stop())
     found["full garbage collection"] = _ms(gc.collect)
     node.ledger.hold = True
     node.clock.advance(_AGE_S + 1)
@@ -76,7 +76,7 @@ def measure(topics: int, each: int) -> dict[str, float]:
         steps.append(_ms(lambda: (node.ledger.commit(), node.clock.advance(0))))
     assert not node.ledger.tables.kept.archives["realm1"].has_events()
     found["longest step of expiry"] = max(steps)
-    found["snapshot of the losses"] = _ms(node.ledger.machine.begin_snapshot)
+    found["snapshot of the losses"] = _ms(lambda: node.ledger.machine.begin_snapshot().stop())
     return found
 
 

@@ -31,6 +31,7 @@ from wampha.state.stored_event import (
 DROPS_MAX: Final = 2000  # events that expiry or a lowered limit drops per log entry, in about 10 ms
 _FEW_EVENTS: Final = 100  # a query examines this many events without consulting the index of topics
 _MERGED_TOPICS_MAX: Final = 1000  # a query merges the events of this many topics, in about 3 ms
+_TUPLE_EVENTS: Final = 32  # a topic with more gets lists; a full collection needs 70 ms for those of 100,000 topics
 _BATCH_MIN: Final = 4  # fewer events are cheaper to add one by one
 
 _topic_of: Final = attrgetter("event.topic")
@@ -45,7 +46,8 @@ class History:
     __slots__ = ("_names", "bytes", "events", "keys", "large", "large_bytes", "losses", "topics")
 
     def __init__(self) -> None:
-        self.topics: Final[dict[str, SortedEvents]] = {}  # topic -> its events, at least one
+        # Topic -> its events, at least one. Few events are a tuple, which the garbage collector does not scan.
+        self.topics: Final[dict[str, SortedEvents | tuple[StoredEvent, ...]]] = {}
         self.keys: Final[dict[bytes, int]] = {}  # the key of a stored event -> its publication id
         self._names: Final = SortedUris()  # the keys of `topics`
         self.events: Final = SortedEvents()
@@ -97,10 +99,11 @@ class History:
         self.events.extend(events)
         self.bytes += sum(sizes)
         for topic, same in groupby(events, _topic_of):
-            if topic not in self.topics:
-                self.topics[topic] = SortedEvents()
-                self._names.add(topic)
-            self.topics[topic].extend(list(same))
+            own = self.topics.get(topic, ())
+            if isinstance(own, tuple):
+                self._set_topic(topic, (*own, *same))
+            else:
+                own.extend(list(same))
         return True
 
     def _remove_oldest(self, oldest: list[StoredEvent]) -> None:
@@ -108,10 +111,10 @@ class History:
         self.events.remove_oldest(len(oldest))
         for topic, same in groupby(oldest, _topic_of):
             own, dropped = self.topics[topic], list(same)
-            own.remove_oldest(len(dropped))
-            if not own.size:
-                del self.topics[topic]
-                self._names.remove(topic)
+            if isinstance(own, tuple) or own.size - len(dropped) <= _TUPLE_EVENTS // 2:
+                self._set_topic(topic, tuple(own)[len(dropped) :])
+            else:
+                own.remove_oldest(len(dropped))
             if self.losses is not None:
                 self.losses.add(topic, position_at(*max(map(order_of, dropped))))
         if self.keys or self.large:
@@ -128,10 +131,9 @@ class History:
         if not events.size or events.parts[-1][-1].index != stored.index:
             drops_left += DROPS_MAX
         self.restore(stored)
-        own = self.topics[stored.event.topic]
-        while drops_left and own.size > ring.topic_events_max > 0:
+        while drops_left and 0 < ring.topic_events_max < len(own := self.topics[stored.event.topic]):
             drops_left -= 1
-            self.drop(own.parts[0][0])
+            self.drop(own[0])
         while drops_left and events.size and (events.size > ring.events_max or self.bytes > ring.bytes_max):
             drops_left -= 1
             self.drop(events.parts[0][0])
@@ -142,10 +144,9 @@ class History:
         size = weight(event)
         self.events.append(stored)
         self.bytes += size
-        own = self.topics.get(event.topic)
-        if own is None:
-            self.topics[event.topic] = SortedEvents([[stored]], 1)
-            self._names.add(event.topic)
+        own = self.topics.get(event.topic, ())
+        if isinstance(own, tuple):
+            self._set_topic(event.topic, (*own, stored))
         else:
             own.append(stored)
         if stored.key:
@@ -160,14 +161,25 @@ class History:
         self.events.remove(stored)
         self.bytes -= weight(event)
         own = self.topics[event.topic]
-        if own.size > 1:
+        if not isinstance(own, tuple) and own.size > _TUPLE_EVENTS // 2:
             own.remove(stored)
         else:
-            del self.topics[event.topic]
-            self._names.remove(event.topic)
+            events = tuple(own)
+            at = 0 if events[0] is stored else [each is stored for each in events].index(True)
+            self._set_topic(event.topic, events[:at] + events[at + 1 :])
         if self.losses is not None:
             self.losses.add(event.topic, position_at(stored.index, stored.place))
         self._unlist(stored)
+
+    def _set_topic(self, topic: str, events: tuple[StoredEvent, ...]) -> None:
+        """Replace a topic's events in the index."""
+        if not events:
+            del self.topics[topic]
+            self._names.remove(topic)
+            return
+        if topic not in self.topics:
+            self._names.add(topic)
+        self.topics[topic] = events if len(events) <= _TUPLE_EVENTS else _sorted(events)
 
     def _unlist(self, stored: StoredEvent) -> None:
         """Remove a dropped event from `keys` and `large`."""
@@ -209,5 +221,13 @@ class History:
         topics = self.matching_topics(match, pattern, _MERGED_TOPICS_MAX)
         if topics is None or len(topics) == len(self.topics):
             return self.events.between(after, before, backwards=backwards)
-        each = [self.topics[topic].between(after, before, backwards=backwards) for topic in topics]
+        each = [_sorted(self.topics[topic]).between(after, before, backwards=backwards) for topic in topics]
         return each[0] if len(each) == 1 else iter(heapq.merge(*each, key=order_of, reverse=backwards))
+
+
+def _sorted(events: SortedEvents | tuple[StoredEvent, ...]) -> SortedEvents:
+    if not isinstance(events, tuple):
+        return events
+    converted = SortedEvents()
+    converted.extend(list(events))
+    return converted

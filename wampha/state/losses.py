@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -12,8 +12,9 @@ from wampha.names.sorted_uris import SortedUris
 from wampha.names.uri import EXACT
 from wampha.state.disposal import DISPOSAL, Disposal
 
-TOPICS_MAX: Final = 200_000  # per history; a snapshot copies that many in about 30 ms
+TOPICS_MAX: Final = 200_000  # per history
 _TOPIC_BYTES: Final = 300  # the approximate size of a topic's record without its name
+_MERGED_RECORDS: Final = 64  # at once
 _LOOKUPS_MAX: Final = 1000  # a query looks up this many topics of a pattern by name
 _EXAMINED_MAX: Final = 20_000  # or else it examines this many records, in about 10 ms
 
@@ -32,7 +33,7 @@ class Losses:
     __slots__ = ("_bytes", "_topics", "by_topic", "bytes_max", "floor", "newest")
 
     def __init__(self, bytes_max: int, floor: int = 0, newest: int = 0) -> None:
-        self.by_topic: Final[OrderedDict[str, Loss]] = OrderedDict()  # the latest record comes last
+        self.by_topic: Final[dict[str, Loss]] = {}  # the latest record comes last
         self._topics: Final = SortedUris()  # the keys of `by_topic`
         self._bytes = 0
         self.bytes_max = bytes_max
@@ -46,16 +47,21 @@ class Losses:
         """Record that the history has dropped the event at `position`."""
         self.newest = max(self.newest, position)
         by_topic = self.by_topic
-        former = by_topic.get(topic)
+        former = by_topic.pop(topic, None)
         if former is not None:
-            by_topic[topic] = Loss(former.topic, max(former.position, position), self.newest)
-            by_topic.move_to_end(topic)
+            by_topic[former.topic] = Loss(former.topic, max(former.position, position), self.newest)
             return
         self.restore(Loss(topic, position, self.newest))
-        for _ in range(8):  # enough for the longest topic; a lowered limit takes effect gradually
-            if not by_topic or (self._bytes <= self.bytes_max and len(by_topic) <= TOPICS_MAX):
-                return
-            _, oldest = by_topic.popitem(last=False)
+        if self._bytes > self.bytes_max or len(by_topic) > TOPICS_MAX:
+            self._merge_oldest()
+
+    def _merge_oldest(self) -> None:
+        """Merge several records into `floor`, because finding the first item of a large dictionary can be slow.
+
+        A lowered limit takes effect gradually.
+        """
+        for oldest in list(islice(self.by_topic.values(), 1 + min(len(self.by_topic) // 16, _MERGED_RECORDS))):
+            del self.by_topic[oldest.topic]
             self._topics.remove(oldest.topic)
             self._bytes -= _TOPIC_BYTES + len(oldest.topic)
             self.floor = max(self.floor, oldest.position)

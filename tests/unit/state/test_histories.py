@@ -134,6 +134,7 @@ def test_the_oldest_losses_count_for_all_topics(limit: str, monkeypatch: pytest.
 @pytest.mark.parametrize("seed", range(4))
 def test_the_indexes_agree_with_a_plain_list(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sorted_events, "_PART_MAX", 6)
+    monkeypatch.setattr(history, "_TUPLE_EVENTS", 2 + seed % 2)
     monkeypatch.setattr(history, "_FEW_EVENTS", 3)
     monkeypatch.setattr(history, "_MERGED_TOPICS_MAX", 4)
     monkeypatch.setattr(losses, "_LOOKUPS_MAX", 4)

@@ -16,8 +16,8 @@ from wampha.state.stored_event import LARGE_BYTES, StoredEvent
 
 def contents(history: History) -> list[Any]:
     losses = history.losses and (list(history.losses.by_topic.values()), history.losses.floor, history.losses.newest)
-    topics = {topic: (list(events), events.size) for topic, events in history.topics.items()}
-    assert all(all(events.parts) for events in (history.events, *history.topics.values()))
+    topics = {topic: (list(events), len(events)) for topic, events in history.topics.items()}
+    assert all(all(getattr(events, "parts", [events])) for events in (history.events, *history.topics.values()))
     names = history.matching_topics("prefix", "", 100)
     counts = history.events.size, history.bytes, history.large_bytes
     return [list(history.events), counts, topics, names, history.keys, list(history.large), losses]
@@ -36,6 +36,7 @@ def an_entry(chance: random.Random, index: int) -> list[StoredEvent]:
 @pytest.mark.parametrize("seed", range(30))
 def test_adding_events_together_equals_adding_each(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sorted_events, "_PART_MAX", 10)
+    monkeypatch.setattr("wampha.state.history._TUPLE_EVENTS", 2 + seed)
     chance, together, each = random.Random(seed), History(), History()
     if seed % 2:
         together.losses, each.losses = Losses(700), Losses(700)

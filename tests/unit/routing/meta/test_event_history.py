@@ -51,6 +51,7 @@ class Place:
     def ask(self, subscription: Any, *args: Any, asker: Peer | None = None, **kwargs: Any) -> Any:
         asker = asker or self.asker
         asker.call(GET_EVENTS, Payload.of([subscription, *args], kwargs))
+        self.cluster.hear(self.home.owner.name)  # a node asks the others about an unknown publication
         (answer,) = (message for message in asker.take() if isinstance(message, Result | Error))
         return answer
 
@@ -340,6 +341,7 @@ def test_wrong_arguments_are_refused_with_a_message(place: Place, args: list[Any
     subscription = place.subscribed()
     args = [subscription if each == 0 and position == 0 else each for position, each in enumerate(args)]
     place.asker.call(GET_EVENTS, Payload.of(args, kwargs))
+    place.cluster.settle()
     refusal = place.asker.one()
     assert isinstance(refusal, Error)
     assert refusal.error == "wamp.error.invalid_argument"

@@ -26,6 +26,7 @@ _BACKLOG_ENTRIES_MAX: Final = 500  # of up to 256 KiB each; above this, delivery
 
 Callback = Callable[[], None]
 
+_NO_EVENTS: Final[Iterator[StoredEvent]] = iter(())
 _audience_of: Final = attrgetter("index", "event.topic", "event.publisher", "event.to_publisher", "event.lists")
 
 
@@ -144,7 +145,8 @@ class LogDelivery:
                 return
             queued = len(backlog)
             realm, stored = backlog.popleft()
-            deliver(realm, stored, self._take_alike(realm, stored, left - 1))
+            may_repeat = backlog and backlog[0][1].event.topic == stored.event.topic
+            deliver(realm, stored, self._take_alike(realm, stored, left - 1) if may_repeat else _NO_EVENTS)
             left = left - queued + len(backlog) if now() < until else 0
 
     def _take_alike(self, realm: str, first: StoredEvent, count_max: int) -> Iterator[StoredEvent]:

@@ -12,7 +12,10 @@ import pytest
 
 from tests.checkers.every import check
 from tests.checkers.history import OK, REPEATABLE, Fault, Invocation, Operation
+from tests.simulation.nodes import faults
 from tests.simulation.nodes.client import Client
+from tests.simulation.nodes.load import Load
+from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.world import World
 from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.held_calls import HeldCalls
@@ -98,6 +101,18 @@ def judge(calls: list[Operation], invocations: list[Invocation], noticed_at: flo
 @pytest.mark.parametrize("hits_leader", [False, True], ids=["follower", "leader"])
 def test_only_calls_that_were_sent_to_the_lost_node_fail(kind: str, hits_leader: bool) -> None:
     assert fail_over(1, kind, hits_leader=hits_leader) == []
+
+
+class RepeatableLoad(Load):
+    """Random operations, in which half of the procedures are repeatable."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._procedures = ("p.a", "p.b", f"{REPEATABLE}a", f"{REPEATABLE}b")
+
+
+def test_repeatable_calls_keep_the_promises_under_random_faults() -> None:
+    run(1, Setting(seconds=8.0, kinds=(*faults.LINKS, *faults.PROCESSES), faults=0.8), RepeatableLoad)
 
 
 def _true(*_: Any) -> bool:

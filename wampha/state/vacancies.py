@@ -14,6 +14,8 @@ import msgspec
 from wampha.names.patterns import PatternIndex
 from wampha.state.commands import Owner
 
+_LOST_PROCEDURES_MAX: Final = 50_000  # for one realm and dead node, the oldest first; about 50 ms of work
+
 
 @attrs.define(eq=False)
 class Loss:
@@ -43,9 +45,22 @@ class Vacancies:
         self.drained: Final[dict[int, float]] = {}  # id of a drained callee's session -> time of the announcement
 
     def add(self, loss: Loss) -> None:
+        del loss.procedures[_LOST_PROCEDURES_MAX:]
         self.losses[loss] = None
+        self._index(loss, loss.procedures)
+
+    def add_drained(self, realm: str, match: str, procedure: str, index: int) -> None:
+        """Add a procedure that a drain has removed. Those of one tick share a `Loss`, because there can be many."""
+        loss = next(reversed(self.losses), None)
+        if loss is None or (loss.realm, loss.owner, loss.since) != (realm, None, None):
+            self.add(loss := Loss(realm, [], index))
+        loss.index = index
+        loss.procedures.append((match, procedure))
+        self._index(loss, loss.procedures[-1:])
+
+    def _index(self, loss: Loss, procedures: Iterable[tuple[str, str]]) -> None:
         index = self.by_realm.setdefault(loss.realm, PatternIndex())
-        for match, procedure in loss.procedures:
+        for match, procedure in procedures:
             store = index.add if index.get(match, procedure) is None else index.replace
             store(match, procedure, Vacancy(match, procedure, loss))
 

@@ -18,6 +18,7 @@ from wampha.routing.realm_rules import RealmRules
 from wampha.routing.rpc import call_holds, failover
 from wampha.routing.rpc.procedure_rules import ProcedureRule
 from wampha.routing.rpc.waiting import REPEATS_MAX
+from wampha.state import vacancies
 from wampha.state.commands import Leave
 
 WAIT_S = Limits().call_wait_s
@@ -383,12 +384,13 @@ def test_new_calls_avoid_a_shared_callee_without_a_link(scene: Scene) -> None:
 
 
 def test_calls_wait_for_a_drained_callee(scene: Scene) -> None:
-    old = scene.backend("b", "p")
+    old = scene.backend("b", "p", "q")
     drain(scene["b"])
     scene.run(0.2)
     assert old.client.finished
-    scene.call("p", 1, 2)
-    assert invoked(scene.backend("c", "p")) == [1, 2]
+    scene.call("p", 1)
+    scene.call("q", 2)
+    assert invoked(scene.backend("c", "p", "q")) == [1, 2]
     scene.run(failover._DRAINED_S)
     assert not scene["a"].ledger.tables.vacancies.drained
 
@@ -594,6 +596,17 @@ def test_at_the_limit_a_caller_is_paused_while_the_link_may_still_resume(returns
     assert scene["a"].outbox.reliefs == [paused.value.awaited]
     scene.call("p", 3)
     assert (invoked(backend), scene.errors()) == (([1, 3], []) if returns else ([], [UNAVAILABLE]))
+
+
+def test_calls_wait_for_a_limited_number_of_a_dead_node_s_procedures(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(vacancies, "_LOST_PROCEDURES_MAX", 1)
+    scene.backend("b", "p", "q")
+    scene.kill("b")
+    scene.call("p", 1)
+    (newer,) = scene.call("q", 2)
+    assert scene.caller.one().request == newer
 
 
 def test_the_parts_of_a_waiting_call_are_limited() -> None:

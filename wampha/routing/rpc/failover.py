@@ -218,8 +218,11 @@ class Failovers:
         if tables is not self._tables:
             self._adopt(tables)
         vacancies = tables.vacancies
+        if not (vacancies.losses or vacancies.drained or self.outages):
+            return
+        waits_s = {realm: self._longest_wait_s(realm) for realm in {loss.realm for loss in vacancies.losses}}
         for loss in list(vacancies.losses):
-            if now >= self._since(loss) + self._longest_wait_s(loss.realm):
+            if now >= self._since(loss) + waits_s[loss.realm]:
                 vacancies.forget(loss)
         drained = vacancies.drained
         for session in list(takewhile(lambda each: now >= drained[each] + _DRAINED_S, drained)):

@@ -63,9 +63,10 @@ class WaitPolicy:
         return caller.departure is None or len({node_of(owner.name) for owner in self._ledger.tables.up}) > 1
 
     def note_suspended(self, pending: PendingCall, registration: Registration) -> None:
-        """Begin an outage for each node that has sent this call back because it has no lease."""
-        if self.may_wait(pending):
-            for callee in pending.failed_attempts().having(NotTaken.SUSPENDED, registration.callees):
+        """Begin an outage for each node that has sent this call back because it has no lease, if all have."""
+        callees = self._failovers.reachable(registration.callees)
+        if callees == pending.failed_attempts().having(NotTaken.SUSPENDED, callees) and self.may_wait(pending):
+            for callee in callees:
                 self._failovers.suspended(callee.owner)
 
     def begin(self, pending: PendingCall) -> None:

@@ -214,7 +214,7 @@ BRIEF = replace(CALM, seconds=2.0)
         (loses_a_forward, {"P2/P5"}, LINKS, 0),
         (overtakes, {"P3"}, BRIEF, 0),
         (loses_a_local_event, {"P2/P5"}, BRIEF, 0),
-        (leaves_calls_waiting_when_a_node_is_lost, {"P6"}, with_faults("restart_observer"), 3),
+        (leaves_calls_waiting_when_a_node_is_lost, {"P6"}, with_faults("restart_observer"), 4),
         (leaves_calls_waiting_when_a_callee_is_lost, {"P6"}, with_faults("client_unread"), 0),
         (answers_a_call_with_the_next_one_s_result, {"P6"}, CALM, 0),
         (gives_a_procedure_to_whoever_asks_last, {"P1"}, BRIEF, 0),

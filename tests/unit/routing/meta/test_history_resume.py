@@ -238,6 +238,14 @@ def test_a_replay_includes_the_callers_own_events(place: Place) -> None:
     assert place.resume(subscription, start) == ["own"]
 
 
+@pytest.mark.parametrize(("options", "count"), [({}, 0), ({"exclude_me": False}, 1), ({"_exclude_me": False}, 1)])
+def test_a_publisher_gets_its_own_event_live_only_if_it_asks(place: Place, options: dict[str, Any], count: int) -> None:
+    place.subscribed()
+    place.client.publish("doc.1", Payload.of(["own"]), **options)
+    place.run()
+    assert sum(isinstance(each, Event) for each in place.client.take()) == count
+
+
 @pytest.mark.parametrize("family", Family)
 def test_every_serializer_gets_binary_values_and_exact_positions(place: Place, family: Family) -> None:
     subscription, start = place.subscribed(), place.ask(POSITION)

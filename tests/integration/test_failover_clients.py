@@ -1,0 +1,193 @@
+"""The clients of `examples/failover` in real libraries, on connections that break at chosen moments."""
+
+from __future__ import annotations
+
+import json
+import select
+import socket
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from tests.chaos.followers import AUTH, LIBRARIES, Followers
+from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess, eventually
+from tests.support.ports import free_ports
+from tests.support.threaded_server import serving
+
+PAGE_EVENTS: Final = 5
+SMALL_EVENTS: Final = 20
+FEEDS: Final = {"large": "prefix", "small.quiet": "exact"}
+
+
+class Line:
+    """A proxy for WebSocket clients that breaks their connections on request."""
+
+    def __init__(self, port: int) -> None:
+        self._port: Final = port
+        self.up = True
+        self.breaks_at: list[bytes] = []  # lose the router's next message that contains the first of these, and break
+        self.positions = 0  # answers to wampha.history.position on the current connection
+
+    def serve(self, client: socket.socket) -> None:
+        self.positions = 0
+        with socket.create_connection(("127.0.0.1", self._port)) as router:
+            while self.up:
+                for source in select.select([client, router], [], [], 0.02)[0]:
+                    data = source.recv(1 << 16)
+                    if not data or not self.up or (source is router and self._loses(data)):
+                        return
+                    (client if source is router else router).sendall(data)
+
+    def _loses(self, data: bytes) -> bool:
+        self.positions += b'"position"' in data and b'"more"' not in data
+        return bool(self.breaks_at and self.breaks_at[0] in data and self.breaks_at.pop(0))
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    (port,) = free_ports(1)
+    histories = [
+        {"uri": "large", "match": "prefix", "ordered": True, "limit": 10_000},
+        {"uri": "small.*", "ordered": True, "limit": SMALL_EVENTS},
+    ]
+    settings = {
+        "listeners": [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": AUTH}],
+        "realms": [{"name": REALM, "roles": [ALL_RIGHTS], "history": histories}],
+        "limits": {"history_events_answered_max": PAGE_EVENTS},
+    }
+    with NodeProcess(tmp_path_factory.mktemp("node"), "node", port, settings).serving() as running:
+        yield running
+
+
+Start = Callable[..., tuple[Followers, list[Line]]]
+
+
+@pytest.fixture
+def start(node: NodeProcess, tmp_path: Path) -> Iterator[Start]:
+    """Yield a function that starts a client in each library, each behind its own line."""
+    with ExitStack() as stack:
+
+        def start(feeds: dict[str, str] = FEEDS, **plan: Any) -> tuple[Followers, list[Line]]:
+            lines = [Line(node.port) for _ in LIBRARIES]
+            ports = [stack.enter_context(serving(line.serve)) for line in lines]
+            urls = {name: [[f"ws://127.0.0.1:{port}/ws"] * 3] for name, port in zip(LIBRARIES, ports, strict=True)}
+            return stack.enter_context(Followers(tmp_path / "clients", urls, feeds, **plan)), lines
+
+        yield start
+
+
+def switch(lines: list[Line], *, up: bool) -> None:
+    for line in lines:
+        line.up = up
+
+
+def publish(node: NodeProcess, topic: str, numbers: range) -> list[int]:
+    with node.session() as session:
+        return [session.publish(topic, ["test", number]) for number in numbers]
+
+
+def seen(followers: Followers, topic: str, last: int) -> list[list[int | str]]:
+    """Wait for the event with the number `last`, and return each client's numbers and reports of missed events."""
+
+    def read() -> list[list[int | str]]:
+        feeds = [followers.records(f"{name}@{topic}") for name in followers.names]
+        return [[each[3] if each[0] == "event" else each[0] for each in feed if each != ["live"]] for feed in feeds]
+
+    eventually(lambda: all(last in feed for feed in read()), START_S, f"all have {last}", lambda: str(read()))
+    return read()
+
+
+def test_a_client_continues_through_pages_and_further_breaks(node: NodeProcess, start: Start) -> None:
+    followers, lines = start()
+    followers.wait_until_live()  # both topics are still empty
+    switch(lines, up=False)
+    publish(node, "large.one", range(40))
+    for line in lines:
+        line.breaks_at = [b'["test",7]', b'["test",22]']
+    switch(lines, up=True)
+    number = 40
+    while any(line.breaks_at for line in lines) or number < 100:  # live events arrive during each catch-up
+        publish(node, "large.two", range(number, number + 1))
+        number += 1
+        assert number < 2000, "the clients did not reconnect"
+        time.sleep(0.03)
+    assert seen(followers, "large", number - 1) == [list(range(number))] * len(lines)
+
+
+def test_a_quiet_topic_keeps_up_and_only_an_overflow_is_reported(node: NodeProcess, start: Start) -> None:
+    followers, lines = start()
+    followers.wait_until_live()
+    publish(node, "small.quiet", range(1))
+    for topic in range(3 * SMALL_EVENTS):
+        publish(node, f"small.other.{topic}", range(1))
+    asked = [line.positions + 2 for line in lines]
+    eventually(lambda: all(map(int.__ge__, (line.positions for line in lines), asked)), START_S, "new positions")
+    switch(lines, up=False)
+    publish(node, "small.quiet", range(1, 3))
+    switch(lines, up=True)
+    assert seen(followers, "small.quiet", 2) == [[0, 1, 2]] * len(lines)
+
+    switch(lines, up=False)
+    publish(node, "small.quiet", range(3, 4 + SMALL_EVENTS))
+    switch(lines, up=True)
+    followers.wait_for("missed", topic="small.quiet")
+    publish(node, "small.quiet", range(100, 101))
+    assert seen(followers, "small.quiet", 100) == [[0, 1, 2, "missed", 100]] * len(lines)
+
+
+def test_a_client_starts_at_a_saved_cursor(node: NodeProcess, start: Start) -> None:
+    with node.session() as session:
+        ((cursor,),) = session.call("wampha.history.position", [])
+    publish(node, "large.saved", range(12))
+    followers, lines = start({"large.saved": "exact"}, cursor=cursor)
+    assert seen(followers, "large.saved", 11) == [list(range(12))] * len(lines)
+
+
+def test_a_publisher_repeats_unanswered_events_in_order_and_each_is_stored_once(start: Start) -> None:
+    followers, lines = start({"large.retried": "exact"})
+    followers.wait_until_live()
+    for line in lines:
+        line.breaks_at = [b"[17,", b"[17,"]  # PUBLISHED
+    followers.publish("large.retried", 30)
+    followers.wait_until_acknowledged()
+    assert not any(line.breaks_at for line in lines)
+    followers.wait_until_delivered("large.retried")
+    findings = followers.check()
+    assert (findings.violations, sum(findings.missed.values())) == ([], 0)
+
+
+def test_only_a_repeatable_call_is_sent_again_after_a_break(node: NodeProcess, start: Start) -> None:
+    followers, lines = start({})
+    followers.wait_for("joined")
+
+    def answer(result: str) -> None:
+        for _ in lines:
+            callee.answer_invocation([result])
+
+    with node.session() as callee:
+        callee.register("test.procedure")
+        for line in lines:
+            line.breaks_at = [b'"lost"', b'"lost"']
+        followers.command("call", "test.procedure", False)
+        answer("lost")
+        followers.wait_for("error")
+        followers.wait_for("joined", 2)
+        followers.command("call", "test.procedure", True)
+        answer("lost")
+        followers.wait_for("joined", 3)
+        answer("second")
+        followers.wait_for("result")
+    for name in followers.names:
+        outcomes = [record[:2] for record in followers.records(name) if record[0] != "joined"]
+        assert outcomes == [["error", "wamp.error.canceled"], ["result", "second"]]
+
+
+def test_a_topic_without_an_ordered_history_gives_the_routers_error(start: Start) -> None:
+    followers, _ = start({"plain.topic": "exact"})
+    followers.wait_for("error")
+    for name in followers.names:
+        assert "ordered" in json.dumps(followers.records(name, "error"))

@@ -5,7 +5,7 @@ BIN := .venv/bin
 ROUTER := .venv/.router
 READY := .venv/.ready
 JS := tests/integration/js
-CHAOS := kills workers availability partitions pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers borrowed power
+CHAOS := kills workers availability partitions pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers borrowed power recovery
 QUIETLY := --quiet --disable-pip-version-check
 COMPILE := $(BIN)/pip-compile --quiet --strip-extras --allow-unsafe --generate-hashes \
 	--no-emit-index-url --no-emit-trusted-host --no-emit-find-links
@@ -20,7 +20,7 @@ help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' Makefile | while IFS='|' read -r name what; do \
 		printf 'make %-14s %s\n' "$$name" "$$what"; done
 
-run: $(ROUTER) ## run a failover demo: three nodes, four clients, and one node is killed; Ctrl-C stops it
+run: $(ROUTER) ## run a failover demo: three nodes, four clients, and the node of two of them is killed; Ctrl-C stops it
 	@$(BIN)/python -m examples.demo
 
 cluster: $(ROUTER) ## start three nodes for the example chat and your clients on 127.0.0.1:8081, 8082 and 8083; Ctrl-C stops them

@@ -180,6 +180,26 @@ MEASUREMENTS: Final = {
             Line("time until two voters serve without the third", "time until two serve, worst", "outdated"),
         ),
     ),
+    "recovery": Measurement(
+        "Ordered histories",
+        "Twelve clients of `examples/failover`, in autobahn-js, wampy.js and Autobahn|Python, publish to three voters "
+        "and follow their history. The faults are kills, pauses, partitions, broken links and rolling restarts, half "
+        "of them at the leader. `tests/checkers/feeds.py` checks what the clients recorded.",
+        (
+            Line("faults", "faults", "faults", total=True),
+            Line("reconnects", "reconnects", "faults", total=True),
+            Line("events published", "events published", "faults", total=True),
+            Line("events delivered", "events delivered", "faults", total=True),
+            Line("events lost, duplicated or reordered without `missed`, all cases", "violations", total=True),
+            Line("`missed` during the faults", "reports of missed", "faults", total=True),
+            Line("`missed` after a change of voters", "reports of missed", "voters"),
+            Line("`missed` after a stop of all nodes, of 36 subscriptions", "reports of missed", "stop"),
+            Line("of these, with no event missing", "needless", "stop"),
+            Line("`missed` after a restore, of 36 subscriptions", "reports of missed", "restore"),
+            Line("`missed` after an overflow", "reports of missed", "overflow"),
+            Line("of these, with no event missing", "needless", "overflow"),
+        ),
+    ),
     "against": Measurement(
         "Idle CPU time",
         "Three voters run without load.",

@@ -107,7 +107,7 @@ class HostCluster(Nodes[HostNode]):
         host. `clients` is a host without a node.
         """
         self.folder: Final = folder
-        self.voters: Final = tuple(voters)
+        self.voters = tuple(voters)
         self._limits: Final = limits
         self._certificates: Final = certificates
         self._proxy: Final = proxy

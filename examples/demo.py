@@ -1,9 +1,10 @@
 """Show routing between nodes and failover, with three nodes and four clients: `make run`.
 
-    publisher @ node1   ->   subscriber @ node2
-    caller    @ node1   ->   callee     @ node3, which is killed
+    publisher @ node1   ->   subscriber @ node3, which is killed
+    caller    @ node2   ->   callee     @ node3
 
-The clients are ordinary Autobahn components. Each connects to one node and can fail over to the other two.
+The clients are Autobahn components. Each connects to one node and can fail over to the other two. The subscriber
+follows an ordered history with examples/failover/failover.py. The caller has no retry code.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ import os
 import statistics
 import sys
 import time
-from collections.abc import Callable, Iterator
-from itertools import count
+from collections.abc import Awaitable, Callable
+from itertools import pairwise
 from typing import Any, Final
 
 import txaio
@@ -26,15 +27,15 @@ from autobahn.wamp.exception import ApplicationError, TransportLost  # noqa: E40
 from autobahn.wamp.types import PublishOptions  # noqa: E402
 from twisted.internet import defer, reactor, task  # noqa: E402
 
+from examples.failover import failover  # noqa: E402
 from examples.nodes import CLIENT_PORTS, REALM, Nodes, NotStartedError, PortTakenError, dashboard_url  # noqa: E402
 
-TOPIC: Final = "com.example.counter"
-PROCEDURE: Final = "com.example.square"
-PUBLISH_EVERY_S: Final = 1.0
-CALL_EVERY_S: Final = 1.0
+TOPIC: Final = "com.example.counter"  # examples/nodes.py gives it an ordered history
+PROCEDURE: Final = "com.example.square"  # and declares this repeatable
+STEP_EVERY_S: Final = 0.5
 KILL_AFTER_S: Final = 5.0  # counted from when all clients have joined
 VICTIM: Final = "node3"
-LEAVE_S: Final = 2.0
+LEAVE_S: Final = 10.0  # timeout for outstanding events and results
 POLL_S: Final = 0.05
 
 NODE_COLOURS: Final = {"node1": "36", "node2": "33", "node3": "35"}
@@ -136,35 +137,58 @@ class Subscriber(Client):
         super().__init__(home, screen)
         self.received: Final[list[int]] = []
         self.delays_ms: Final[list[float]] = []
+        self._following: Final = failover.Client(self.component).follow(TOPIC, self._event, self._missed)
 
     async def work(self, session: Any) -> None:
-        await session.subscribe(self._event, TOPIC)
+        if not self._following.called:
+            await self._following
 
-    def _event(self, number: int, sent: float, source: str) -> None:
+    def _event(self, event: failover.Event) -> None:
+        number, sent, source = event.args
         self.received.append(number)
         self.delays_ms.append((time.monotonic() - sent) * 1000)
         self.report("event", f"{number}, published at {source} {self.delays_ms[-1]:.1f} ms ago")
 
+    def _missed(self) -> None:
+        self.report("missed", "events that the history no longer has", RED)
+
 
 class Worker(Client):
-    """A client that repeats `step` while it has a session."""
+    """A client that repeats `step` while it has a session, without waiting for earlier steps."""
 
-    def __init__(self, home: str, screen: Screen, every_s: float) -> None:
+    def __init__(self, home: str, screen: Screen) -> None:
         super().__init__(home, screen)
-        self._every_s: Final = every_s
+        self.started = self.succeeded = self.failed = 0
         self._loop: task.LoopingCall | None = None
 
+    @property
+    def pending(self) -> int:
+        return self.started - self.succeeded - self.failed
+
     async def work(self, session: Any) -> None:
-        self._loop = task.LoopingCall(lambda: defer.ensureDeferred(self.step(session)))
-        self._loop.start(self._every_s, now=False)
+        self._loop = task.LoopingCall(self._start_step, session)
+        self._loop.start(STEP_EVERY_S, now=False)
 
     def pause(self) -> None:
         if self._loop is not None and self._loop.running:
             self._loop.stop()
 
-    async def step(self, session: Any) -> None:
+    async def step(self, session: Any, number: int) -> None:
         """Do one unit of work."""
         raise NotImplementedError
+
+    def _start_step(self, session: Any) -> None:
+        self.started += 1
+        defer.ensureDeferred(self._count(self.step(session, self.started)))
+
+    async def _count(self, step: Awaitable[None]) -> None:
+        try:
+            await step
+        except (ApplicationError, TransportLost) as error:
+            self.failed += 1
+            self.report("error", getattr(error, "error", "the connection is lost"), RED)
+        else:
+            self.succeeded += 1
 
 
 class Publisher(Worker):
@@ -172,16 +196,9 @@ class Publisher(Worker):
 
     role = "publisher"
 
-    def __init__(self, home: str, screen: Screen) -> None:
-        super().__init__(home, screen, PUBLISH_EVERY_S)
-        self.sent = self.published = 0
-        self._numbers: Final[Iterator[int]] = count(1)
-
-    async def step(self, session: Any) -> None:
-        self.sent = number = next(self._numbers)
+    async def step(self, session: Any, number: int) -> None:
         self.report("publish", str(number))
         await session.publish(TOPIC, number, time.monotonic(), self.node, options=PublishOptions(acknowledge=True))
-        self.published += 1
 
 
 class Callee(Client):
@@ -203,21 +220,9 @@ class Caller(Worker):
 
     role = "caller"
 
-    def __init__(self, home: str, screen: Screen) -> None:
-        super().__init__(home, screen, CALL_EVERY_S)
-        self.results = 0
-        self.errors = 0
-        self._numbers: Final[Iterator[int]] = count(1)
-
-    async def step(self, session: Any) -> None:
-        number, began = next(self._numbers), time.monotonic()
-        try:
-            square, node = await session.call(PROCEDURE, number)
-        except ApplicationError as error:
-            self.errors += 1
-            self.report("error", error.error, RED)
-            return
-        self.results += 1
+    async def step(self, session: Any, number: int) -> None:
+        began = time.monotonic()
+        square, node = await session.call(PROCEDURE, number)
         milliseconds = (time.monotonic() - began) * 1000
         self.report("result", f"{number} * {number} = {square}, by the callee at {node} in {milliseconds:.1f} ms")
 
@@ -228,25 +233,30 @@ class Demo:
     def __init__(self, nodes: Nodes, screen: Screen) -> None:
         self._nodes: Final = nodes
         self._screen: Final = screen
-        self._subscriber: Final = Subscriber("node2", screen)
+        self._subscriber: Final = Subscriber(VICTIM, screen)
         self._publisher: Final = Publisher("node1", screen)
         self._callee: Final = Callee(VICTIM, screen)
-        self._caller: Final = Caller("node1", screen)
+        self._caller: Final = Caller("node2", screen)
         self._clients: Final[list[Client]] = [self._subscriber, self._callee, self._publisher, self._caller]
 
     def start(self) -> None:
         """Connect the clients, and schedule the kill for when all have joined."""
-        for client in self._clients:
+        defer.ensureDeferred(self._start())
+
+    async def _start(self) -> None:
+        for client in self._clients:  # the subscriber and the callee come first, so that every event and call counts
             client.start()
-        together = defer.gatherResults([client.joined for client in self._clients])
-        together.addCallback(lambda _: reactor.callLater(KILL_AFTER_S, self._kill))
+            await client.joined
+        reactor.callLater(KILL_AFTER_S, self._kill)
 
     def _kill(self) -> None:
-        self._screen.headline(f"kill -9 {self._nodes.pid(VICTIM)}   {VICTIM} was killed", RED)
+        self._screen.headline(
+            f"kill -9 {self._nodes.pid(VICTIM)}   {VICTIM} was killed, the node of the subscriber and the callee", RED
+        )
         self._nodes.kill(VICTIM)
 
     def stop(self) -> Any:
-        """Wait for outstanding events, then close the sessions. The Deferred fires after LEAVE_S at the latest."""
+        """Wait for outstanding events and results, then close the sessions, all within LEAVE_S."""
         for client in self._clients:
             client.pause()
         leaving = defer.ensureDeferred(self._leave())
@@ -255,25 +265,26 @@ class Demo:
 
     async def _leave(self) -> None:
         publisher = self._publisher
-        while publisher.published < publisher.sent or len(self._subscriber.received) < publisher.published:
+        while publisher.pending or self._caller.pending or len(self._subscriber.received) < publisher.succeeded:
             await task.deferLater(reactor, POLL_S)
         await defer.DeferredList(
             [defer.maybeDeferred(client.component.stop) for client in self._clients], consumeErrors=True
         )
 
     def print_summary(self) -> None:
-        """Print the totals for events and calls."""
-        received, published = self._subscriber.received, self._publisher.published
-        missing = published - len(set(received))
-        extra = len(received) - len(set(received))
+        """Print the totals, as the clients saw them. A call without an answer counts as failed."""
+        received, published, caller = self._subscriber.received, self._publisher.started, self._caller
+        missed = len(set(range(1, published + 1)) - set(received))
+        duplicated = len(received) - len(set(received))
+        reordered = sum(earlier > later for earlier, later in pairwise(received))
         self._screen.headline(
-            f"{published} published, {len(received)} received on another node: {missing} missing, {extra} duplicated"
-            f"\n  {self._caller.results} calls succeeded, {self._caller.errors} failed"
-            f" (calls fail from the kill of {VICTIM} until the callee has failed over)"
+            f"{published} events published, {len(received)} received:"
+            f" {missed} missed, {duplicated} duplicated, {reordered} out of order"
+            f"\n  {caller.started} calls made, {caller.succeeded} answered: {caller.started - caller.succeeded} failed"
         )
         if self._subscriber.delays_ms:
             median_ms = statistics.median(self._subscriber.delays_ms)
-            self._screen.line(f"  latency between nodes: {median_ms:.1f} ms (median)\n")
+            self._screen.line(f"  event latency: {median_ms:.1f} ms (median)\n")
 
 
 def main() -> int:

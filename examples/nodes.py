@@ -136,11 +136,27 @@ def settings(name: str, secret: str, directory: Path) -> dict[str, Any]:
             "secret": secret,
             "voters": [{"name": voter, "address": f"127.0.0.1:{port}"} for voter, port in PEER_PORTS.items()],
         },
-        "realms": [{"name": REALM, "roles": [_role("anonymous"), _role(OPERATOR_ROLE)]}],
+        "realms": [
+            {
+                "name": REALM,
+                "roles": [_role("anonymous"), _role(OPERATOR_ROLE)],
+                # for `make run` and the examples of docs/guide/failover.md
+                "history": [
+                    {"uri": topic, "limit": 10000, "ordered": True}
+                    for topic in ("com.example.orders.*", "com.example.counter")
+                ],
+                "procedures": [
+                    {"uri": f"com.example.{name}", "repeatable": True} for name in ("add", "deposit", "square")
+                ],
+            }
+        ],
         "listeners": [
             {
                 "endpoint": f"tcp:{CLIENT_PORTS[name]}:interface=127.0.0.1",
-                "auth": {"anonymous": {"role": "anonymous"}},
+                "auth": {
+                    "anonymous": {"role": "anonymous"},
+                    "ticket": {"principals": {"shop": {"ticket": PASSWORD, "role": "anonymous"}}},
+                },
             }
         ],
         "monitoring": {

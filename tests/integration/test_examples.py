@@ -197,20 +197,26 @@ def test_an_open_port_does_not_mean_that_the_node_serves(monkeypatch: pytest.Mon
             nodes.Nodes().wait_until_serving()
 
 
-def test_demo_loses_a_node_and_no_event(module: Callable[..., tuple[subprocess.Popen[bytes], Path]]) -> None:
-    process, output = module("demo", "--seconds", "14")
-    assert process.wait(14 + 2 * LIMIT_S) == 0
+def test_demo_loses_a_node_and_no_event_or_call(module: Callable[..., tuple[subprocess.Popen[bytes], Path]]) -> None:
+    process, output = module("demo")
+    wait_for(output, r"(?s)was killed.*by the callee at node[12]")
+    wait_for(output, r"subscriber +@ node[12] +event")
+    process.send_signal(signal.SIGINT)
+    assert process.wait(LIMIT_S) == 0
     printed = output.read_text()
     pids = processes_of(printed)
     assert len(pids) == 3
     assert all(map(gone, pids)), "a node outlived the demo"
     assert "\033" not in printed, "colours where nobody looks"
-    for client in (r"publisher +@ node1", r"subscriber +@ node2", r"caller +@ node1", r"callee +@ node3"):
+    for client in (r"publisher +@ node1", r"subscriber +@ node3", r"caller +@ node2", r"callee +@ node3"):
         assert re.search(client, printed), client
     assert "node3 was killed" in printed
     assert re.search(r"result +\d+ \* \d+ = \d+, by the callee at node3", printed)
-    assert re.search(r"result +\d+ \* \d+ = \d+, by the callee at node[12]", printed), "the callee did not come back"
-    assert re.search(r"^ *(\d+) published, \1 received on another node: 0 missing, 0 duplicated", printed, re.MULTILINE)
+    events = re.findall(r" event +(\d+),", printed)
+    assert events == re.findall(r" publish +(\d+)", printed)
+    assert f"{len(events)} events published, {len(events)} received: 0 missed, 0 duplicated, 0 out of order" in printed
+    results = printed.count(" result ")
+    assert f"{results} calls made, {results} answered: 0 failed" in printed
 
 
 def test_killed_cluster_leaves_no_node_behind(module: Callable[..., tuple[subprocess.Popen[bytes], Path]]) -> None:

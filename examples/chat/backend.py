@@ -12,7 +12,6 @@ class Backend(ApplicationSession):
         self.subscription = await self.subscribe(lambda message: None, "chat.on.message")
         await self.register(self.history, "chat.history")
         await self.register(self.say, "chat.say", RegisterOptions(details_arg="details"))
-        self.publish("chat.on.restart")
 
     async def history(self):
         """Return the stored messages, oldest first."""

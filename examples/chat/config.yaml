@@ -8,17 +8,16 @@ realms:
             disclose: {caller: true}        # give the backend the caller's name; without this, it gets None
           - {uri: chat.history, allow: {call: true}}
           - {uri: chat.on.*, allow: {subscribe: true}}      # a final * matches any rest, including dots
-          - {uri: ping, allow: {publish: true}}             # for failover.js
       - name: reader
         permissions:
           - {uri: chat.history, allow: {call: true}}
           - {uri: chat.on.*, allow: {subscribe: true}}
-          - {uri: ping, allow: {publish: true}}
       - name: backend
         permissions:
           - {uri: chat.*, allow: {register: true, publish: true, subscribe: true}}
           - {uri: wamp.subscription.get_events, allow: {call: true}}
-    history: [{uri: chat.on.message, limit: 200}]           # every node stores the last 200 messages
+    procedures: [{uri: chat.*, repeatable: true}]           # if the backend's node dies, repeat the running calls
+    history: [{uri: chat.on.message, limit: 200, ordered: true}]    # every node stores the last 200 messages
     history_answer: list                    # return them as one list, newest first
     session_details: crossbar               # give each client the name of its node
 

@@ -37,6 +37,10 @@ def test_the_client_library_is_the_unchanged_npm_package() -> None:
         assert (directory / name).read_bytes() == (package / name).read_bytes()
 
 
+def test_the_failover_client_is_an_unchanged_copy() -> None:
+    assert (CHAT / "www/failover.js").read_text() == (CHAT.parent / "failover/failover.js").read_text()
+
+
 def test_one_node_checks_passwords_and_roles_and_shows_text_as_text(tmp_path: Path, users: list[User]) -> None:
     chat, (alice, guest, _) = Chat(tmp_path), users
     url = f"http://127.0.0.1:{chat.ports['8080']}/"
@@ -66,8 +70,8 @@ def test_one_node_checks_passwords_and_roles_and_shows_text_as_text(tmp_path: Pa
 
 def refusal(user: User, arguments: str) -> str | None:
     """Call `chat.say` without the page's form, and return the error's URI."""
-    call = f"import('./failover.js').then(module => module.call('chat.say', {arguments}))"
-    return user.page.value(f"{call}.then(() => null, error => error.cause.error)")
+    call = f"import('./chat.js').then(module => module.client.call('chat.say', {arguments}))"
+    return user.page.value(f"{call}.then(() => null, error => error.uri)")
 
 
 @pytest.mark.parametrize("fault", [signal.SIGKILL, *([signal.SIGSTOP] if os.environ.get("FREEZE") else [])])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from typing import Final
 import yaml
 
 from examples.nodes import CHAT
+from examples.nodes import settings as example_settings
 from tests.integration.test_authentication import Browser, Door, by_cookie, prove, ticket
 from tests.support import warm
 from tests.support.chat import Chat
@@ -23,6 +25,7 @@ from tests.support.wampclient import WELCOME, AnsweredError, Session, connect
 
 ROOT: Final = Path(__file__).parents[2]
 QUICKSTART: Final = "docs/guide/quickstart.md"
+FAILOVER: Final = "docs/guide/failover.md"
 JS: Final = ROOT / "tests" / "integration" / "js"
 
 
@@ -53,10 +56,10 @@ def running(command: list[str], folder: Path) -> Iterator[Path]:
             process.kill()
 
 
-def offered(session: Session) -> bool:
+def offered(session: Session, procedure: str = "com.example.add") -> bool:
     """Return True if the backend has registered its procedure."""
     try:
-        return bool(session.call("com.example.add", [2, 3]) == [[5]])
+        return bool(session.call(procedure, [0, 5]) == [[5]])
     except AnsweredError:
         return False
 
@@ -99,42 +102,66 @@ def test_the_commands_of_the_quickstart_send_and_read_a_message(tmp_path: Path) 
 
 
 def test_the_python_and_javascript_clients_of_the_guide_fail_over(fresh_cluster, tmp_path: Path) -> None:
-    cluster = fresh_cluster().start()
+    cluster = fresh_cluster()
+    (realm,) = yaml.safe_load(*blocks(FAILOVER, "yaml"))["realms"]
+    example = example_settings("node1", "", tmp_path)
+    (served,) = example["realms"]
+    assert all(each in served[key] for key in ("history", "procedures") for each in realm[key]), "not in `make cluster`"
+    for node in cluster:
+        node.settings["realms"][0].update(realm, procedures=[{**each, "wait_s": 60} for each in realm["procedures"]])
+        node.settings["listeners"][0]["auth"] = example["listeners"][0]["auth"]
+    cluster.start()
     ports = {shown: str(node.port) for shown, node in zip(("8081", "8082", "8083"), cluster, strict=True)}
 
     def with_real_ports(text: str) -> str:
         return re.sub(r"\b808[123]\b", lambda shown: ports[shown[0]], text)
 
-    def save(name: str, document: str, language: str) -> Path:
+    def start(name: str, document: str) -> Path:
+        """Run the program that the page names, and return the file with its output."""
         directory = tmp_path / name.replace(".", "-")
-        directory.mkdir()
-        (directory / name).write_text(with_real_ports(*blocks(document, language)))
-        return directory
+        if document == FAILOVER:
+            shutil.copytree(ROOT / "examples/failover", directory)
+        directory.mkdir(exist_ok=True)
+        (directory / "node_modules").symlink_to(JS / "node_modules")
+        code = re.search(rf"(?s) as `{name}`.*?^```\w+\n(.*?)^```$", (ROOT / document).read_text(), re.MULTILINE)[1]
+        (directory / name).write_text(with_real_ports(code))
+        return stack.enter_context(running([sys.executable if name.endswith(".py") else "node", name], directory))
+
+    def numbers(output: Path, word: str) -> list[int]:
+        return [int(number) for number in re.findall(rf"{word}: (\d+)\s", output.read_text())]
+
+    def prints_more(output: Path, word: str) -> None:
+        wanted = len(numbers(output, word)) + 5
+        eventually(lambda: len(numbers(output, word)) >= wanted, LIMIT_S, f"more of {word}", output.read_text)
+
+    def is_heard(topic: str, output: Path, text: str) -> bool:
+        session.publish(topic, [text])
+        return text in output.read_text()
 
     with ExitStack() as stack:
-        enter = stack.enter_context
-        session = enter(cluster["c"].session())
-        backend = enter(running([sys.executable, "hello.py"], save("hello.py", "README.md", "python")))
+        session = stack.enter_context(cluster["c"].session())
+        backend, orders, bank = start("hello.py", "README.md"), start("orders.py", FAILOVER), start("bank.py", FAILOVER)
         eventually(lambda: offered(session), LIMIT_S, "the procedure is registered", backend.read_text)
-        caller = enter(running([sys.executable, "caller.py"], save("caller.py", "docs/guide/clients.md", "python")))
-        javascript = enter(running(["node", "hello.js"], save("hello.js", "docs/guide/clients.md", "javascript")))
-        says(javascript, "2 + 3 = 5")
+        says(start("hello.js", "docs/guide/clients.md"), "2 + 3 = 5")
         says(backend, "event: hello from JavaScript")
-        says(caller, "total: 1")
         (call,) = re.findall(r"^\$ \.venv/bin/wampha (call .*)$", (ROOT / "README.md").read_text(), flags=re.MULTILINE)
         with commands(tmp_path) as run:
             assert run(*with_real_ports(call).split()).lines == [{"args": [5], "kwargs": {}}]
+        eventually(lambda: is_heard("com.example.orders.a", orders, "first"), LIMIT_S, "it follows", orders.read_text)
+        eventually(lambda: offered(session, "com.example.deposit"), LIMIT_S, "the bank is open", bank.read_text)
+        assert offered(session, "com.example.deposit"), "the same key gave another result"
+        start("shop.js", FAILOVER)
+        customer = start("customer.py", FAILOVER)
+        prints_more(orders, "order")
+        prints_more(customer, "balance")
 
         cluster["a"].kill()
 
-        def all_clients_get_an_event() -> bool:
-            session.publish("com.example.hello", ["after the kill"])
-            outputs = backend.read_text(), javascript.read_text()
-            return all("event: after the kill" in output for output in outputs)
-
-        next_total = caller.read_text().count("total:") + 2  # one result may have been in flight
-        eventually(all_clients_get_an_event, LIMIT_S, "all clients fail over", backend.read_text)
-        says(caller, f"total: {next_total}")
+        eventually(lambda: is_heard("com.example.hello", backend, "after"), LIMIT_S, "failover", backend.read_text)
+        prints_more(orders, "order")
+        prints_more(customer, "balance")
+    assert (got := numbers(orders, "order")) == list(range(1, len(got) + 1))
+    assert (got := numbers(customer, "balance")) == [15 + 10 * number for number in range(len(got))]
 
 
 def test_the_readme_example_sends_an_event_between_nodes(cluster: Cluster, tmp_path: Path) -> None:

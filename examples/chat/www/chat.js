@@ -1,16 +1,15 @@
-import { call, connect } from "./failover.js";
+import { Client, viaAutobahn } from "./failover.js";
 
 const $ = (id) => document.getElementById(id);
 const { user, password } = $("login").elements;
 const input = $("compose").elements.text;
 const rows = new Map(); // message id -> list item
-let sending = Promise.resolve();
+export let client;
 
 $("login").onsubmit = (event) => {
   event.preventDefault();
   $("login").inert = true;
-  const onLost = () => showStatus("waiting", "Reconnecting…");
-  connect({ realm: "chat", user: user.value, password: password.value, onJoin, onLost }).catch((error) => {
+  logIn().catch((error) => {
     $("error").textContent = error.message;
     $("chat").hidden = true;
     $("login").hidden = $("login").inert = false;
@@ -20,23 +19,34 @@ $("login").onsubmit = (event) => {
   });
 };
 
-// This runs after the login and after each failover. Subscribe first, so that no message falls into a gap.
-async function onJoin(session, { user: name, role, node }) {
-  user.value = name; // a login may change the name, for example to lower case
-  await session.subscribe("chat.on.message", ([message]) => show(message));
-  await session.subscribe("chat.on.restart", loadHistory); // the backend's node may have died during a delivery
-  loadHistory();
-  showStatus("online", `Connected to ${node}`);
-  $("error").textContent = "";
-  $("login").hidden = true;
-  $("chat").hidden = false;
-  input.disabled = role !== "member"; // only a hint: the router checks the permission
-  input.placeholder = input.disabled ? "You can only read" : `Write as ${user.value}`;
-  input.focus();
+async function logIn() {
+  const urls = await (await fetch("nodes.json")).json();
+  const nodes = urls.map((url) => new URL(url, location.href).href.replace(/^http/, "ws"));
+  const login = { realm: "chat", authid: user.value, authmethods: ["ticket"], onchallenge: () => password.value };
+  client = new Client();
+  // Follow first and load afterwards, so that no message falls between the two.
+  client.follow("chat.on.message", { onEvent: ({ args }) => show(args[0]), onMissed: loadHistory }).then(loadHistory);
+  const onLost = () => showStatus("waiting", "Reconnecting…");
+  await client.run(nodes, viaAutobahn(autobahn, login), { onJoin, onLost });
 }
 
 function loadHistory() {
-  call("chat.history").then((messages) => messages.forEach(show), (error) => ($("error").textContent = error.message));
+  client.callRepeatable("chat.history").then((messages) => messages.forEach(show), (error) => {
+    if (error.uri === "wamp.error.no_such_procedure") setTimeout(loadHistory, 500); // the backend is still starting
+    else $("error").textContent ||= error.message;
+  });
+}
+
+// This runs after the login and after each failover.
+function onJoin(session, { authid, authrole, authextra }) {
+  user.value = authid; // a login may change the name, for example to lower case
+  showStatus("online", `Connected to ${authextra?.x_cb_node ?? "the router"}`);
+  $("error").textContent = "";
+  $("login").hidden = true;
+  $("chat").hidden = false;
+  input.disabled = authrole !== "member"; // only a hint: the router checks the permission
+  input.placeholder = input.disabled ? "You can only read" : `Write as ${user.value}`;
+  input.focus();
 }
 
 $("compose").onsubmit = (event) => {
@@ -45,8 +55,7 @@ $("compose").onsubmit = (event) => {
   const draft = { id: `${user.value}/${key}`, author: user.value, text: input.value, time: Infinity };
   input.value = "";
   show(draft);
-  sending = sending // one call at a time keeps the order during retries
-    .then(() => call("chat.say", key, draft.text))
+  client.callRepeatable("chat.say", key, draft.text)
     .catch((error) => show({ ...draft, note: `Not confirmed: ${error.message}` }));
 };
 

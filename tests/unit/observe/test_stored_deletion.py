@@ -1,0 +1,67 @@
+"""`POST /stored/delete`: its refusals, and a deletion that outlasts a request."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support.core import Cluster
+from wampha.observe.actions import Action
+from wampha.observe.http import HttpRequest, HttpResponse
+from wampha.observe.stored_deletion import StoredDeletion
+from wampha.state.commands import Ring
+
+
+class Place:
+    def __init__(self) -> None:
+        self.cluster = Cluster("a", "b", histories=(Ring("prefix", "com.x", 9, 9999), Ring("exact", "com.x", 9, 9999)))
+        self.node = node = self.cluster["a"]
+        node.join().publish("com.x", retain=True)
+        self.cluster.settle()
+        action = StoredDeletion(node.ledger, node.router, node.clock).routes()["/stored/delete"]["POST"]
+        assert isinstance(action, Action)
+        self.action, self.responses = action, list[HttpResponse]()
+
+    def post(self, **query: str) -> list[int]:
+        self.action(HttpRequest(query, ""), self.responses.append)
+        return [response.status for response in self.responses]
+
+
+@pytest.mark.parametrize(
+    ("query", "status"),
+    [
+        ({"realm": "typo"}, 404),
+        ({"realm": "realm1", "history": ""}, 404),
+        ({"realm": "realm1", "history": "com.y"}, 404),
+        ({"realm": "realm1", "history": "com.x"}, 400),
+        ({"realm": "realm1", "match": "prefix"}, 400),
+        ({"realm": "realm1", "history": "com.x", "match": "regex"}, 400),
+    ],
+)
+def test_an_unclear_request_deletes_nothing(query: dict[str, str], status: int) -> None:
+    place = Place()
+    assert place.post(**query) == [status]
+    assert not place.node.ledger.queue
+
+
+def test_a_misspelled_parameter_does_not_delete_the_whole_realm() -> None:
+    assert "'histroy' is unknown" in str(Place().action.problem(HttpRequest({"realm": "realm1", "histroy": "a"}, "")))
+
+
+def test_a_node_without_a_lease_refuses() -> None:
+    place = Place()
+    place.node.ledger.serve(False)
+    assert place.post(realm="realm1") == [503]
+
+
+def test_a_repeated_request_waits_for_the_running_deletion() -> None:
+    place = Place()
+    assert place.post(realm="realm1") == []
+    place.node.clock.advance(7)
+    assert place.post(realm="realm1") == [202]
+    assert len(place.node.ledger.queue) == 1
+    place.cluster.settle()
+    result = json.loads(place.responses[-1].body)
+    assert (result["retained_topics"], result["history_events"]) == (1, 2)
+    assert result["erased"] == place.cluster["b"].ledger.tables.kept.erased != 0

@@ -309,6 +309,15 @@ def test_the_data_of_a_standalone_start_is_used_if_the_others_were_stopped() -> 
     assert not unused(world)
 
 
+def test_two_standalone_starts_at_the_same_moment_have_different_lineages() -> None:
+    world = started()
+    world.cut_power()
+    for name in ("v0", "v1"):
+        world.run_standalone(name, writes=True)
+    expect(world, [1, 2])
+    assert unused(world) == ["v1"]
+
+
 @pytest.mark.parametrize("order", list(permutations(["v0", "v1", "v2"], 2)))
 def test_a_restore_wins_over_empty_disks_if_any_two_start_long_before_the_third(order: tuple[str, str]) -> None:
     world, backup = with_backup()

@@ -138,10 +138,10 @@ class DataChoice:
         """Explain to the operator why the choice is not final. `wait_s` is W."""
         missing = ", ".join(self.missing)
         if self.founder is None:
-            rivals = " and ".join(sorted(self._rivals(self._heads(self._ranked))))
+            *rivals, last = sorted(self._rivals(self._heads(self._ranked)))
             return (
-                f"the journals of {rivals} come from different clusters or standalone runs, and no majority of the "
-                f"voters has either one; {f'start {missing}, or ' if missing else ''}stop the voter with the wrong "
+                f"the journals of {', '.join(rivals)} and {last} come from different clusters or standalone runs, and "
+                f"none has a majority; {f'start {missing}, or ' if missing else ''}stop each voter with the wrong "
                 "data, move its journal away, and start it. `wampha stored --file` shows what a journal contains"
             )
         if emptied := ", ".join(self._emptied):

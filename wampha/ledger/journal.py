@@ -7,6 +7,7 @@ persisted; clients recreate them.
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -26,10 +27,7 @@ from wampha.ledger.lineage import Lineage, Version
 from wampha.ledger.stored_data import (
     STORED_VERSION,
     StoredData,
-    cluster_id,
-    format_time,
     has_events,
-    history_events,
     next_generation,
     persistent_part,
     retained_topics,
@@ -196,33 +194,8 @@ class Journal:
         self.restored_ms, self._is_marked, self.emptied = loaded.restored_ms, loaded.marked, loaded.emptied
         is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
         self._content = _Content(loaded.changed, retained_topics(data.tables), is_worth_keeping)
-        self._log_faults(loaded)
-        if has_events(data.tables):
-            self._log.info(
-                "loaded {topics} retained topic(s) and {events} history event(s) from {path}, last written {time}",
-                topics=self._content.topics,
-                events=history_events(data.tables),
-                path=self.path,
-                time=format_time(data.time_ms),
-            )
+        self.damage = loaded.report(self.path, is_voter=self.voter is not None)
         return data
-
-    def _log_faults(self, loaded: LoadedJournal) -> None:
-        if loaded.damaged_as:
-            loss = "Some stored events may be missing or outdated, and all login cookies are forgotten"
-            if self.voter:
-                loss += ", unless another voter has the data"
-            self.damage = (
-                f"{self.path} was damaged after byte {loaded.whole_bytes}, and only its intact records were read. "
-                f"{loss}. Check the disk. The original is saved as {self.path.with_name(loaded.damaged_as)}"
-            )
-            self._log.error("node.data_dir: {sentence}", sentence=self.damage)
-        elif loaded.data.damaged:
-            self._log.warn("{path} lacks recent changes, because the last run could not write it", path=self.path)
-        elif loaded.torn_bytes:
-            self._log.warn(
-                "dropped an incomplete write: the last {torn} bytes of {path}", torn=loaded.torn_bytes, path=self.path
-            )
 
     def _resume(self) -> None:
         """Prepare a standalone node's loaded file for appending: expire cookies, and rewrite the file if it is damaged.
@@ -243,7 +216,7 @@ class Journal:
                 path=self.path,
             )
             generation = next_generation(self.generation, now_ms)
-            self.lineage = data.version.successor(cluster_id(generation, now_ms), alone=True)
+            self.lineage = data.version.successor(secrets.randbits(63) + 1, alone=True)
             self.generation = generation
             self._store_lineage()
             self._writer.append(self._end_frame())

@@ -15,7 +15,15 @@ from wampha.ledger.journal_file import FILE, HEADS, NAME, FrameReader
 from wampha.ledger.journal_replay import Replay
 from wampha.ledger.kept_journals import keep_damaged
 from wampha.ledger.lineage import Lineage
-from wampha.ledger.stored_data import NO_DATA, StoredData, drop_cookies
+from wampha.ledger.stored_data import (
+    NO_DATA,
+    StoredData,
+    drop_cookies,
+    format_time,
+    has_events,
+    history_events,
+    retained_topics,
+)
 from wampha.ledger.voter_files import (
     INCOMPLETE,
     RESTORED,
@@ -25,10 +33,12 @@ from wampha.ledger.voter_files import (
     read_lineages,
     read_restored_ms,
 )
+from wampha.logger import Logger
 from wampha.state.commands import UnreadableError
 from wampha.state.machine import Machine
 
 _ADVICE: Final = "start the release that wrote it, or move the file away to start without its data"
+_log: Final = Logger(namespace="wampha.ledger")
 
 
 class LoadedJournal(NamedTuple):
@@ -45,6 +55,32 @@ class LoadedJournal(NamedTuple):
     marked: bool = False  # the file `restored` exists
     restored_ms: int = 0  # the time in that file, if it applies to this journal
     emptied: bool = False  # a voter has used the directory, but its journal is gone
+
+    def report(self, path: Path, *, is_voter: bool) -> str | None:
+        """Log the faults and the content of the journal at `path`. Return the message about its damage, if any."""
+        data, damage = self.data, None
+        if self.damaged_as:
+            loss = "Some stored events may be missing or outdated, and all login cookies are forgotten"
+            if is_voter:
+                loss += ", unless another voter has the data"
+            damage = (
+                f"{path} was damaged after byte {self.whole_bytes}, and only its intact records were read. "
+                f"{loss}. Check the disk. The original is saved as {path.with_name(self.damaged_as)}"
+            )
+            _log.error("node.data_dir: {sentence}", sentence=damage)
+        elif data.damaged:
+            _log.warn("{path} lacks recent changes, because the last run could not write it", path=path)
+        elif self.torn_bytes:
+            _log.warn("dropped an incomplete write: the last {torn} bytes of {path}", torn=self.torn_bytes, path=path)
+        if has_events(data.tables):
+            _log.info(
+                "loaded {topics} retained topic(s) and {events} history event(s) from {path}, last written {time}",
+                topics=retained_topics(data.tables),
+                events=history_events(data.tables),
+                path=path,
+                time=format_time(data.time_ms),
+            )
+        return damage
 
 
 class JournalLoad:

@@ -12,6 +12,7 @@ from typing import IO, Any, Final, cast
 
 from tests.simulation.clock import VirtualClock
 from wampha.ledger.data_directory import DataDirectory, Task, Writer
+from wampha.ledger.frames import VoterList
 
 STEP_S: Final = 0.05  # a disk runs some operations at this interval
 
@@ -33,6 +34,7 @@ class Disk:
     full: bool = False
     hanging: bool = False
     load_s: float = 0.0  # how long a process needs to read its journal
+    voters: VoterList | None = None  # the content of NAME.voters, in a copy of a disk
 
     def synced_content(self, name: str) -> bytes:
         inode = self.synced_files.get(name)

@@ -28,7 +28,8 @@ from tests.simulation.power_failures import (
     writes_in,
     writes_on_disk,
 )
-from tests.simulation.world import REALM, Host
+from tests.simulation.voter_changes import FIVE, THREE, change, in_effect
+from tests.simulation.world import REALM, Host, SimulatedVoterStore
 from wampha.ledger.journal import Journal
 from wampha.ledger.journal_file import FILE
 from wampha.ledger.kept_journals import UNUSED
@@ -66,11 +67,19 @@ class SlipWorld(DiskWorld):
 
     def attach(self, name: str, disk: Disk) -> None:
         disk.synced_files = dict(disk.files)
-        self.disks[name] = disk
+        self.disks[name], self.voter_stores[name] = disk, SimulatedVoterStore(self.voter_lists, disk.voters)
         self.on_fault()
+
+    def detach(self, name: str) -> Disk:
+        """Switch off a removed voter's machine for good, and return its disk."""
+        self.cut_power(name)
+        disk = self.copy_of(name)
+        del self.hosts[name], self.disks[name], self._directories[name]
+        return disk
 
     def copy_of(self, name: str, *without: str) -> Disk:
         disk = copy.deepcopy(self.disks[name])
+        disk.voters = self.voter_stores[name].loaded
         disk.files = {file: inode for file, inode in disk.files.items() if file not in without}
         return disk
 
@@ -124,7 +133,9 @@ class SlipWorld(DiskWorld):
     # ---- what the operator sees
 
     def problems(self, name: str) -> list[Problem]:
-        return [*self.journal(name).problems(), *self.hosts[name].counters.problems.current()]
+        ledger = self.hosts[name].ledger
+        of_journal = () if ledger.only_observes else self.journal(name).problems()
+        return [*of_journal, *self.hosts[name].counters.problems.current()]
 
     def reasons(self) -> str:
         """Return all that the running voters report."""
@@ -154,6 +165,8 @@ class Schedule:
         self.world = SlipWorld(seed, 5 if seed % 5 == 4 else 3)
         self.done: Final[Counter[str]] = Counter()  # kind of slip -> how often it happened
         self._chance = self.world.chance
+        self._changes_voters = seed % 3 == 2
+        self._left_over: Final[dict[str, Disk]] = {}  # removed voter -> its disk
         self._copies: Final[list[tuple[str, Disk]]] = []  # earlier states of the voters' directories
         self._slips: Final[dict[str, Callable[[str], None]]] = {
             "empty directory": lambda name: self.world.attach(name, Disk()),
@@ -173,6 +186,8 @@ class Schedule:
         with short_waits(), patch.object(snapshot, "_ROWS_MAX", 20):
             for _ in range(rounds):
                 self._recover()
+                if self._changes_voters:
+                    self._change_voters()
                 self._work(2.0)
                 self._copies.extend((name, world.copy_of(name)) for name in world.voters)
                 self._work(2.0)
@@ -189,6 +204,27 @@ class Schedule:
             if serving and chance.random() < 0.2:
                 world.write(chance.choice(serving), chance.randrange(TOPICS), clears=chance.random() < 0.3)
             world.run(0.1)
+
+    def _change_voters(self) -> None:
+        """Go from three voters to five, or back, while any node dies, or all. Former voters return with their disks."""
+        world, chance, served = self.world, self._chance, self.world.served()
+        goal = FIVE if len(world.voters) == len(THREE) else THREE
+        for name in sorted(set(goal) - set(world.voters)):
+            world.attach(name, self._left_over.pop(name, Disk()))
+        change(world, goal)
+        for _ in range(chance.randint(1, 2)):
+            self._work(chance.uniform(0.0, 5.0))
+            dying = chance.choice([FIVE, [chance.choice(FIVE)], [chance.choice(FIVE)]])
+            world.trace.append(f"{world.clock.time:.4f} {dying} die during the change to {goal}")
+            world.cut_power(*dying)
+            self._work(chance.uniform(0.0, 3.0))
+            world.start_all()
+        assert world.run(3 * LONG_WAIT_S, lambda: in_effect(world, goal)), world.reasons()
+        world.voters = goal
+        self._left_over.update({name: world.detach(name) for name in FIVE if name not in goal})
+        self._recover()
+        assert world.served()[: len(served)] == served, "the change of voters has lost writes"
+        self.done["change of voters"] += 1
 
     def _stop_and_slip(self) -> None:
         world, chance = self.world, self._chance

@@ -15,6 +15,7 @@ from tests.simulation.disks import Disk
 from tests.simulation.power_failures import LONG_WAIT_S, short_waits, writes_on_disk
 from tests.simulation.slips import Schedule, SlipWorld
 from tests.simulation.test_power_failures import GRACE_S, lose, write
+from tests.simulation.voter_changes import FIVE, configure
 from wampha.ledger import data_reports
 from wampha.ledger.frames import Go, Piece, Raft, decode
 from wampha.ledger.storage import STALLED_S
@@ -295,8 +296,21 @@ def test_a_broken_rule_is_noticed(name: str) -> None:
 # ---- further scenes
 
 
+def test_a_backup_that_is_restored_on_a_future_voter_gets_advice() -> None:
+    world = SlipWorld()
+    world.until_serving()
+    write(world, 3)
+    world.attach("v3", Disk())
+    world.restore("v3", world.disks["v0"].synced_content("journal"))
+    configure(world, "v3", FIVE)
+    world.start("v3")
+    world.run(3.0)
+    assert "is no voter yet" in world.reasons()
+    assert "restore the backup on one of v0, v1, v2 instead" in world.reasons()
+
+
 @pytest.mark.logs_errors
-@pytest.mark.parametrize("seed", [0, 1])
+@pytest.mark.parametrize("seed", [0, 1, 2])
 def test_the_rule_holds_in_a_random_schedule(seed: int) -> None:
     Schedule(seed).run(2)
 

@@ -113,9 +113,9 @@ class SimulatedIncarnationLog:
 class SimulatedVoterStore:
     """Replaces the file in which a node stores the voters that are in effect."""
 
-    def __init__(self, world: World) -> None:
-        self._lists = world.voter_lists
-        self.loaded: VoterList | None = None
+    def __init__(self, lists: dict[int, set[tuple[str, ...]]], loaded: VoterList | None = None) -> None:
+        self._lists = lists
+        self.loaded = loaded
 
     def save(self, voters: VoterList) -> None:
         self._lists.setdefault(voters.cluster, set()).add(tuple(voters.names()))
@@ -158,7 +158,7 @@ class Host:
             incarnations=SimulatedIncarnationLog(world, name),
             options=Options(**options),
             journal=world.open_journal(name),
-            voter_store=world.voter_stores.setdefault(name, SimulatedVoterStore(world)),
+            voter_store=world.voter_store(name),
         )
         self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=world.machine_clock(name))
 
@@ -374,6 +374,9 @@ class World:
     def open_journal(self, name: str) -> Journal | None:
         """Return None, because only the machines of `power_failures.DiskWorld` have disks."""
         return None
+
+    def voter_store(self, name: str) -> SimulatedVoterStore:
+        return self.voter_stores.setdefault(name, SimulatedVoterStore(self.voter_lists))
 
     def start(self, name: str) -> Host:
         host = self.hosts[name] = Host(self, name, self.options)

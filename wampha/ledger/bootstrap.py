@@ -238,6 +238,8 @@ class Bootstrap:
         """
         if self.recovering and self.pledge is not None and self._needs_data and self.origin:
             return f"the voters are founding a cluster with the stored data of {self.origin[0]}"
+        if self._storage.restored_ms and self._name not in self._voters:
+            return data_reports.RESTORED_TOO_EARLY.format(voters=", ".join(self._voters))
         if reason := self._storage.loading_reason() or data_reports.waiting_reason(self._name, self._states(now)):
             return reason
         free = self._free_voters(now)

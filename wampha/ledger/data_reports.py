@@ -22,8 +22,8 @@ _RESTORE_WAITS: Final = (
     "and start them again. To discard it, stop {voter}, delete the file `restored` in its node.data_dir, and start it"
 )
 RESTORED_TOO_EARLY: Final = (
-    "this node has a restored backup, but is no voter yet. Stop it, delete the file `restored` in its node.data_dir, and "
-    "restore the backup on one of {voters} instead"
+    "this node has a restored backup, but is no voter yet. Stop it, delete the file `restored` in its node.data_dir, "
+    "and restore the backup on one of {voters} instead"
 )
 _WITHOUT_DISK: Final = (
     "node.data_dir is not set on {voters}, so stored data may not survive a stop of all voters; set it on every voter"

@@ -1,10 +1,11 @@
-// A WAMP client that fails over between Wampha's nodes. It works with autobahn-js and wampy.js, in browsers and Node.js.
+// A WAMP client that fails over between Wampha's nodes, for autobahn-js and wampy.js, in browsers and Node.js.
 // Copy this file into your application. Wampha's docs/guide/failover.md explains it.
 
 const CHECK_MS = 2000; // ask the node for its position this often
 const TIMEOUT_MS = 5000; // leave a node that takes longer for that, or for the login
 const RETRY_MS = 300;
 const REFUSED = /auth|no_such|killed/; // reasons that another node would repeat, such as a wrong password
+const TEMPORARY = ["wamp.error.unavailable", "wamp.error.authorization_failed"]; // another attempt may succeed
 
 const never = () => new Promise(() => {});
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -24,7 +25,7 @@ export class Client {
       for (let attempt = 0; !this.#closed; attempt++) {
         this.#link = new Link(urls[attempt % urls.length], library, (...joined) => this.#joined(onJoin, joined));
         await this.#link.ended;
-        this.#reject((request) => request.sent && !request.repeatable, "The connection was lost. The call may have run.");
+        this.#reject(({ sent, repeatable }) => sent && !repeatable, "The connection was lost. The call may have run.");
         if (!this.#closed) onLost?.();
         await sleep(RETRY_MS * (0.5 + Math.random()));
       }
@@ -117,7 +118,7 @@ class Feed {
   // Return true if another page must follow.
   async #readPage(link, subscription) {
     const page = await link.call("wampha.history.resume", [subscription, this.position, this.epoch]).catch((error) => {
-      if (error.uri !== "wamp.error.unavailable") throw error;
+      if (!TEMPORARY.includes(error.uri)) throw error;
       return sleep(CHECK_MS);
     });
     if (!page) return true;
@@ -153,18 +154,19 @@ class Link {
     const joined = ({ session, details, ...wamp }) => {
       this.#wamp = wamp;
       this.joined = this.#open;
-      if (this.joined) onJoin(this, session, details).catch(this.end);
+      // If onJoin fails because the connection is breaking, let that end the link first.
+      if (this.joined) onJoin(this, session, details).catch((error) => setTimeout(this.end, RETRY_MS, error));
     };
     const closed = (reason, message) => this.end(REFUSED.test(reason) && wampError(reason, [message]));
     const disconnect = library(url, joined, closed);
     this.ended = new Promise((resolve, reject) => {
-      // With an error, the client ends too. Without one, it tries the next node.
+      // A lasting error ends the client too. Otherwise it tries the next node.
       this.end = (error) => {
         if (!this.#open) return;
         this.#open = this.joined = false;
         clearTimeout(this.#timer);
         disconnect();
-        error ? reject(error) : resolve();
+        error && !TEMPORARY.includes(error.uri ?? error.error ?? error.errorUri) ? reject(error) : resolve();
       };
     });
     this.#timer = setTimeout(this.end, TIMEOUT_MS);
@@ -172,7 +174,8 @@ class Link {
 
   call = (...args) => this.#request("call", ...args);
   publish = (...args) => this.#request("publish", ...args);
-  subscribe = (topic, match, handle) => this.#request("subscribe", topic, match, (event) => this.#open && handle(event));
+  subscribe = (topic, match, handle) =>
+    this.#request("subscribe", topic, match, (event) => this.#open && handle(event));
 
   // A client does not notice that a machine has lost power, so keep asking. An error is an answer too.
   async watch(onPosition) {
@@ -220,8 +223,10 @@ export const viaAutobahn = (autobahn, options) => (url, joined, closed) => {
 export const viaWampy = (Wampy, options) => (url, joined, closed) => {
   const onError = (error) => closed(error.errorUri, error.details?.message);
   const session = new Wampy(url, { ...options, autoReconnect: false, onClose: closed, onError });
-  const fail = (error) =>
-    error.name === "WebsocketError" ? never() : Promise.reject(error.errorUri ? wampError(error.errorUri, error.argsList) : error);
+  const fail = (error) => {
+    if (error.name === "WebsocketError") return never();
+    throw error.errorUri ? wampError(error.errorUri, error.argsList) : error;
+  };
   const ask = (kind, ...args) => session[kind](...args).catch(fail);
   const wamp = {
     call: async (procedure, argsList) => (await ask("call", procedure, { argsList })).argsList?.[0],

@@ -20,6 +20,7 @@ from autobahn.wamp.protocol import ApplicationSession
 CHECK_S = 2.0  # ask the node for its position this often
 TIMEOUT_S = 5.0  # leave a node that takes longer to answer
 LOST = (TransportLost, Disconnected)
+TEMPORARY = ("wamp.error.unavailable", "wamp.error.authorization_failed")  # another node or attempt may succeed
 
 
 class Cursor(NamedTuple):
@@ -119,6 +120,9 @@ class Client:
         except LOST:
             pass
         except ApplicationError as error:
+            if error.error in TEMPORARY:
+                session.disconnect()
+                return
             self._feeds.remove(feed)
             if txaio.is_called(feed.started):
                 session.leave()  # end the component, so that the topic does not just fall silent
@@ -179,7 +183,7 @@ class _Feed:
         try:
             page = await session.call("wampha.history.resume", subscription, self.position, self.epoch)
         except ApplicationError as error:
-            if error.error != "wamp.error.unavailable":
+            if error.error not in TEMPORARY:
                 raise
             await txaio.sleep(CHECK_S)
             return True

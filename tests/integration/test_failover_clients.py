@@ -6,7 +6,7 @@ import json
 import select
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
@@ -26,10 +26,10 @@ FEEDS: Final = {"large": "prefix", "small.quiet": "exact"}
 class Line:
     """A proxy for WebSocket clients that breaks their connections on request."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, breaks_at: Iterable[bytes]) -> None:
         self._port: Final = port
         self.up = True
-        self.breaks_at: list[bytes] = []  # lose the router's next message that contains the first of these, and break
+        self.breaks_at = list(breaks_at)  # lose the router's next message that contains the first of these, and break
         self.positions = 0  # answers to wampha.history.position on the current connection
 
     def serve(self, client: socket.socket) -> None:
@@ -71,8 +71,10 @@ def start(node: NodeProcess, tmp_path: Path) -> Iterator[Start]:
     """Yield a function that starts a client in each library, each behind its own line."""
     with ExitStack() as stack:
 
-        def start(feeds: dict[str, str] = FEEDS, **plan: Any) -> tuple[Followers, list[Line]]:
-            lines = [Line(node.port) for _ in LIBRARIES]
+        def start(
+            feeds: dict[str, str] = FEEDS, breaks_at: Iterable[bytes] = (), **plan: Any
+        ) -> tuple[Followers, list[Line]]:
+            lines = [Line(node.port, breaks_at) for _ in LIBRARIES]
             ports = [stack.enter_context(serving(line.serve)) for line in lines]
             urls = {name: [[f"ws://127.0.0.1:{port}/ws"] * 3] for name, port in zip(LIBRARIES, ports, strict=True)}
             return stack.enter_context(Followers(tmp_path / "clients", urls, feeds, **plan)), lines
@@ -184,6 +186,14 @@ def test_only_a_repeatable_call_is_sent_again_after_a_break(node: NodeProcess, s
     for name in followers.names:
         outcomes = [record[:2] for record in followers.records(name) if record[0] != "joined"]
         assert outcomes == [["error", "wamp.error.canceled"], ["result", "second"]]
+
+
+def test_a_break_during_the_first_requests_of_a_session_is_no_error(start: Start) -> None:
+    """Only the JavaScript clients register, in `onJoin`."""
+    followers, _ = start(breaks_at=[b"[2,", b"[33,", b"[65,"], registers=True)  # WELCOME, SUBSCRIBED, REGISTERED
+    followers.wait_until_live()
+    followers.wait_for("joined")
+    assert [followers.records(name, "error") for name in followers.names] == [[]] * len(LIBRARIES)
 
 
 def test_a_topic_without_an_ordered_history_gives_the_routers_error(start: Start) -> None:

@@ -41,7 +41,11 @@ function start({ name, urls }, place) {
     client.follow(topic, { match, onEvent, onMissed: () => record("missed", now()), cursor: plan.cursor }).then(() => record("live"));
   }
   const failed = (error) => record("error", error.uri ?? error.stack, error.message);
-  client.run(urls, library(place), { onJoin: () => record("joined", now()) }).catch(failed);
+  async function onJoin(session) {
+    if (plan.registers) await session.register(`test.${name.replace(/\W/g, "_")}`, () => {});
+    record("joined", now());
+  }
+  client.run(urls, library(place), { onJoin }).catch(failed);
   let sent = 0;
   return {
     publish(topic, count) {

@@ -145,7 +145,12 @@ class Storage:
         `tick` loads them again if the cluster fails before this voter has written a new journal.
         """
         if self.journal and self.journal.tables is None and self.has_events and not self.loading:
-            self.offer, self.loading = attrs.evolve(self.offer, tables=Tables()), True
+            self._free_offer()
+            self.loading = True
+
+    def _free_offer(self) -> None:
+        """Empty the offer's tables in place, because the machine that loaded them is never garbage-collected."""
+        self.offer.tables.kept.archives.clear()
 
     def tick(self, now: float, *, has_leader: bool) -> None:
         """Continue to load or write the journal, and notice faults of the disk."""
@@ -247,7 +252,10 @@ class Storage:
                 "replacing {path} with the cluster's data; to restore a backup instead, use `wampha restore`",
                 path=journal.path,
             )
-        journal.switch(tables, offer.version, is_own=tables is self.offer.tables)
+        is_own, was_loaded = tables is self.offer.tables, journal.tables is None
+        journal.switch(tables, offer.version, is_own=is_own)
+        if was_loaded and not is_own:
+            self._free_offer()
         self.offer, self.loading, self.stalled = offer, False, False
 
     def offer_tables(self, member: RaftMember, lineage: Lineage, now_ms: int) -> None:

@@ -215,6 +215,18 @@ def test_a_journal_is_not_replaced_if_it_cannot_be_kept(tmp_path: Path, monkeypa
     assert problem.kind == "journal_unused" and "(2 retained topic(s), last written 20" in problem.message
 
 
+@pytest.mark.parametrize("snapshot", [True, False], ids=["a leader's snapshot", "a founder's data"])
+def test_the_loaded_events_are_freed_when_other_data_arrives(tmp_path: Path, snapshot: bool) -> None:
+    copy_sample("journal-2", tmp_path)
+    node = Voter(tmp_path)
+    if snapshot:
+        node.storage.release()
+    else:
+        node.storage.adopt(StoredData(position=Position(GENERATION, 9)))
+    node.end()
+    assert publications(node) == [], "the machine that loaded them lives as long as the process"
+
+
 @pytest.mark.parametrize("has_inodes", [True, False])
 def test_a_failed_write_is_remembered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_inodes: bool) -> None:
     def open_file(self: DataDirectory, name: str, mode: str) -> Any:

@@ -15,9 +15,9 @@ SEEDS = range(2000)  # searched if a change to the router's timing makes the nam
 # Mutant -> the first seed that notices it. `python -m tests.simulation.programs --mutant NAME` finds one.
 FIRST_SEEDS = {
     "store-holds-nothing": 0,
-    "add-holds-nothing": 0,
+    "add-holds-nothing": 1,
     "force-holds-nothing": 11,
-    "watch-holds-nothing": 7,
+    "watch-holds-nothing": 21,
     "presence-holds-nothing": 2,
     "removal-holds-nothing": 0,
     "query-holds-nothing": 6,
@@ -27,7 +27,7 @@ FIRST_SEEDS = {
     "traffic-waits-for-nothing": 1,
     "event-waits-for-nothing": 0,
     "answer-waits-for-nothing": 0,
-    "store-waits-for-nothing": 20,
+    "store-waits-for-nothing": 0,
     "add-waits-for-nothing": 6,
     "force-waits-for-nothing": 19,
     "watch-waits-for-nothing": 0,
@@ -38,11 +38,12 @@ FIRST_SEEDS = {
     "store_query-waits-for-nothing": 50,
     "end-waits-for-nothing": 49,
     "change-waits-for-nothing": 21,
+    "store-always-starts-early": 20,
     "add-always-starts-early": 6,
     "force-always-starts-early": 15,
     "watch-always-starts-early": 431,
     "presence-always-starts-early": 95,
-    "early-start-takes-effect-at-once": 10,
+    "early-start-takes-effect-at-once": 16,
     "early-start-ignores-meta-subscribers": 16,
     "goodbye-is-answered-at-once": 11,
     "lost-connection-ends-at-once": 49,
@@ -50,7 +51,7 @@ FIRST_SEEDS = {
     "meta-call-ignores-other-nodes": 0,
     "forced-register-ignores-calls": 225,
     "meta-events-are-not-confirmed": 16,
-    "meta-events-have-no-fence": 15,
+    "meta-events-have-no-fence": 16,
     "fence-ignores-postponed-answers": 1906,
 }
 # Mutant -> why the programs don't notice it.

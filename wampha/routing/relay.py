@@ -23,7 +23,7 @@ from wampha.messages.relayed import (
 )
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.meta.wiring import MetaApis
-from wampha.routing.order.link_order import asks_for_arrival, marked_index
+from wampha.routing.order.link_order import asks_for_arrival, marked_position
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
 from wampha.routing.realm import Realm
@@ -183,7 +183,12 @@ class Relay:
     def _asked(self, source: Owner, query: Query) -> None:
         if query.number:
             self._cluster_queries.asked(source, query)
-        elif not self._log_delivery.has_delivered(index := marked_index(query)):
+            return
+        log_delivery, position = self._log_delivery, marked_position(query)
+        log_delivery.turns.on_marker(source, position)
+        if log_delivery.turns.waiting:
+            log_delivery.advance()
+        if not log_delivery.has_passed(position):
             self._counters.add("order_waits")
             self._held[source] = _Held()
-            self._log_delivery.when_delivered(index, partial(self._release, source))
+            log_delivery.when_passed(position, partial(self._release, source))

@@ -13,6 +13,7 @@ from wampha.state import apply_histories
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.changes import EventsStored
 from wampha.state.commands import (
+    IN_TURN,
     Clear,
     Command,
     Entrusted,
@@ -29,6 +30,7 @@ from wampha.state.history import History
 from wampha.state.stored_event import StoredEvent
 
 FROM_LOG_SINCE: Final = 3  # nodes that read this command version deliver stored events from the log
+_DIGITS: Final = 4  # of a place in an entry
 
 
 class EventRules:
@@ -74,7 +76,7 @@ class EventRules:
         kept.last_index = index
         from_log = context.tables.readable() >= FROM_LOG_SINCE
         context.changes.append(
-            EventsStored(index, keep.owner, keep.number, from_log, events, handled.refused, repeated)
+            EventsStored(index, keep.owner, keep.number, from_log, events, handled.refused, repeated, _early(keep))
         )
         return Outcome.OK
 
@@ -84,6 +86,13 @@ class EventRules:
             apply_histories.expire(context, request)
         else:  # the count limits the work per iteration
             context.unreported += context.tables.kept.in_realm(request.realm).clear(request.match, request.topic)
+
+
+def _early(keep: Keep) -> list[int]:
+    last = keep.wishes[-1] if keep.wishes else None
+    if not isinstance(last, Clear) or last.match != IN_TURN:
+        return []
+    return [int(place) for place in last.topic.split() if place.isascii() and place.isdigit() and len(place) <= _DIGITS]
 
 
 class _Run:

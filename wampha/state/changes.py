@@ -136,6 +136,7 @@ class EventsStored(Change, frozen=True, gc=False):
     events: Sequence[tuple[str, StoredEvent]]  # (realm, event as stored); EVENT and PUBLISHED take its publication id
     refused: tuple[int, ...] = ()  # the places of events that exceeded the realm's limits
     repeated: Sequence[tuple[int, int]] = ()  # (place, publication id) of events that were already stored with that id
+    early: Sequence[int] = ()  # the places of events that must wait for their turn (protocol rule 109)
 
 
 class CookieForgotten(Change, frozen=True, gc=False):

@@ -185,6 +185,7 @@ class Expire(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):
 
 
 OLDEST_LARGE: Final = "oldest large "
+IN_TURN: Final = "in turn"
 
 
 class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
@@ -192,6 +193,9 @@ class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
 
     If `match` starts with `OLDEST_LARGE`, delete only the oldest large event of the history with that pattern instead.
     Only a standalone node requests that. An earlier release that reads its journal ignores the request.
+
+    If `match` is `IN_TURN`, delete nothing, as all releases do. `topic` then lists, with spaces, the places of the
+    batch's events that started before their turn (protocol rule 109).
     """
 
     realm: str

@@ -57,7 +57,7 @@ MUTANTS: dict[str, Mutant] = {
     **{
         f"{name}-always-starts-early": partial(_start_past_all, kind)
         for name, kind in _NAMED.items()
-        if kinds.STARTS_PAST.get(kind)
+        if kind in kinds.STARTS_PAST
     },
     "early-start-takes-effect-at-once": _replace(Step, "postpones", lambda *_: False),
     "early-start-ignores-waiting-calls": _replace(MessageStep, "_could_take_a_call", lambda _: False),

@@ -54,7 +54,7 @@ STARTS_PAST: Final[Mapping[str, Kinds]] = {
     FORCE: frozenset((FORCE, ADDED)),
     WATCH: frozenset((WATCH, PRESENCE)),
     PRESENCE: frozenset((WATCH, PRESENCE, ADD, ADDED)),
-    STORE: frozenset(),  # the log delivers it, so it waits for its turn; no later request starts before that
+    STORE: frozenset((STORE, EVENT, TRAFFIC, ANSWER, QUERY)),
 }
 # The kinds that have always started when later steps see them in the window.
 STARTED: Final[Kinds] = frozenset((ADD, ADDED, FORCE, WATCH, PRESENCE, STORE))

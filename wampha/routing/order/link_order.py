@@ -1,7 +1,7 @@
 """Keep the order between stored events, which take the log, and the messages on the links (protocol rules 102, 103).
 
 * Before stored events are proposed, the nodes that got messages from this node confirm their arrival.
-* After stored events, the next message to a node follows a marker with their log index. That node holds the link's
+* After stored events, the next message to a node follows a marker with their position. That node holds the link's
   messages until it has delivered the events (`relay.py`).
 
 A node that sends only stored events, or none, causes no such message.
@@ -24,6 +24,7 @@ from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.apply_events import FROM_LOG_SINCE
 from wampha.state.changes import EventsStored
 from wampha.state.commands import Owner
+from wampha.state.stored_event import position_at
 
 _SLOW_LINK_S: Final = 60.0  # only a link that works waits this long; a broken one reports its loss within seconds
 _RETRY_S: Final = 0.1  # delay before asking again if too many queries are pending
@@ -40,12 +41,12 @@ class Passed(Question, frozen=True, tag="Passed"):
 
 
 class AfterStored(Question, frozen=True, tag="AfterStored"):
-    """A marker: the link's later messages must follow the stored events of the log up to `index`.
+    """A marker: the link's later messages must follow the stored events of the log up to `position`.
 
-    It is sent as a query with the number 0, and needs no answer.
+    Its sender has delivered those events. It is sent as a query with the number 0, and needs no answer.
     """
 
-    index: int
+    position: int
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -58,10 +59,10 @@ def asks_for_arrival(relayed: Relayed) -> bool:
     return type(relayed) is Query and relayed.question == _ARRIVAL
 
 
-def marked_index(marker: Query) -> int:
-    """Return the log index in a query with the number 0, or 0 if that query is not an `AfterStored`."""
+def marked_position(marker: Query) -> int:
+    """Return the position in a query with the number 0, or 0 if that query is not an `AfterStored`."""
     try:
-        return _decode(marker.question).index
+        return _decode(marker.question).position
     except (ValueError, RecursionError):
         return 0
 
@@ -82,7 +83,8 @@ class LinkOrder:
 
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries, log_delivery: LogDelivery) -> None:
         self._asking: Final[dict[Owner, _Asking]] = {}
-        self._markers: Final[dict[Owner, int]] = {}  # node -> log index of the marker before its next message
+        self._markers: Final[dict[Owner, int]] = {}  # node -> the position that its next message must follow
+        self._marked: Final[dict[Owner, int]] = {}  # node -> the position in its last marker
         self._quiet: Final[set[Owner]] = set()  # nodes that got no traffic since the last question
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
@@ -92,6 +94,7 @@ class LinkOrder:
         self._node: Final = ports.node
         self._cluster_queries: Final = cluster_queries
         self._log_delivery: Final = log_delivery
+        self._is_marking = False  # `_send_markers` is scheduled
         self._timer: StallTolerantTimer | None = None
         cluster_queries.answer_later(Passed, self._asked, answers=bool)
 
@@ -108,8 +111,10 @@ class LinkOrder:
         """Forget the nodes that are gone."""
         up = self._ledger.tables.up
         self._quiet.intersection_update(up)
-        for owner in self._markers.keys() - up.keys():
-            del self._markers[owner]
+        self._log_delivery.turns.members_changed()
+        for positions in (self._markers, self._marked):
+            for owner in positions.keys() - up.keys():
+                del positions[owner]
 
     def installed(self) -> None:
         """Make later messages follow the events that a snapshot has skipped."""
@@ -121,13 +126,35 @@ class LinkOrder:
         own, nodes, markers = self._ledger.owner, self._ledger.tables.nodes, self._markers
         for owner in owners:
             if owner != own and nodes[owner].reads >= FROM_LOG_SINCE:
-                markers[owner] = max(index, markers.get(owner, 0))
+                markers[owner] = max(position_at(index), markers.get(owner, 0))
         if markers:
+            self._outbox.before_forward(self._before_forward)
+
+    def send_markers_soon(self) -> None:
+        """Send the markers even if no message follows, because other nodes wait for an event's turn (rule 109)."""
+        if not self._is_marking:
+            self._is_marking = True
+            self._clock.call_later(0, self._send_markers)
+
+    def _send_markers(self) -> None:
+        self._is_marking = False
+        for owner in tuple(self._markers):
+            self._send_marker(owner)
+
+    def _send_marker(self, owner: Owner) -> None:
+        """Send the position that this node has delivered. It cannot have reacted to later events."""
+        wanted = self._markers.pop(owner)
+        position = self._log_delivery.reached(wanted)
+        if position > self._marked.get(owner, 0):
+            self._marked[owner] = position
+            self._outbox.forward(owner, Query(0, _encode(AfterStored(position))))
+        if position < wanted:
+            self._markers[owner] = wanted
             self._outbox.before_forward(self._before_forward)
 
     def _before_forward(self, owner: Owner, relayed: Relayed) -> None:
         if owner in self._markers and not asks_for_arrival(relayed):
-            self._outbox.forward(owner, Query(0, _encode(AfterStored(self._markers.pop(owner)))))
+            self._send_marker(owner)
         if type(relayed) not in _NO_TRAFFIC:
             self._quiet.discard(owner)
         if not (self._markers or self._quiet):
@@ -138,6 +165,13 @@ class LinkOrder:
     def is_confirmed(self) -> bool:
         """Return True if all other nodes are known to have got all traffic from this node."""
         return len(self._quiet) + 1 >= len(self._ledger.tables.up) and not self._asking
+
+    def all_links_work(self) -> bool:
+        """Return True if no node is known to be unreachable or slow, so that all would get a marker soon."""
+        if self._outbox.behind or any(asking.is_overdue for asking in self._asking.values()):
+            return False
+        own = self._ledger.owner
+        return all(owner == own or self._node.is_linked(owner.name) for owner in self._ledger.tables.up)
 
     def confirm(self, owners: Collection[Owner], done: Callback) -> None:
         """Call `done` once all messages forwarded to these nodes so far have arrived or are lost, possibly at once.
@@ -189,6 +223,7 @@ class LinkOrder:
         """Drop all waits. Called when this node stops or is declared dead."""
         self._asking.clear()
         self._markers.clear()
+        self._marked.clear()
         self._quiet.clear()
         self._cancel_timer()
 

@@ -14,15 +14,17 @@ from operator import attrgetter
 from typing import Final, Protocol
 
 from wampha.routing.order.pace import Pace
+from wampha.routing.order.turns import Turns
 from wampha.routing.ports import Ports
 from wampha.state.changes import EventsStored
-from wampha.state.stored_event import StoredEvent
+from wampha.state.stored_event import StoredEvent, order_at, position_at
 from wampha.state.tables import Tables
 
 _PORTION_S: Final = 0.005  # time for stored events per event-loop iteration; one may have very many subscribers
 _PORTION_EVENTS_MAX: Final = 500
 _LATE_S: Final = 0.2  # if an entry's events wait longer, the publishers must pause
 _BACKLOG_ENTRIES_MAX: Final = 500  # of up to 256 KiB each; above this, delivery takes no break
+_HELD_EVENTS_MAX: Final = 2000  # behind an event that waits for its turn; above this, the publishers must pause
 
 Callback = Callable[[], None]
 
@@ -43,24 +45,36 @@ class LogDelivery:
     def __init__(self, ports: Ports, *, subscribers: Subscribers, pace: Pace) -> None:
         self._backlog: Final[deque[tuple[str, StoredEvent]]] = deque()  # (realm, event), in log order
         self._entries: Final[deque[tuple[int, float]]] = deque()  # (log index, when added) of the backlog's entries
-        self._waits: Final[list[tuple[int, int, Callback]]] = []  # a heap of (log index, tie-break, callback)
+        self._waits: Final[list[tuple[int, int, Callback]]] = []  # a heap of (position, tie-break, callback)
         self._tie_breaks: Final = count()
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._subscribers: Final = subscribers
         self._pace: Final = pace
+        self.turns: Final = Turns(ports)
         self.tables: Tables | None = None  # the tables that `added` refers to; a snapshot replaces the ledger's
         self.added = 0  # the stored events up to this log index are delivered or in the backlog
         self._is_running = False
         self._is_scheduled = False
+        self._is_held = False  # the next event waits for its turn
 
     def __repr__(self) -> str:
         return f"<LogDelivery added={self.added} backlog={len(self._backlog)} waits={len(self._waits)}>"
 
     def has_delivered(self, index: int) -> bool:
         """Return True if this node has applied the log up to `index`, and delivered the stored events in it."""
+        return self.has_passed(position_at(index))
+
+    def reached(self, position: int) -> int:
+        """Return a position in the applied log, or the one before the first undelivered event if that is lower."""
+        return min(position, position_at(*self._backlog[0][1].order) - 1) if self._backlog else position
+
+    def has_passed(self, position: int) -> bool:
+        """Like `has_delivered`, but for a position within an entry (`position_at`)."""
         if self._backlog:
-            return index < self._backlog[0][1].index
+            first = self._backlog[0][1]
+            return position < position_at(first.index, first.place)
+        index = order_at(position)[0]
         if index <= self.added:
             return True
         # The ledger runs the callbacks of proposals before it reports the changes of the same entries.
@@ -74,10 +88,14 @@ class LogDelivery:
         If it has to wait, it runs before any event of a later entry is delivered. So a message that it sends to a
         client marks that client's position in the log. It never runs if this node stops or is declared dead first.
         """
-        if self.has_delivered(index) and not (self._waits and self._waits[0][0] <= index):
+        self.when_passed(position_at(index), callback)
+
+    def when_passed(self, position: int, callback: Callback) -> None:
+        """Like `when_delivered`, but for a position within an entry."""
+        if self.has_passed(position) and not (self._waits and self._waits[0][0] <= position):
             callback()
         else:
-            heapq.heappush(self._waits, (index, next(self._tie_breaks), callback))
+            heapq.heappush(self._waits, (position, next(self._tie_breaks), callback))
 
     def add(self, entries: Iterable[EventsStored]) -> None:
         """Queue the events of log entries that this node has just applied. `advance` delivers them."""
@@ -89,6 +107,8 @@ class LogDelivery:
                 if entry.from_log and entry.events:
                     self._backlog.extend(entry.events)
                     self._entries.append((entry.index, self._clock.now()))
+                    if entry.early:
+                        self.turns.add(entry)
 
     def installed(self, recovered: Sequence[tuple[str, StoredEvent]]) -> None:
         """Continue after a snapshot has replaced the tables. `recovered` has skipped events, in log order."""
@@ -110,14 +130,21 @@ class LogDelivery:
                     self._continue_later()
                 else:
                     self._entries.clear()
+                    if self.turns.waiting or self.turns.own:
+                        self.turns.clear()
 
     def reset(self) -> None:
         """Drop the queued events and callbacks. Called when this node stops or is declared dead."""
         self._backlog.clear()
         self._entries.clear()
         self._waits.clear()
+        self.turns.clear()
 
     def _continue_later(self) -> None:
+        if self._is_held:  # a marker, the publisher's turn or a tick continues
+            if len(self._backlog) > _HELD_EVENTS_MAX:
+                self._pace.slow_down()
+            return
         if not self._is_scheduled:
             self._is_scheduled = True
             self._clock.call_later(0, self._continue)
@@ -137,15 +164,19 @@ class LogDelivery:
 
     def _deliver_portion(self) -> None:
         backlog, waits, now, deliver = self._backlog, self._waits, self._clock.now, self._subscribers.deliver_stored
-        until, left = now() + _PORTION_S, _PORTION_EVENTS_MAX
+        until, left, turns = now() + _PORTION_S, _PORTION_EVENTS_MAX, self.turns
+        self._is_held = False
         while True:
-            while waits and self.has_delivered(waits[0][0]):
+            while waits and self.has_passed(waits[0][0]):
                 heapq.heappop(waits)[2]()
             if not backlog or (left <= 0 and self._forget_delivered() <= _BACKLOG_ENTRIES_MAX):
                 return
+            if turns.waiting and turns.holds(position_at(*backlog[0][1].order)):
+                self._is_held = True
+                return
             queued = len(backlog)
             realm, stored = backlog.popleft()
-            may_repeat = backlog and backlog[0][1].event.topic == stored.event.topic
+            may_repeat = backlog and backlog[0][1].event.topic == stored.event.topic and not turns.waiting
             deliver(realm, stored, self._take_alike(realm, stored, left - 1) if may_repeat else _NO_EVENTS)
             left = left - queued + len(backlog) if now() < until else 0
 

@@ -11,12 +11,13 @@ from wampha.messages.model import Call, Error, Options, Register, Uncarried
 from wampha.messages.payload import NOTHING, Payload
 from wampha.names.uri import EXACT
 from wampha.routing.access.permissions import Permissions
-from wampha.routing.order.kinds import ADD, ADD_IF_WATCHED, REMOVAL, STARTED, STARTS_PAST, Kinds
+from wampha.routing.order.kinds import ADD, ADD_IF_WATCHED, ANSWER, REMOVAL, STARTED, STARTS_PAST, STORE, Kinds
 from wampha.routing.order.pipeline import Pipeline, Step
 from wampha.routing.ports import Cancellable, Clock
 from wampha.routing.sessions.session import Session
 
 _HEADER_BYTES: Final = 16  # counted for each message, so that empty ones are limited too
+_STORE_IF_AUTHORIZED: Final = STARTS_PAST[STORE] & (STARTED | {ANSWER})
 _URIS: Final[dict[type, str]] = {Call: "procedure", Register: "procedure", Error: "error"}  # otherwise `topic`
 _OPTIONS: Final[dict[type, str]] = {Error: "details"}  # otherwise `options`
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -29,6 +30,8 @@ class Handlers(Protocol):
     def has_meta_subscribers(self) -> bool: ...
 
     def kind_of(self, message: Any) -> str: ...
+
+    def may_store_early(self, session: Session) -> bool: ...
 
     def handle(self, session: Session, message: Any) -> None: ...
 
@@ -85,12 +88,12 @@ class MessageStep(Step):
         past = STARTS_PAST.get(self.kind)
         if past is None:
             return None
-        if self._in_turn_only:
+        if self._in_turn_only or (self.kind == STORE and not self._handlers.may_store_early(self._session)):
             return frozenset()
         if self.kind == ADD and self._handlers.has_meta_subscribers:
             return ADD_IF_WATCHED
         if not isinstance(self._session.permissions, Permissions):  # an authorizer must get its questions in order
-            return past & STARTED
+            return _STORE_IF_AUTHORIZED if self.kind == STORE else past & STARTED
         return past & STARTED if type(self._message) is Register and self._could_take_a_call() else past
 
     def _could_take_a_call(self) -> bool:
@@ -115,7 +118,8 @@ class MessageStep(Step):
             if not self.postpones(self._refuse, error):
                 self._refuse(error)
         else:
-            self._message = None
+            if self.kind != STORE:
+                self._message = None
         return True
 
     def _may_succeed_later(self, error: WampError) -> bool:

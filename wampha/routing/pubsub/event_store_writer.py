@@ -20,11 +20,12 @@ from wampha.routing.log_writer import LogWriter
 from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.order.pace import Pace
+from wampha.routing.order.turns import HasTurn
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.large_events import retained_bytes_max
 from wampha.state.apply_events import FROM_LOG_SINCE
 from wampha.state.changes import EventsStored
-from wampha.state.commands import Clear, Command, Entrusted, Expire, ExtendedEntrusted, ExtendedKeep, Keep
+from wampha.state.commands import IN_TURN, Clear, Command, Entrusted, Expire, ExtendedEntrusted, ExtendedKeep, Keep
 from wampha.state.stored_event import PLACES, position_at, weight
 
 _KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
@@ -50,9 +51,11 @@ class _Write(msgspec.Struct):
     request: StoreRequest
     callback: OnStored
     size: int  # see `_weight`
+    has_turn: HasTurn | None = None  # for an event that starts before its turn
 
 
 _request_of: Final = attrgetter("request")
+_has_turn_of: Final = attrgetter("has_turn")
 
 
 class _Applied(NamedTuple):
@@ -60,14 +63,14 @@ class _Applied(NamedTuple):
 
     entry: EventsStored
     safe: int  # the callbacks wait until all serving nodes have applied this index
-    results: deque[tuple[OnStored, Kept | None]]
+    results: deque[tuple[int, OnStored, Kept | None]]  # (place, callback, its argument)
 
 
 class EventStoreWriter(LogWriter[_Write]):
     """Writes retained and history events to the replicated log in batches, in order of arrival."""
 
     def __init__(self, ports: Ports, *, log_delivery: LogDelivery, link_order: LinkOrder, pace: Pace) -> None:
-        super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX, facts_max=PLACES)
+        super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX, facts_max=PLACES - 1)
         self._waiting_bytes = 0
         self._log_delivery: Final = log_delivery
         self._link_order: Final = link_order
@@ -81,15 +84,19 @@ class EventStoreWriter(LogWriter[_Write]):
         self._full = False
         self._scheduled = False  # the next portion is scheduled
 
-    def keep(self, request: StoreRequest, callback: OnStored) -> None:
+    def keep(self, request: StoreRequest, callback: OnStored, has_turn: HasTurn | None = None) -> None:
         """Store an event or clear retained events. Call `callback` when that is in effect (protocol rule 105).
 
         `callback` gets None if the realm has no room for this retained event. It may run before this returns, and never
-        runs if this node stops or is declared dead first.
+        runs if this node stops or is declared dead first. With `has_turn`, no node delivers the event before that
+        function returns True (rule 109). Call `turn_came` then.
         """
         size = _weight(request)
         self._waiting_bytes += size
-        self._queue([_Write(request, callback, size)])
+        self._queue([_Write(request, callback, size, has_turn)])
+
+    def turn_came(self) -> None:
+        self._log_delivery.advance()
 
     def _queue(self, writes: list[_Write]) -> None:
         if self._is_confirming:
@@ -137,6 +144,9 @@ class EventStoreWriter(LogWriter[_Write]):
         self._waiting_bytes -= sum(map(attrgetter("size"), batch))
         limits, requests = self._limits, tuple(map(_request_of, batch))
         bytes_max = retained_bytes_max(limits, self._ledger.tables.kept, requests)
+        if any(map(_has_turn_of, batch)):
+            places = " ".join(str(place) for place, write in enumerate(batch) if write.has_turn)
+            requests += (Clear(requests[-1].realm, IN_TURN, places),)
         kind: Any = Keep if _EXTENDED.isdisjoint(map(type, requests)) else ExtendedKeep
         command: Keep = kind(self._ledger.owner, self._number, limits.retained_topics_max, bytes_max, requests)
         return command
@@ -189,7 +199,7 @@ class EventStoreWriter(LogWriter[_Write]):
         self._counters.add("events_repeated", repeated)
         ids = {stored.place: stored.event.publication for _, stored in entry.events} | dict(entry.repeated)
         deleted, stored = Kept(index, 0, False), Kept(index, 0, entry.from_log)
-        results: deque[tuple[OnStored, Kept | None]] = deque()
+        results: deque[tuple[int, OnStored, Kept | None]] = deque()
         safe = 0
         for place, write in enumerate(batch):
             request, callback = write.request, write.callback
@@ -200,13 +210,24 @@ class EventStoreWriter(LogWriter[_Write]):
             else:  # a numbered event: a client that continues from its id can tell if a node lags
                 safe, result = index if request.retain else safe, Kept(index, stored_id, entry.from_log)
             if callback is not _ignore:
-                results.append((callback, None if place in refused else result))
+                results.append((place, callback, None if place in refused else result))
         self._is_forwarding = not entry.from_log
         self._applied.append(_Applied(entry, safe, results))
         if self._full and self._waiting_bytes <= _WAITING_BYTES_MAX // 2:
             self._full = False
             self._outbox.unblock(self._ledger.owner)
+        if entry.from_log and any(map(_has_turn_of, batch)):
+            self._await_turns(index, batch)
         self._log_delivery.when_delivered(index, self.notify_confirmed)
+
+    def _await_turns(self, index: int, batch: Sequence[_Write]) -> None:
+        """Let the events before each early one finish, since its turn depends on that. Announce each turn."""
+        log_delivery = self._log_delivery
+        early = {position_at(index, place): write.has_turn for place, write in enumerate(batch) if write.has_turn}
+        log_delivery.turns.own.update(early)
+        for position in early:
+            log_delivery.when_passed(position - 1, self.notify_confirmed)
+            log_delivery.when_passed(position, self._link_order.send_markers_soon)
 
     def _answered(self) -> None:
         """Do nothing: `applied` continues after a success, and `ticked` after an unknown outcome."""
@@ -218,28 +239,25 @@ class EventStoreWriter(LogWriter[_Write]):
 
     def _notify_some(self) -> None:
         self._scheduled = False
-        left = _SENT_MAX
-        while self._applied and self._is_in_effect(self._applied[0]):
-            applied = self._applied[0]
-            while applied.results:
+        ledger, log_delivery, left = self._ledger, self._log_delivery, _SENT_MAX
+        while self._applied and (applied := self._applied[0]).safe <= ledger.safe and ledger.serving():
+            index, results = applied.entry.index, applied.results
+            is_delivered = log_delivery.has_delivered(index)
+            while results and (is_delivered or log_delivery.has_passed(position_at(index, results[0][0]))):
                 if not left:
                     self._scheduled = True
                     self._clock.call_later(0, self._notify_some)
                     return
-                callback, result = applied.results.popleft()
+                _, callback, result = results.popleft()
                 if result is None or not result.delivered:
                     left -= 1
                 callback(result)
+            if results:
+                return
             if self._applied and self._applied[0] is applied:  # a callback may have stored another event
                 self._applied.popleft()
                 if not applied.entry.from_log:
-                    self._link_order.confirm(self._ledger.tables.up, self._on_forwarded)
-
-    def _is_in_effect(self, applied: _Applied) -> bool:
-        ledger = self._ledger
-        return (
-            applied.safe <= ledger.safe and self._log_delivery.has_delivered(applied.entry.index) and ledger.serving()
-        )
+                    self._link_order.confirm(ledger.tables.up, self._on_forwarded)
 
     def _on_forwarded(self) -> None:
         self._is_forwarding = False

@@ -10,13 +10,14 @@ from wampha.messages.model import Options, Publish, Published
 from wampha.routing import replies
 from wampha.routing.order.kinds import STORE
 from wampha.routing.order.link_order import LinkOrder
-from wampha.routing.order.pipeline import Pipelines
+from wampha.routing.order.pipeline import Pipelines, Step
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter, Kept
 from wampha.routing.pubsub.publisher_queue import Publication, PublisherQueue
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import Retention, no_room
 from wampha.routing.sessions.session import Session
+from wampha.state.commands import Clear
 
 
 class Sender(Protocol):
@@ -79,22 +80,52 @@ class LatePublications:
             publication.requests = self._retention.prepare(publication, rings)
             publication.ready = not publication.requests
         self._counts["publications"] += 1
+        requests, pipeline = publication.requests, publisher.pipeline
+        publication.blocks = not requests or type(requests[-1]) is Clear
+        if pipeline is not None and pipeline.early is not None:
+            self._start_early(publication, pipeline.early)
+            return
         if queue is not None:
-            if publication.requests and not publisher.sent_to and queue.is_storing():  # the usual case in a burst
+            if requests and not publisher.sent_to and queue.is_storing():  # the usual case in a burst
                 queue.append(publication, started=True)
                 self._store(publication)
                 return
             queue.append(publication)
         else:
-            starts = not (publication.requests and publisher.sent_to)
+            starts = not (requests and publisher.sent_to)
             if starts and self._start_first(publication):
                 self._finish(publication)
                 return
             queue = self.queues[publisher] = PublisherQueue()
             queue.append(publication, started=starts)
-        if not publication.ready and (queue.step is None or queue.step.pipeline is None):
-            queue.step = self._pipelines.hold(publisher, STORE)
+        if not publication.ready and queue.step is not None and queue.step.pipeline is None:
+            queue.step = None  # later messages have stopped waiting for the earlier events, but not for this one
         self._advance(publisher, queue)
+
+    def may_start_early(self, publisher: Session) -> bool:
+        """Return True if the session's next stored event may enter the log before its turn (protocol rule 109)."""
+        queue = self.queues.get(publisher)
+        return not (queue is not None and queue.unstarted) and self._link_order.all_links_work()
+
+    def _start_early(self, publication: Publication, step: Step) -> None:
+        """Store a publication now, although earlier messages wait in its session's pipeline. Queue it in its turn."""
+        publication.is_early, publication.blocks = not publication.blocks, True
+        if publication.requests:
+            self._store(publication)
+        if not step.postpones(self._line_up, publication, step):
+            self._line_up(publication, step)
+
+    def _line_up(self, publication: Publication, step: Step) -> None:
+        queue = self.queues.setdefault(publication.publisher, PublisherQueue())
+        queue.append(publication, started=True)
+        if queue.step is not None and queue.step.pipeline is None:
+            queue.step = None
+        self._advance(publication.publisher, queue)
+        step.finish()
+
+    def _has_turn(self, publication: Publication) -> bool:
+        queue = self.queues.get(publication.publisher)
+        return not publication.publisher.open if queue is None else queue.first is publication
 
     def acknowledge_early(self, publisher: Session, publication_id: int) -> None:
         """On a standalone node, send PUBLISHED before the publisher gets its own event, so that it knows the id."""
@@ -115,9 +146,10 @@ class LatePublications:
 
     def _store(self, publication: Publication) -> None:
         *deletions, request = publication.requests
+        has_turn = partial(self._has_turn, publication) if publication.is_early else None
         for deletion in deletions:
             self._event_store_writer.keep(deletion, lambda _: None)
-        self._event_store_writer.keep(request, partial(self._on_stored, publication))
+        self._event_store_writer.keep(request, partial(self._on_stored, publication), has_turn)
 
     def _on_stored(self, publication: Publication, kept: Kept | None) -> None:
         """Record that a publication is stored, or (None) that the realm's retained events are full."""
@@ -146,6 +178,10 @@ class LatePublications:
             while True:
                 while (ready := queue.take_ready()) is not None:
                     self._finish(ready)
+                if (first := queue.first) is not None and first.is_early:
+                    self._event_store_writer.turn_came()
+                    if first.ready:
+                        continue
                 if not (queue.unstarted and self._start_next(publisher, queue)):
                     break
         finally:
@@ -154,15 +190,24 @@ class LatePublications:
             self.queues.pop(publisher, None)
             if queue.step is not None:
                 queue.step.finish()
+        elif queue.step is None:
+            queue.step = self._pipelines.hold(publisher, STORE)
         if queue.has_drained():
             self._outbox.unblock(self._ledger.owner)
 
     def _start_next(self, publisher: Session, queue: PublisherQueue) -> bool:
         """Start the next publication. Return False if the log could overtake an earlier event (rule 102)."""
-        if not queue.unstarted[0].requests:
+        publication, first = queue.unstarted[0], queue.first
+        if not publication.requests:
             queue.start_next()
-        elif queue.is_confirming or queue.awaits_links():
+        elif queue.is_confirming:
             return False
+        elif first is not None and (queue.blockers or publisher.sent_to):
+            if not self._link_order.all_links_work():
+                return False
+            publication.is_early = not publication.blocks
+            publication.blocks = publication.blocks or bool(publisher.sent_to) or not queue.last.is_early
+            self._store(queue.start_next())
         elif publisher.sent_to:
             owners = [owner for owner in self._ledger.tables.up if owner.name in publisher.sent_to]
             publisher.sent_to.clear()
@@ -179,6 +224,8 @@ class LatePublications:
         self._acknowledge(publication)
         if not publication.delivered:
             self._broker.send_late(publication)
+        elif publication.is_early:
+            publication.publisher.sent_to.clear()  # all nodes have got those events before this one
 
     @staticmethod
     def _acknowledge(publication: Publication) -> None:

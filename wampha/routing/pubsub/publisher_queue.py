@@ -32,6 +32,8 @@ class Publication(msgspec.Struct):
     ready: bool = True  # False until its requests have taken effect
     delivered: bool = False  # all nodes deliver it from the log
     acknowledged: bool = False
+    is_early: bool = False  # it entered the log before its turn (protocol rule 109)
+    blocks: bool = False  # a later event in the log could overtake it, or the messages before it
     refusal: WampError | None = None  # why it cannot be retained; it is then not delivered
     index: int = 0  # the log entry that stores it, or 0
     size: int = 0  # in bytes, while it is queued
@@ -40,13 +42,14 @@ class Publication(msgspec.Struct):
 class PublisherQueue:
     """One session's unfinished publications, in order: first those that have started, then the others."""
 
-    __slots__ = ("_bytes", "_full", "_started", "is_advancing", "is_confirming", "step", "unstarted")
+    __slots__ = ("_bytes", "_full", "_started", "blockers", "is_advancing", "is_confirming", "step", "unstarted")
 
     def __init__(self) -> None:
         self._started: Final[deque[Publication]] = deque()  # their requests, if any, were passed to the log's writer
         self.unstarted: Final[deque[Publication]] = deque()
         self._bytes = 0
         self._full = False
+        self.blockers = 0  # the started publications with `blocks`
         self.is_advancing = False
         self.is_confirming = False  # other nodes have yet to confirm that the session's earlier events arrived
         self.step: Step | None = None  # makes the publisher's other messages wait
@@ -57,6 +60,8 @@ class PublisherQueue:
     def append(self, publication: Publication, *, started: bool = False) -> None:
         """Queue a publication. One that is not `ready` blocks all later ones."""
         (self._started if started else self.unstarted).append(publication)
+        if started and publication.blocks:
+            self.blockers += 1
         publish = publication.publish
         publication.size = weight_of(publish.topic, publish.options, publish.payload)
         self._bytes += publication.size
@@ -64,20 +69,24 @@ class PublisherQueue:
     def is_storing(self) -> bool:
         """Return True if all publications have started, their step is open, and the log may follow them at once."""
         is_held = self.step is not None and self.step.pipeline is not None
-        return is_held and not (self.unstarted or self.is_confirming or self.awaits_links())
+        return is_held and not (self.unstarted or self.is_confirming or self.blockers)
 
     def start_next(self) -> Publication:
         """Mark the first unstarted publication as started, and return it."""
         publication = self.unstarted.popleft()
         self._started.append(publication)
+        self.blockers += publication.blocks
         return publication
 
-    def awaits_links(self) -> bool:
-        """Return True if a started publication is not in the log, and so has yet to be forwarded."""
-        if not self._started:
-            return False
-        requests = self._started[-1].requests  # no stored event starts behind such a publication
-        return not requests or not isinstance(requests[-1], Entrusted)
+    @property
+    def first(self) -> Publication | None:
+        """The oldest publication, if it has started."""
+        return self._started[0] if self._started else None
+
+    @property
+    def last(self) -> Publication:
+        """The newest started publication. There must be one."""
+        return self._started[-1]
 
     def take_ready(self) -> Publication | None:
         """Remove and return the first publication if it has started and is ready."""
@@ -85,6 +94,7 @@ class PublisherQueue:
             return None
         first = self._started.popleft()
         self._bytes -= first.size
+        self.blockers -= first.blocks
         return first
 
     def is_full(self) -> bool:

@@ -221,6 +221,7 @@ class Takeovers:
         session.invoked = session_state.invoked
         takeover.resumption = resumption
         takeover.waiting = 1 + len(session_state.subscriptions) + len(session_state.registrations)
+        realm.broker.arriving[session.id] = session
         realm.adopt(session, session_state, takeover.owner, partial(self._decided, takeover))
         self._decided(takeover, 0, True)
 
@@ -308,5 +309,6 @@ class Takeovers:
     def _forget(self, takeover: Takeover) -> None:
         del self._takeovers[takeover.hello.resume_session]
         takeover.realm.resuming -= 1
+        takeover.realm.broker.arriving.pop(takeover.hello.resume_session, None)
         if takeover.timer is not None:
             takeover.timer.cancel()

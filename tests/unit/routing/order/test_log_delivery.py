@@ -15,6 +15,7 @@ from wampha.messages.relayed import Forward, Query
 from wampha.routing import relay
 from wampha.routing.order import log_delivery
 from wampha.routing.resume.session_outbox import WaitingMessages
+from wampha.routing.sessions.end_reasons import ID_TAKEN
 from wampha.routing.sessions.slow_policy import SlowPolicy
 from wampha.state.commands import ExtendedRing, Keep, Leave, Owner, Ring, Up
 
@@ -236,6 +237,74 @@ def test_a_suspended_node_declines_a_held_call_that_another_callee_can_take(
     assert [got(callee) for callee in callees] == [[], [Invocation]]
 
 
+# ---- events that start before their turn
+
+
+def alternating(cluster: Cluster) -> tuple[Peer, Peer]:
+    """Store 0, 2 and 4 from node a, with plain events between them. Return subscribers on nodes a and b."""
+    near, far, publisher = subscriber(cluster, "a"), subscriber(cluster, "b"), cluster["a"].join()
+    for number in range(5):
+        publish(publisher, number, (STORED, PLAIN)[number % 2])
+    cluster.commit()
+    cluster["a"].clock.advance(0)
+    return near, far
+
+
+def test_alternating_events_share_a_log_entry_and_keep_their_order(cluster: Cluster) -> None:
+    near, far = alternating(cluster)
+    assert sum(type(each) is Keep for each in cluster["a"].ledger.proposed) == 2
+    assert (got(near), got(far)) == ([0, 1, 2, 3, 4], [0])
+    cluster.carry("a", "b")
+    assert got(far) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("cause", ["death", "gap", "silence"])
+def test_an_event_stops_waiting_for_its_turn(cluster: Cluster, cause: str) -> None:
+    _, far = alternating(cluster)
+    if cause == "death":
+        cluster.die("a")
+    elif cause == "gap":
+        cluster["b"].router.node_lost(cluster["a"].owner)
+    cluster["b"].tick(6.0 if cause == "silence" else 0.0)
+    assert got(far) == [0, 2, 4]
+
+
+def test_publishers_pause_while_too_many_events_wait_behind_it(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(log_delivery, "_HELD_EVENTS_MAX", 2)
+    alternating(cluster)
+    assert cluster["b"].counters["stored_events_slowed"] == 0
+    publish(cluster["c"].join(), 5)
+    cluster.commit()
+    assert cluster["b"].counters["stored_events_slowed"] == 1
+
+
+def test_no_event_starts_early_while_a_link_is_down(cluster: Cluster) -> None:
+    cluster["a"].local_node.unlinked.add("c")
+    _, far = alternating(cluster)
+    cluster.settle()
+    assert got(far) == [0, 1, 2, 3, 4]
+    assert [len(each.wishes) for each in cluster["a"].ledger.proposed if type(each) is Keep] == [1, 1, 1]
+
+
+def test_alternating_events_keep_their_order_beside_an_older_node(cluster: Cluster) -> None:
+    cluster.add("old", reads=2)
+    near, far = alternating(cluster)
+    cluster.settle()
+    assert got(near) == got(far) == [0, 1, 2, 3, 4]
+
+
+def test_a_killed_sessions_early_event_delays_no_other(cluster: Cluster) -> None:
+    peer, publisher, a = subscriber(cluster, "b"), cluster["a"].join(), cluster["a"]
+    publish(publisher, 1), publisher.call("p"), publish(publisher, 2)
+    a.ledger.is_serving = False
+    publisher.client_handler.dismiss(ID_TAKEN)
+    a.ledger.serve(True)
+    run(cluster, 0.05)
+    assert got(peer) == [1, 2]
+
+
 # ---- portions
 
 
@@ -395,6 +464,18 @@ def test_a_session_that_moves_gets_each_stored_event_once(lags: str, monkeypatch
     delivery._continue()
     after = [each.payload.args()[0] for each in arrived(cluster, moved).opening[1:]]
     assert before + after == [1, 2]
+
+
+def test_a_session_that_moves_does_not_get_its_own_waiting_events() -> None:
+    cluster = make(resumption=RULES)
+    peer = cluster["a"].join(resumable=True, features=EVERYTHING)
+    peer.subscribe("t.", match="prefix"), subscriber(cluster, "b")
+    publish(peer, 1), publish(peer, 2, PLAIN)
+    proposal = cluster["a"].ledger.forget()
+    moved = asking(cluster["b"], peer)
+    run(cluster)
+    cluster["a"].ledger.queue.append(proposal)
+    assert len(arrived(cluster, moved).opening) == 1
 
 
 @pytest.mark.parametrize("policy", [SlowPolicy.DROP_NEWEST, SlowPolicy.DROP_OLDEST])

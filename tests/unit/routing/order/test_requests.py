@@ -79,7 +79,7 @@ def test_requests_between_waiting_messages_enter_the_log_together(cluster: Clust
     assert kinds(peer) == [Subscribed, Published, Registered] * 10, "no event reaches a later subscription"
 
 
-def test_stored_events_between_results_keep_their_order(cluster: Cluster) -> None:
+def test_stored_events_between_results_share_log_entries(cluster: Cluster) -> None:
     callee, caller = callee_of(cluster, "a", "p"), cluster.subscribed("b", "t")
     for _ in range(20):
         caller.call("p")
@@ -89,6 +89,7 @@ def test_stored_events_between_results_keep_their_order(cluster: Cluster) -> Non
         callee.result(invocation.request)
     cluster.settle()
     assert kinds(caller) == [Event, Result] * 20
+    assert sum(isinstance(each, Keep) for each in cluster["a"].ledger.proposed) <= 2
 
 
 def test_an_event_is_stored_only_after_the_earlier_subscribe() -> None:

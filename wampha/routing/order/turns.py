@@ -1,0 +1,80 @@
+"""Make a stored event wait for its turn if it entered the log before its session's earlier messages were sent.
+
+A session that alternates stored events with results or plain events would otherwise need one commit for each (protocol
+rule 109). The publisher's node knows when the turn has come. Other nodes learn that from its markers, which follow
+those messages on the link.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from wampha.routing.ports import Ports
+from wampha.state.changes import EventsStored
+from wampha.state.commands import Owner
+from wampha.state.stored_event import position_at
+
+_WAIT_MAX_S: Final = 6.0  # by then, a broken link has resumed or lost its messages
+
+HasTurn = Callable[[], bool]
+
+
+class Turns:
+    """The applied events that wait for their turn."""
+
+    def __init__(self, ports: Ports) -> None:
+        self.waiting: Final[deque[tuple[int, Owner]]] = deque()  # (position, the publisher's node), in log order
+        self.own: Final[dict[int, HasTurn]] = {}  # by position, for this node's publishers
+        self._passed: Final[dict[Owner, float]] = {}  # node -> position up to which its events have had their turn
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._counters: Final = ports.counters
+        self._deadline = math.inf  # of the first waiting event, once it is next
+
+    def add(self, entry: EventsStored) -> None:
+        if self._ledger.tables.up.get(self._ledger.owner, math.inf) < entry.index:  # otherwise no marker comes
+            self.waiting.extend((position_at(entry.index, place), entry.owner) for place in sorted(entry.early))
+
+    def on_marker(self, source: Owner, position: int) -> None:
+        """Record that the node `source` has delivered the events up to `position`, and sent all that precedes them."""
+        known = self._passed.get(source, 0)
+        self._passed[source] = position if known == math.inf else max(known, position)
+
+    def give_up(self, source: Owner) -> None:
+        """Wait for no event of this node until its next marker, because its link has lost messages."""
+        self._passed[source] = math.inf
+
+    def members_changed(self) -> None:
+        for owner in self._passed.keys() - self._ledger.tables.up.keys():
+            del self._passed[owner]
+
+    def holds(self, position: int) -> bool:
+        """Return True if the event at this position must wait. All earlier events must have been delivered."""
+        waiting = self.waiting
+        while waiting and waiting[0][0] <= position:
+            first, source = waiting[0]
+            if first == position and not self._has_turn(first, source):
+                now = self._clock.now()
+                self._deadline = min(self._deadline, now + _WAIT_MAX_S)
+                if now < self._deadline:
+                    return True
+                self._counters.add("order_waits_expired")
+                self.give_up(source)
+            waiting.popleft()
+            self.own.pop(first, None)
+            self._deadline = math.inf
+        return False
+
+    def clear(self) -> None:
+        """Forget the waiting events, because they are delivered or dropped."""
+        self.waiting.clear()
+        self.own.clear()
+        self._deadline = math.inf
+
+    def _has_turn(self, position: int, source: Owner) -> bool:
+        if source == self._ledger.owner:
+            return position not in self.own or self.own[position]()
+        return self._passed.get(source, 0) >= position or source not in self._ledger.tables.up

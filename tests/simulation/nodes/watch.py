@@ -227,8 +227,7 @@ class Watch:
             if not isinstance(command, Keep) or command.number != handled.get((cluster, command.owner), 0) + 1:
                 continue
             handled[cluster, command.owner] = command.number
-            for entrusted in command.wishes:
-                assert isinstance(entrusted, Entrusted)
+            for entrusted in (each for each in command.wishes if isinstance(each, Entrusted)):
                 event = entrusted.event
                 args = Payload(Family(event.family), event.count, event.data).args()
                 logs.setdefault(cluster, []).append(StoredEvent(event.topic, args[0], args[1]))

@@ -23,7 +23,7 @@ class Member(Client):
         self.checker: Checker
         self.prefix = ORDERED
         self.moves = False
-        self.may_drop = False  # it has been slow, so the router may have dropped its unordered events
+        self.may_drop = False  # it may have been slow, so the router may have dropped its unordered events
         self.sessions: set[int] = set()
         self.cursor: Cursor | None = None
         self.is_live = False  # it has caught up, and accepts live events
@@ -196,6 +196,5 @@ class Member(Client):
     def stall(self, seconds: float) -> None:
         """Stop reading for a while."""
         if self._protocol is not None:
-            self.may_drop = True
             self._protocol.transport.pauseProducing()
             self.later(seconds, self._protocol.transport.resumeProducing)

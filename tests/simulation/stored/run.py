@@ -150,6 +150,8 @@ class Load:
             for _ in range(12 if publisher.session else 0):
                 publisher.send_event("o.a", 30_000)
 
+        for each in self.clients:
+            each.may_drop = True
         client.stall(1.0)
         publisher.later(0.0, flood)
 

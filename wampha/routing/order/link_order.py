@@ -94,7 +94,7 @@ class LinkOrder:
         self._node: Final = ports.node
         self._cluster_queries: Final = cluster_queries
         self._log_delivery: Final = log_delivery
-        self._is_marking = False  # `_send_markers` is scheduled
+        self._is_marking = False  # `send_markers` is scheduled
         self._timer: StallTolerantTimer | None = None
         cluster_queries.answer_later(Passed, self._asked, answers=bool)
 
@@ -131,12 +131,13 @@ class LinkOrder:
             self._outbox.before_forward(self._before_forward)
 
     def send_markers_soon(self) -> None:
-        """Send the markers even if no message follows, because other nodes wait for an event's turn (rule 109)."""
+        """Call `send_markers` in the next event-loop iteration, when one marker can cover many events."""
         if not self._is_marking:
             self._is_marking = True
-            self._clock.call_later(0, self._send_markers)
+            self._clock.call_later(0, self.send_markers)
 
-    def _send_markers(self) -> None:
+    def send_markers(self) -> None:
+        """Send the markers even if no message follows, because other nodes wait for an event's turn (rule 109)."""
         self._is_marking = False
         for owner in tuple(self._markers):
             self._send_marker(owner)

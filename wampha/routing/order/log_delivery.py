@@ -66,8 +66,10 @@ class LogDelivery:
         return self.has_passed(position_at(index))
 
     def reached(self, position: int) -> int:
-        """Return a position in the applied log, or the one before the first undelivered event if that is lower."""
-        return min(position, position_at(*self._backlog[0][1].order) - 1) if self._backlog else position
+        """Return `position` if this node has passed it, or else the highest one that it is known to have passed."""
+        if self.has_passed(position):
+            return position
+        return position_at(*self._backlog[0][1].order) - 1 if self._backlog else position_at(self.added)
 
     def has_passed(self, position: int) -> bool:
         """Like `has_delivered`, but for a position within an entry (`position_at`)."""

@@ -225,9 +225,12 @@ class EventStoreWriter(LogWriter[_Write]):
         log_delivery = self._log_delivery
         early = {position_at(index, place): write.has_turn for place, write in enumerate(batch) if write.has_turn}
         log_delivery.turns.own.update(early)
+        link_order, last = self._link_order, max(early)
         for position in early:
             log_delivery.when_passed(position - 1, self.notify_confirmed)
-            log_delivery.when_passed(position, self._link_order.send_markers_soon)
+            log_delivery.when_passed(
+                position, link_order.send_markers if position == last else link_order.send_markers_soon
+            )
 
     def _answered(self) -> None:
         """Do nothing: `applied` continues after a success, and `ticked` after an unknown outcome."""

@@ -224,7 +224,7 @@ class LatePublications:
         self._acknowledge(publication)
         if not publication.delivered:
             self._broker.send_late(publication)
-        elif publication.is_early:
+        elif publication.is_early and not getattr(publication.requests[-1], "key", None):  # a repeat has no turn
             publication.publisher.sent_to.clear()  # all nodes have got those events before this one
 
     @staticmethod

@@ -17,7 +17,7 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -135,17 +135,17 @@ class Run:
                 messages[-1][1] = {"retain": True, "acknowledge": True}
                 session.answer(session.pipeline(*messages)[-1], _PATIENCE_S)
 
-    def subscribe(self, match: str, pattern: Callable[[int], str], clients: int = 1) -> None:
-        """Let clients subscribe at once, and read their answers."""
+    def subscribe(self, name: str, match: str, pattern: str, clients: int = 1) -> None:
+        """Measure how connected clients subscribe at once. Each replaces `{}` in the pattern by its number."""
         with ExitStack() as stack:
             sessions = [stack.enter_context(self.session()) for _ in range(clients)]
             options = {"match": match, "get_retained": True}
-            requests = [each.start(SUBSCRIBE, options, pattern(number)) for number, each in enumerate(sessions)]
-            for session, request in zip(sessions, requests, strict=True):
-                session.answer(request, _PATIENCE_S)
-                if "none" not in pattern(0):
-                    session.next(EVENT, _PATIENCE_S)
-                session.close()
+            with self.measured(name):
+                requests = [each.start(SUBSCRIBE, options, pattern.format(n)) for n, each in enumerate(sessions)]
+                for session, request in zip(sessions, requests, strict=True):
+                    session.answer(request, _PATIENCE_S)
+                    if "none" not in pattern:
+                        session.next(EVENT, _PATIENCE_S)
 
     def call(self, procedure: str, *arguments: Any) -> None:
         with self.session() as session:
@@ -163,11 +163,9 @@ def reads(run: Run, wave: int) -> None:
     patterns = (("prefix", "big."), ("prefix", "none."), ("wildcard", "big..state"), ("wildcard", "big..none"))
     for match, pattern in patterns:
         for which in ("first", "later"):
-            with run.measured(f"subscribe to {match} {pattern} ({which})"):
-                run.subscribe(match, lambda _: pattern)  # noqa: B023
+            run.subscribe(f"subscribe to {match} {pattern} ({which})", match, pattern)
     for match, pattern in (*patterns[::2], patterns[3], ("wildcard", ".device{}.")):
-        with run.measured(f"{wave} clients subscribe to {match} {pattern}"):
-            run.subscribe(match, pattern.format, wave)
+        run.subscribe(f"{wave} clients subscribe to {match} {pattern}", match, pattern, wave)
     for match, pattern in (*patterns[::2], ("prefix", "big.device5"), ("prefix", "big.device1")):
         with run.measured(f"wampha.retained.list of {match} {pattern}"):
             run.call("list", pattern, {"match": match})

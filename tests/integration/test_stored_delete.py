@@ -136,7 +136,12 @@ def test_deleted_data_leaves_every_voter_even_one_that_was_absent(
     cluster.start()
     site.await_files("secret")
     assert site.listed(c) == [("realm1", "history.", 1), ("realm1", "history.x", 1)]
-    assert json.loads(site.stored(c, "--delete", "--realm", "other", "--json").out)["rewritten"] == ["a", "b", "c"]
+    b.stop()  # b returns to the running cluster
+    (tmp_path / "data-b" / "journal.former").write_bytes(b"stays")
+    result = json.loads(site.stored(c, "--delete", "--realm", "realm1", "--json").out)
+    assert (result["rewritten"], result["absent"]) == (["a", "c"], ["b"])
+    b.launch().wait_until_serving()
+    site.await_files("stays")
 
 
 def test_beside_an_older_release_only_retained_events_can_be_deleted(

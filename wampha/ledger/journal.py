@@ -46,6 +46,7 @@ REWRITE_BYTES: Final = 16 * MIB  # rewrite the file when its commands exceed its
 WAITING_BYTES_MAX: Final = 64 * MIB  # queue limit if the disk hangs; a later rewrite saves the skipped commands
 RETRY_S: Final = 10.0  # minimum time between two rewrites, also after a failure
 HANGING_S: Final = 2.0  # a disk hangs if it finishes no operation in this time (protocol rule 69)
+_PAUSED_S: Final = 1.5  # a longer time between two ticks means that the process was paused
 LOAD_WAIT_S: Final = 2.0  # after this time, a voter starts while its journal is still loading (protocol rule 75)
 _SNAPSHOT_QUEUE_BYTES: Final = 4 * MIB  # pause a rewrite while more than this is queued for the disk
 _SPEED_UP_BYTES: Final = 4 * MIB  # per this many bytes of new commands, a rewrite adds one piece per tick
@@ -114,6 +115,7 @@ class Journal:
         self._awaited = 0  # the value of `_writer.finished` once the last rewrite and pledge are on the disk
         self._retry_at = 0.0
         self._moved = (-1, 0.0)  # the writer's progress, and when it was last seen idle or advancing
+        self._ticked_at = 0.0
         with ExitStack() as opened:
             opened.callback(directory.unlock)
             try:
@@ -402,6 +404,9 @@ class Journal:
 
     def _hangs(self, now: float) -> bool:
         writer = self._writer
+        gap_s, self._ticked_at = now - self._ticked_at, now
+        if gap_s > _PAUSED_S:  # the writer's thread may have been paused too, so that time says nothing about the disk
+            self._moved = (self._moved[0], self._moved[1] + gap_s)
         if self.progress != self._moved[0] or not (writer.syncing or writer.finished < writer.submitted):
             self._moved = (self.progress, now)
         return now - self._moved[1] > HANGING_S

@@ -526,6 +526,19 @@ def test_a_hanging_disk_does_not_block_and_gets_all_data_later(tmp_path: Path, m
     later.end()
 
 
+def test_a_pause_of_the_process_is_no_hanging_disk(tmp_path: Path) -> None:
+    node, released = Process(tmp_path), []
+    node.settle()
+    node.journal._writer._queue(lambda _: soon(lambda: bool(released)), b"")
+    failures = []
+    for now in (100.0, 110.0, 111.0, 112.0, 113.0, 120.0):
+        node.journal.ticked(now)
+        failures.append(node.journal.failure)
+    released.append(True)
+    node.end()
+    assert failures == [None] * 4 + ["the disk does not respond"] * 2
+
+
 def test_the_directory_stays_locked_while_the_disk_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a late write could end up in the next process's file."""
     monkeypatch.setattr(module, "_CLOSE_S", 0.01)

@@ -85,6 +85,7 @@ def test_a_cluster_keeps_its_retained_events_when_all_voters_are_killed(tmp_path
         waiting = cluster["a"].launch()
         cluster["c"].launch()
         eventually(lambda: "waiting up to 60 s for b" in str(waiting.status()), START_S, "the reason", waiting.log)
+        waiting.wait_for_log("does not serve: waiting up to 60 s for b")
         cluster["b"].launch()
         for node in cluster:
             node.wait_until_serving()

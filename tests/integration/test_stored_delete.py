@@ -144,6 +144,35 @@ def test_deleted_data_leaves_every_voter_even_one_that_was_absent(
     site.await_files("stays")
 
 
+def test_a_removed_realm_returns_and_a_rollback_after_a_deletion_needs_a_stop(tmp_path: Path, wampha: Commands) -> None:
+    cluster = Cluster(tmp_path, 1)
+    voter, observer = cluster["a"], cluster.observer("o")
+    site, old = Site(tmp_path, cluster, wampha), unpacked(FOURTH, tmp_path / "old")
+    realms = voter.settings["realms"]
+    try:
+        voter.launch().wait_until_serving()
+        publish(voter, "other", "history.x", "stays")
+        publish(voter, "realm1", "history.x", "secret")
+        site.await_files("secret", "data-a/journal")
+        voter.kill()
+        voter.settings["realms"] = realms[:1]
+        voter.launch().wait_until_serving()
+        assert site.stored(voter, "--delete", "--realm", "realm1").code == 0
+        use_code([observer], old)
+        observer.launch().wait_for_log("this release reads 2|needs version 3")
+        assert not observer.running() or not observer.status()["serving"]
+        for node in cluster:
+            node.kill()
+        voter.settings["realms"] = realms
+        use_code([voter], old)
+        voter.launch().wait_until_serving()
+        with voter.session(realm="other") as session:
+            events = session.call("wamp.subscription.get_events", [session.subscribe("history.x")])[0]
+        assert [event["args"] for event in events] == [["stays"]]
+    finally:
+        cluster.tear_down()
+
+
 def test_beside_an_older_release_only_retained_events_can_be_deleted(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path, wampha: Commands
 ) -> None:

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.integration.rolling_restart import restart, use_code
-from tests.support.nodes import META_REALM, START_S, Cluster, eventually
-from tests.support.releases import THIRD, unpacked
+from tests.support.nodes import META_REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.releases import SECOND, THIRD, unpacked
+from tests.support.wampclient import EVENT
 
 pytestmark = pytest.mark.integration
 
@@ -53,3 +54,20 @@ def test_journals_with_and_without_a_lineage_work_together(
     found_with("a")  # the earlier release is the founder
     found_with("abc")
     found_with("")
+
+
+def test_the_first_release_with_data_dir_reads_a_standalone_nodes_journal(
+    fresh_node: Callable[..., NodeProcess], tmp_path: Path
+) -> None:
+    node = fresh_node()
+    node.settings["node"]["data_dir"] = str(tmp_path / "data")
+    node.settings["realms"] = node.settings["realms"][:1]
+    node.launch().wait_until_serving()
+    with node.session() as session:
+        session.publish("history.state", ["saved"], retain=True)
+    node.stop()
+    use_code([node], unpacked(SECOND, tmp_path / "earlier"))
+    node.launch().wait_until_serving()
+    with node.session() as session:
+        session.subscribe("history.state", get_retained=True)
+        assert session.next(EVENT)[4] == ["saved"]

@@ -119,6 +119,14 @@ def test_the_intact_records_of_a_cut_file_are_restored_on_request(site: Site) ->
     assert result.exit_code == 0 and "NO: " in result.stdout and site.topics() == ["com.h.saved"]
 
 
+def test_a_kept_damaged_journal_is_shown_and_restored_on_request(site: Site) -> None:
+    site.file = site.data / "journal.damaged"
+    site.file.write_bytes(site.journal_copy.replace(b"secret cookie", b"broken cookie"))
+    assert "NO: it is damaged after byte" in wampha("stored", "--file", str(site.file)).stdout
+    assert "--allow-incomplete" in site.refusal()
+    assert site.restore("--allow-incomplete").exit_code == 0 and site.topics() == ["com.h.saved"]
+
+
 @pytest.mark.parametrize(("source", "target"), [("staging", "test"), (None, "test"), ("test", None)])
 def test_a_backup_of_another_cluster_needs_an_option(site: Site, source: str | None, target: str | None) -> None:
     site.file.write_bytes(backup_of(site.source, source))

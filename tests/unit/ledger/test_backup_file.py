@@ -136,6 +136,13 @@ def test_a_journal_is_read_with_its_cookies_and_faults(tmp_path: Path) -> None:
     assert "inside its snapshot" in str(read(HEADS[2]).fault)
 
 
+def test_a_journal_that_was_cut_between_two_records_looks_whole(tmp_path: Path) -> None:
+    filled(tmp_path, "com.h.a")
+    first = (tmp_path / FILE).read_bytes()
+    filled(tmp_path, "com.h.b")
+    assert (tmp_path / FILE).read_bytes().startswith(first) and read(first).fault is None
+
+
 def test_a_node_names_the_command_if_its_journal_is_a_backup(tmp_path: Path) -> None:
     content = backup_of(filled(tmp_path))
     (tmp_path / FILE).write_bytes(content)

@@ -22,6 +22,7 @@ from wampha.ledger import journal as module
 from wampha.ledger.data_directory import DataDirectory
 from wampha.ledger.journal import RETRY_S, Journal
 from wampha.ledger.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
+from wampha.ledger.journal_writer import JournalWriter
 from wampha.metrics import Counters
 from wampha.state.commands import (
     Clear,
@@ -191,6 +192,16 @@ def test_the_counts_and_the_last_time_are_logged_at_the_start(tmp_path: Path) ->
     with capturedLogs() as logs:
         Process(tmp_path).end()
     assert [(line["topics"], line["events"], line["time"]) for line in logs] == [(1, 2, "2023-11-14 22:13:20 UTC")]
+
+
+def test_a_write_is_synced_after_one_second(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(DataDirectory, "start", lambda *_: None)  # the test runs the writer
+    with (tmp_path / "journal").open("ab") as file:
+        writer = JournalWriter(DataDirectory(tmp_path), file, 0, None)
+        writer.append(b"record")
+        for now, syncs in ((10.0, 0), (10.9, 0), (11.0, 1)):
+            writer.step(now, wait=False)
+            assert (writer.syncs, (tmp_path / "journal").read_bytes()) == (syncs, b"record")
 
 
 def test_a_truncated_file_keeps_all_complete_frames(tmp_path: Path) -> None:
@@ -376,6 +387,8 @@ def test_the_file_is_rewritten_when_it_has_grown(tmp_path: Path, monkeypatch: py
         node.keep(retained(number, data=b"x" * 200))
         node.journal.ticked(number * RETRY_S)
         node.settle()
+        writer = node.journal._writer
+        assert writer.length <= 2 * writer.snapshot_bytes + 10_000 + 500, "twice the data, and one more record"
     node.end()
     assert (tmp_path / "journal").stat().st_size < 20_000
     later = Process(tmp_path)

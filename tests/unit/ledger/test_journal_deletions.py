@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.unit.ledger.test_journal import NOW_MS, Process, retained
+from wampha.limits import MIB
 from wampha.state.commands import Erase
 
 
@@ -46,4 +47,15 @@ def test_the_rewrites_for_deletions_have_a_limited_rate(tmp_path: Path) -> None:
     process.settle()
     assert secret_files(process, 0.5) == ["journal"]
     assert secret_files(process, 1.5) == []
+    process.end()
+
+
+def test_a_larger_journal_waits_longer_for_the_next_rewrite(tmp_path: Path) -> None:
+    process = erased(tmp_path)
+    process.journal._writer.snapshot_bytes = 8 * MIB
+    assert secret_files(process, 0.0) == []
+    process.keep(retained(2, data=b"secret"))
+    process.execute(Erase(process.owner, "realm1", "", "", NOW_MS))
+    process.settle()
+    assert (secret_files(process, 2.9), secret_files(process, 3.0)) == (["journal"], [])
     process.end()

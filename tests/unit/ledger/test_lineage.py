@@ -67,6 +67,8 @@ CHOICES = {  # the states of a, b and c; the founder; whether login cookies stay
     "two restores": ((BACKUP, voter(UNKNOWN, 0, 2, restored_ms=8000), voter(OURS, 10, 50)), "b", False),
     "half a restore": ((voter(OURS, 10, 50), voter(OURS, 10, 50), voter(RESTORED, 9, 8, restored_ms=7000)), "c", False),
     "a used restore": ((BACKUP, voter(RESTORED, 20, 9), voter(RESTORED, 20, 30)), "c", True),
+    "restore beside an earlier release": ((voter(None, 10, 50), voter(OURS, 10, 50), BACKUP), "a", True),
+    "the same, journals moved away": ((voter(None, 0, 0), EMPTIED, BACKUP), "c", False),
     "earlier release is newest": ((voter(OURS, 10, 50), voter(OURS, 10, 50), voter(None, 20, 9)), "c", False),
 }
 

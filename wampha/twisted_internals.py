@@ -160,7 +160,7 @@ class NewConnections:
 def read_first(transport: Any) -> None:
     """Read this connection in every iteration, even if thousands of others are ready, until it pauses or closes.
 
-    Otherwise a lease would expire while its renewal waits behind them. This needs `NewConnections.watch`.
+    Otherwise a lease would expire, or a link seem silent, while it waits behind them. This needs `NewConnections`.
     """
     prefer = getattr(getattr(getattr(transport, "reactor", None), "_poller", None), "prefer", None)
     if prefer is not None and transport.fileno() in transport.reactor._reads:

@@ -84,7 +84,7 @@ def test_established_connections_are_read_in_every_iteration(scene: Scene) -> No
         assert len(set(turn) & set(crowd)) == SHARE
 
 
-def test_a_control_link_is_read_once_in_every_iteration_until_it_pauses(scene: Scene) -> None:
+def test_a_link_is_read_once_in_every_iteration_until_it_pauses(scene: Scene) -> None:
     *_, link = scene.others(100)
     read_first(SimpleNamespace(reactor=scene.reactor, fileno=lambda: link))
     assert all(scene.turn().count(link) == 1 for _ in range(30))

@@ -31,7 +31,7 @@ from wampha.limits import Limits
 from wampha.logger import Logger
 from wampha.metrics import Counters
 from wampha.state.commands import Owner
-from wampha.twisted_internals import is_direct, write_direct
+from wampha.twisted_internals import is_direct, read_first, write_direct
 
 # Twisted copies its write buffer, so a long queue is written in pieces. An event-loop iteration copies at most two.
 _PIECE_BYTES: Final = 1024 * 1024
@@ -288,6 +288,7 @@ class Link(Protocol):
             self._handle(self._read(self._reader.frames(data)))
         if self._postponed is None and self.state is State.OPEN:
             self.transport.resumeProducing()
+            read_first(self.transport)
 
     def _on_handshake_frame(self, body: bytes) -> None:
         answer = self.handshake.receive(body)

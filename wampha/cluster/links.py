@@ -360,6 +360,7 @@ class Links:
         if link.state is not State.OPEN:
             return  # a handler for the older link's loss changed this node's identity
         self._current[name, link.channel] = link
+        read_first(link.transport)
         self._counters.add("link_connects")
         self._flapping.on_open(link)
         self._contacts.on_linked(name, link.host)
@@ -371,7 +372,6 @@ class Links:
             batches = handshake.version >= BATCHES_SINCE
             link.carry(self._streams.attach(link.peer, handshake.incarnation, link, batches=batches))
         else:
-            read_first(link.transport)
             self._control.on_open(name, link)
             self._refusals.clear_errors(name, link.host)
             self._contacts.on_control_link(name, dialled=bool(link.handshake.expects))

@@ -1,4 +1,4 @@
-"""Check what subscribers get against the log (promises P3 and P16).
+"""Check what subscribers get against the log (promises P3 and P17).
 
 The checker runs during the simulation. An event is always in the log before any subscriber gets it.
 """

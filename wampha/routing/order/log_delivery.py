@@ -1,4 +1,4 @@
-"""Deliver stored events to this node's subscribers in the order of the log (protocol rules 100, 101).
+"""Deliver stored events to this node's subscribers in the order of the log (protocol rules 100, 101, 107).
 
 Every node applies each stored event, so none needs it from the publisher's node. Many events with many subscribers take
 several event-loop iterations. So anything that must follow them asks `has_delivered`, or uses `when_delivered`.

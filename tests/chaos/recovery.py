@@ -13,16 +13,17 @@ must be told that they did.
 from __future__ import annotations
 
 import json
+import math
 import os
 import random
 import signal
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from itertools import islice
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import Final
 
@@ -84,7 +85,7 @@ class Scene:
 
     def kill(self, node: HostNode) -> None:
         node.kill()
-        self.wait(0.1, 4)
+        self.wait(0.1, 3)
         node.launch()
 
     def kill_beside_lag(self, node: HostNode) -> None:
@@ -98,7 +99,7 @@ class Scene:
 
     def pause(self, node: HostNode) -> None:
         node.pause()
-        self.wait(0.5, 8)
+        self.wait(0.5, 7)
         node.resume()
 
     def isolate(self, node: HostNode) -> None:
@@ -113,7 +114,7 @@ class Scene:
 
     def _cut(self, *sides: list[str]) -> None:
         self.cluster.network.part(*sides)
-        self.wait(1, 8)
+        self.wait(1, 7)
         self.cluster.network.heal()
 
     def restart_all(self, first: HostNode) -> None:
@@ -144,14 +145,14 @@ def schedule(chance: random.Random) -> Iterator[tuple[str, bool]]:
         yield from chance.sample(_ROUND, len(_ROUND))
 
 
-def inject(scene: Scene, faults: Sequence[tuple[str, bool]]) -> None:
+def inject(scene: Scene, faults: Iterable[tuple[str, bool]]) -> None:
     with scene.publishing():
         for number, (kind, leads) in enumerate(faults, 1):
-            scene.wait(0.5, 1.5)
+            scene.wait(0.3, 1)
             leader = scene.cluster.leader()
             node = leader if leads else scene.chance.choice(scene.cluster.others(leader))
             victim = f"{'leader' if leads else 'follower'} {node.name}"
-            print(f"{time.strftime('%X')} fault {number} of {len(faults)}: {kind}, {victim}", flush=True)
+            print(f"{time.strftime('%X')} fault {number}: {kind}, {victim}", flush=True)
             FAULTS[kind](scene, node)
             scene.wait_until_whole()
 
@@ -279,19 +280,27 @@ def report_of(case: str, findings: Findings, told: tuple[str, ...] = ()) -> Repo
     return report
 
 
-def run(folder: Path, case: str, faults: int, seed: int) -> Report:
+def run(folder: Path, case: str, faults: int, seconds: float, seed: int) -> Report:
     folder.mkdir(parents=True)
     if case != "faults":
         return report_of(case, observe(folder, CASES[case][0], seed), CASES[case][1])
-    planned = list(islice(schedule(random.Random(seed)), faults))
-    report = report_of(f"{case}, seed {seed}", observe(folder, partial(inject, faults=planned), seed))
-    report.add(Figure((), "faults", faults))
+    injected, deadline = 0, time.monotonic() + seconds
+
+    def planned() -> Iterator[tuple[str, bool]]:
+        nonlocal injected
+        for fault in takewhile(lambda _: time.monotonic() < deadline, islice(schedule(random.Random(seed)), faults)):
+            injected += 1
+            yield fault
+
+    report = report_of(f"{case}, seed {seed}", observe(folder, partial(inject, faults=planned()), seed))
+    report.add(Figure((), "faults", injected))
     return report
 
 
 def main() -> None:
     parser = options(__doc__)
-    parser.add_argument("--faults", type=int, default=100, help="how many faults; each takes about 6 s (100)")
+    parser.add_argument("--faults", type=int, default=100, help="how many faults; each takes about 7 s (100)")
+    parser.add_argument("--seconds", type=float, default=math.inf, help="start no further fault after this time")
     parser.add_argument("--seed", type=int, default=1, help="chooses the faults and their durations (1)")
     parser.add_argument("--cases", nargs="+", choices=("faults", *CASES), default=("faults", *CASES))
     parser.add_argument("--keep", type=Path, help="keep the logs and the clients' records in this new directory")
@@ -299,7 +308,8 @@ def main() -> None:
     end_on_signals()
     with tempfile.TemporaryDirectory() as temporary:
         folder = (arguments.keep or Path(temporary)).resolve()
-        reports = [run(folder / case, case, arguments.faults, arguments.seed) for case in arguments.cases]
+        limits = (arguments.faults, arguments.seconds)
+        reports = [run(folder / case, case, *limits, arguments.seed) for case in arguments.cases]
     finish(reports, arguments.record)
 
 

@@ -1,12 +1,13 @@
 """A rolling upgrade from the releases that forward stored events over links, and a rollback, while such events flow.
 
 The last old node's stop switches the cluster to delivery from the log, and the first old node's start switches it back.
+The test has only these two steps. `python -m tests.chaos.stored_upgrade` restarts all nodes.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -91,14 +92,19 @@ def restart_under_load(cluster: Cluster, restarted: NodeProcess) -> None:
             assert got == list(range(len(got))), f"from {name}, while {restarted.name} restarted"
 
 
-@pytest.mark.parametrize("release", [THIRD, FOURTH])
-def test_no_stored_event_is_lost_or_doubled_in_an_upgrade_and_a_rollback(
-    fresh_cluster: Callable[[], Cluster], tmp_path: Path, release: str
-) -> None:
-    cluster, code = fresh_cluster(), unpacked(release, tmp_path / "release")
-    use_code(cluster, code)
+def upgrade_and_roll_back(cluster: Cluster, code: Path, old: Sequence[NodeProcess]) -> None:
+    """Start the nodes `old` with the release in `code`. Upgrade them one by one, and then roll them back."""
+    use_code(old, code)
     cluster.start()
     for folder in (None, code):
-        use_code(cluster, folder)
-        for node in cluster:
+        use_code(old, folder)
+        for node in old:
             restart_under_load(cluster, node)
+
+
+@pytest.mark.parametrize("release", [THIRD, FOURTH])
+def test_no_stored_event_is_lost_or_doubled_when_the_last_old_node_goes_and_returns(
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path, release: str
+) -> None:
+    cluster = fresh_cluster()
+    upgrade_and_roll_back(cluster, unpacked(release, tmp_path / "release"), [cluster["c"]])

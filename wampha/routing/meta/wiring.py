@@ -178,6 +178,8 @@ class MetaApis:
                     previous, wanted = change, self._has_subscribers(change.realm, topics)
                 if wanted:
                     self._queue_fenced(change, change.owner)
+                elif kind is RegistrationAdded and self._follows_revocation():
+                    self._request_fence.guard(change.owner)  # `on_unregister` follows the new callee's traffic too
             elif kind is SessionLeft and self._announces_kill(change):  # its node may not have ended the session yet
                 self._queue_fenced(change, change.member.owner)
             elif kind in self._events:
@@ -186,6 +188,11 @@ class MetaApis:
                 self._stored_index = change.index
         if self._queue:
             self.publish_pending()
+
+    def _follows_revocation(self) -> bool:
+        """Return True if the last queued change revokes a callee, and its fence has not asked its nodes yet."""
+        last = self._queue[-1] if self._queue else None
+        return type(last) is RegistrationRemoved and bool(last.reason) and self._request_fence.is_collecting
 
     def _announces_kill(self, change: SessionLeft) -> bool:
         """Return True if a meta call has killed this session, and local subscribers may get events about that."""

@@ -68,6 +68,11 @@ class RequestFence:
         fence.nodes[owner] = None
         return fence if is_new else None
 
+    @property
+    def is_collecting(self) -> bool:
+        """True if `guard` would add its node to a fence that is already queued."""
+        return self._next is not None
+
     def holds(self, fence: Fence) -> bool:
         """Return True while the events behind this fence must wait. Call this when it is first in the queue."""
         if fence is self._next:

@@ -130,6 +130,18 @@ def test_on_leave_of_a_killed_session_waits_until_its_node_has_ended_it() -> Non
     assert watched.settled() == ["on_leave"]
 
 
+def test_on_unregister_of_a_replaced_callee_follows_the_new_callees_earlier_events() -> None:
+    watched = Watched("wamp.registration.on_unregister")
+    cluster = watched.cluster
+    cluster["b"].join().register("p")
+    cluster.report_sessions()
+    watched.peer.publish("t")
+    watched.peer.register("p", force_reregister=True)
+    cluster.commit()
+    assert watched.heard() == []
+    assert watched.settled() == ["t", "on_unregister"]
+
+
 def test_a_realm_without_meta_subscribers_asks_no_node() -> None:
     watched = Watched()
     asked = [node.counters["gathers"] for node in watched.cluster.nodes.values()]

@@ -12,9 +12,11 @@ from tests.simulation.programs.program import CHANGES
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.order import kinds
 from wampha.routing.order.announcements import Announcements
+from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.messages import MessageStep
 from wampha.routing.order.pipeline import Step
 from wampha.routing.order.request_fence import RequestFence
+from wampha.routing.order.turns import Turns
 from wampha.routing.pending_requests import PendingRequests
 from wampha.routing.realm import Realm
 from wampha.routing.rpc import registrations
@@ -62,6 +64,9 @@ MUTANTS: dict[str, Mutant] = {
     "early-start-takes-effect-at-once": _replace(Step, "postpones", lambda *_: False),
     "early-start-ignores-waiting-calls": _replace(MessageStep, "_could_take_a_call", lambda _: False),
     "early-start-ignores-meta-subscribers": _replace(Realm, "has_meta_subscribers", False),
+    "stored-event-overtakes-calls": _replace(LinkOrder, "confirm_reachable", lambda _, done: done()),
+    "stored-event-has-no-marker": _replace(LinkOrder, "applied", lambda *_: None),
+    "stored-event-ignores-its-turn": _replace(Turns, "holds", lambda *_: False),
     "goodbye-is-answered-at-once": _replace(SessionManager, "delay_goodbye", lambda *_: False),
     "lost-connection-ends-at-once": _replace(SessionManager, "delay_end", lambda *_: False),
     "unregister-ignores-other-nodes": _replace(PendingRequests, "await_removal", lambda *_: None),

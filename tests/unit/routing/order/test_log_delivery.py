@@ -419,6 +419,18 @@ def test_a_snapshot_disconnects_only_the_subscribers_that_lost_ordered_events() 
     assert (got(busy), got(quiet)) == ([Reconnect], [0])
 
 
+def test_events_from_before_the_start_do_not_count_as_skipped(cluster: Cluster) -> None:
+    """A standalone node loads such events from its journal, and installs tables when it founds a cluster."""
+    publish(cluster["a"].join(), 1)
+    cluster.settle()
+    b = cluster["b"]
+    b.router._log_delivery.tables, b.router._log_delivery.added = None, 0
+    b.ledger.serve(True)
+    peer = subscriber(cluster, "b")
+    install(cluster, "b")
+    assert (got(peer), b.counters["stored_events_skipped"]) == ([], 0)
+
+
 def test_a_publisher_is_answered_although_a_snapshot_skipped_its_entry(cluster: Cluster) -> None:
     peer, publisher = subscriber(cluster, "b"), cluster["b"].join()
     publish(publisher, 1, acknowledge=True)

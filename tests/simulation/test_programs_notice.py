@@ -53,6 +53,7 @@ FIRST_SEEDS = {
     "unregister-ignores-other-nodes": 11,
     "meta-call-ignores-other-nodes": 0,
     "forced-register-ignores-calls": 225,
+    "kill-has-no-fence": 288,
     "meta-events-are-not-confirmed": 16,
     "meta-events-have-no-fence": 16,
     "fence-ignores-postponed-answers": 1906,
@@ -63,7 +64,6 @@ UNNOTICED = {
     "store_query-holds-nothing": "without an authorizer, the call is answered in its turn",
     "testament-holds-nothing": "the session's end follows its testaments in the log anyway",
     "testament-waits-for-nothing": "a testament has no effect before the session's end",
-    "kill-has-no-fence": "the race is too rare; `unit/routing/order/test_meta_events.py` has it",
     "early-start-ignores-waiting-calls": "no seed has produced this race yet",
 }
 

@@ -52,7 +52,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     (port,) = free_ports(1)
     histories = [
         {"uri": "large", "match": "prefix", "ordered": True, "limit": 10_000},
-        {"uri": "small.*", "ordered": True, "limit": SMALL_EVENTS},
+        {"uri": "small.*", "ordered": True, "limit": SMALL_EVENTS, "bytes_max": 1 << 17},
     ]
     settings = {
         "listeners": [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": AUTH}],
@@ -124,8 +124,9 @@ def test_a_quiet_topic_keeps_up_and_only_an_overflow_is_reported(node: NodeProce
     followers, lines = start()
     followers.wait_until_live()
     publish(node, "small.quiet", range(1))
-    for topic in range(3 * SMALL_EVENTS):
-        publish(node, f"small.other.{topic}", range(1))
+    with node.session() as session:
+        for topic in range(500):  # too many for the history to remember which topics lost events
+            session.publish(f"small.other.{topic}")
     asked = [line.positions + 2 for line in lines]
     eventually(lambda: all(map(int.__ge__, (line.positions for line in lines), asked)), START_S, "new positions")
     switch(lines, up=False)

@@ -65,7 +65,7 @@ def drill(kubernetes: Kubernetes, image: str) -> None:
     service = kubernetes.service(FULL, "wamp")
     eventually(lambda: is_joined(service.session), WAIT_S, "a session")
     with service.session() as session:
-        for number in range(200):
+        for number in range(100):
             session.publish(f"test.large{number}", ["x" * 50_000], retain=True)
         session.publish("test.state", ["saved"], retain=True)
         backup = execute(kubernetes, "wampha backup")

@@ -71,8 +71,8 @@ def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
     remedies = {key: "Stop all nodes, and then start them" for key, differs in changed.items() if differs}
     if not share_majority(_names(old), _names(new)):
         remedies["voters"] = (
-            "The running cluster would lose its majority, because too few voters are in both lists. Change fewer "
-            "voters at a time. Or stop all nodes, and then start them"
+            "The running cluster would lose its majority, because too few voters are in both lists. Stop all "
+            "nodes, and then start them. To avoid that, change fewer voters at a time"
         )
     if set(old.secrets).isdisjoint(new.secrets):
         remedies["secret"] = "Reload all nodes with `secret: [NEW, OLD]`, and then with `secret: NEW`"

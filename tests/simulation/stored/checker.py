@@ -101,7 +101,7 @@ class Checker:
     def live(self, who: Any, stream: Stream, sent: Sent, publication: int, *, complete: bool) -> None:
         """Check an EVENT. With `complete`, no earlier stored event of its subscription may be missing."""
         self.counts["live"] += 1
-        if stream.numbers.get(sent.session, 0) >= sent.number and not self._had_gap(sent.node, who.node):
+        if stream.numbers.get(sent.session, 0) >= sent.number and not self._had_gap(sent.node, who):
             self._world.violated("P3", f"{who.name} got {sent} after number {stream.numbers[sent.session]}")
         stream.numbers[sent.session] = sent.number
         if sent[:2] not in self._places:
@@ -126,10 +126,13 @@ class Checker:
             place = self._places[sent[:2]][1]
             stream.retained = max(stream.retained, place)
 
-    def _had_gap(self, source: str, target: str) -> bool:
+    def _had_gap(self, source: str, who: Any) -> bool:
+        """Return True after a gap of the link, or one that the client was told of, as after a snapshot (rule 106)."""
         since = max(self.began, self._world.timeline.time - GAP_S)
         gaps = self._world.history.gaps
-        return any((gap.source, gap.target) == (source, target) and gap.end > since for gap in gaps)
+        return who.gap_at > since or any(
+            (gap.source, gap.target) == (source, who.node) and gap.end > since for gap in gaps
+        )
 
     # ---- an application's events across all its sessions
 

@@ -11,6 +11,7 @@ from tests.simulation.stored.checker import ORDERED, Checker, Cursor, Sent, Stre
 
 PLAIN, RETAINED, UNORDERED = "plain", "retained", "history"  # the topics outside the ordered history
 ON_GAP = "wampha.link.on_gap"
+UNSUBSCRIBED = 35
 POSITION_S = 0.3
 Answer = Callable[[list[Any]], None]
 
@@ -24,6 +25,7 @@ class Member(Client):
         self.prefix = ORDERED
         self.moves = False
         self.may_drop = False  # it may have been slow, so the router may have dropped its unordered events
+        self.gap_at = 0.0  # when it last got `ON_GAP`
         self.sessions: set[int] = set()
         self.cursor: Cursor | None = None
         self.is_live = False  # it has caught up, and accepts live events
@@ -61,6 +63,9 @@ class Member(Client):
             self._got += 1
             if code == EVENT:
                 self._on_event(message)
+            elif code == UNSUBSCRIBED:  # it may come after a move, which forgets the requests
+                self._stream.cursors.pop(self.prefix, None)
+                self._held.clear()
             else:
                 self._answers.pop(message[2] if code == ERROR else message[1], lambda _: None)(message)
 
@@ -102,13 +107,8 @@ class Member(Client):
 
     def _subscribe_again(self) -> None:
         """Leave and join the subscription at once, perhaps while the node is delivering an entry's events."""
-
-        def left(_: list[Any]) -> None:
-            self._stream.cursors.pop(self.prefix, None)
-            self._held.clear()
-
         self.is_live = False
-        self._ask(34, self._subscription, then=left)
+        self._ask(34, self._subscription)
         self._ask(32, {"match": "prefix", "get_retained": True}, self.prefix, then=self._on_subscribed)
 
     def _resume(self, subscription: int) -> None:
@@ -139,7 +139,7 @@ class Member(Client):
     def _on_event(self, message: list[Any]) -> None:
         if message[1] == self._gap_topic:
             self._stream.cursors = {key: each for key, each in self._stream.cursors.items() if key == self.prefix}
-            self._stream.numbers.clear()
+            self.gap_at = self._timeline.time
             return
         sent, publication, stream = Sent(*message[4][:4]), message[2], self._stream
         if message[3].get("retained"):

@@ -10,10 +10,6 @@ from tests.simulation.stored.run import Setting, run
 
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 FIRST_SEEDS = {"move-ignores-the-log": 19, "retained-event-is-repeated": 1}  # 0 for the others
-    "snapshot-delivers-nothing": 1,
-    "move-ignores-the-log": 4,
-    "retained-event-is-repeated": 1,
-}  # 0 for the others
 
 
 @pytest.mark.parametrize("seed", [2, 3])

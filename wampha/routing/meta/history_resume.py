@@ -76,6 +76,11 @@ class ResumeApi:
         self._try_position(realm, self._clock.now() + self._limits.decide_timeout_s, call)
 
     def _try_position(self, realm: Realm, deadline: float, call: MetaCall) -> None:
+        if call.caller.was_unsubscribed:
+            raise NoSuchSubscription(
+                "The router has revoked a subscription of this session, so a new position would skip its events. "
+                "Reconnect, subscribe again, and resume."
+            )
         rings = tuple(realm.retention.ordered)
         if not rings:
             raise HistoryNotOrdered("This realm has no ordered history. Set `ordered: true` for one of its histories.")

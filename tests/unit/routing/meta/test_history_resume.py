@@ -109,6 +109,16 @@ def test_a_client_continues_in_a_history_that_was_empty(place: Place) -> None:
     assert place.cluster["b"].counters["history_resumes"] == 4
 
 
+def test_the_position_stops_after_a_revoked_subscription(place: Place) -> None:
+    subscription = place.subscribed()
+    place.ask(RESUME, subscription)
+    denied = RealmRules("realm1", {"user": Permissions([])}, histories=(DOCS, PLAIN))
+    place.cluster["b"].router.reconfigure([denied])
+    place.run()
+    place.client.take()
+    assert place.ask(POSITION).error == "wamp.error.no_such_subscription"
+
+
 def test_the_position_follows_all_earlier_events(place: Place) -> None:
     place.subscribed()
     for number in range(1500):

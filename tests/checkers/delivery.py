@@ -122,17 +122,20 @@ def _may_be_late(late: Invocation, history: History) -> bool:
     call = next(
         (each for each in history.of("call") if (each.session, each.number) == (late.caller, late.number)), None
     )
-    passed = [
-        each.time
+    passing = [
+        each
         for each in history.invocations
         if (each.caller, each.session) == (late.caller, late.session) and each.number > late.number
         if each.time <= late.time
     ]
-    registered = (
-        each.returned for each in history.of("register") if (each.session, each.uri) == (late.session, late.procedure)
-    )
-    waited = call is not None and min(passed) - call.invoke >= _ORDER_WAIT_S
-    return waited and any(time is not None and max(passed) - _ORDER_WAIT_S <= time <= late.time for time in registered)
+    registers = [each for each in history.of("register") if each.session == late.session and each.returned is not None]
+    since = max(each.time for each in passing) - _ORDER_WAIT_S
+    took_over = any(each.uri == late.procedure and since <= each.returned <= late.time for each in registers)
+    if call is None or not took_over:
+        return False
+    # Calls of a procedure that this callee had already don't wait: nobody knew that it would take the other one too.
+    had = {each.uri for each in registers if each.returned <= call.invoke} - {late.procedure}
+    return all(each.procedure in had or each.time - call.invoke >= _ORDER_WAIT_S for each in passing)
 
 
 def check_uninvited(history: History) -> Iterator[Violation]:

@@ -196,7 +196,7 @@ def test_observer_serves_clients_like_any_other_node(fresh_cluster: Callable[[],
     [
         ({"secret": SECRET + ", but another"}, "secret"),
         ({"name": "another"}, "cluster"),
-        ({"voters": "in another order"}, "voters"),
+        ({"voters": "without a common majority"}, "voters"),
     ],
     ids=["secret", "cluster", "voters"],
 )
@@ -205,9 +205,10 @@ def test_a_foreign_node_is_refused_without_affecting_the_cluster(
 ) -> None:
     cluster = fresh_cluster().start()
     if "voters" in difference:
-        difference = {"voters": cluster.cluster_settings("a")["voters"][::-1]}
+        others = [{"name": "x", "address": "127.0.0.1:1"}, {"name": "y", "address": "127.0.0.1:2"}]
+        difference = {"voters": [cluster.cluster_settings("a")["voters"][0], *others]}
     stranger = cluster.observer("d", difference).launch()
-    for name in "abc":
+    for name in "a" if word == "voters" else "abc":
         cluster[name].wait_for_log(rf"#warn\] a peer from .* is refused.*{word}")
     stranger.wait_for_log(rf"#warn\].*{word}")
     check_undisturbed(cluster, "a", "b")

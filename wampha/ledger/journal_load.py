@@ -84,7 +84,7 @@ class LoadedJournal(NamedTuple):
 
 
 class JournalLoad:
-    """One reading of a data directory. Any thread may run it, and any other may read the public attributes."""
+    """A task that loads the journal. It may run in any thread, and other threads may read its public attributes."""
 
     def __init__(self, directory: DataDirectory, machine: Machine, voter: VoterRecord | None) -> None:
         """`machine` must be empty. It receives the journal's tables. A standalone node has no `voter`."""

@@ -1,4 +1,4 @@
-"""Where a copy of the stored data comes from, and whether it contains another copy (protocol rule 73).
+"""Record the origin of each copy of the stored data, and check if it contains another copy (protocol rule 73).
 
 A position orders the copies of one history. It cannot compare two histories, because a later start is not newer data.
 """

@@ -37,7 +37,7 @@ class VoterListStore(Protocol):
 
 
 class Roster:
-    """One node's knowledge of the voters: those in effect, and those that it and each connected peer want."""
+    """The list of voters in effect on this node, and the configured lists of this node and its connected peers."""
 
     _log = Logger(namespace="wampha.ledger")
 

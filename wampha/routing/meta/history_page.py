@@ -23,7 +23,7 @@ _EXAMINED_MAX: Final = 10_000  # events that one call examines, in about 10 ms, 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class Page:
-    """One result. `after` must not be ahead of the tables, unless its `epoch` is another one."""
+    """A result of `wampha.history.resume`. If `epoch` is the current one, this node must have applied `after`."""
 
     _ports: Ports
     _call: MetaCall

@@ -40,7 +40,7 @@ class Publication(msgspec.Struct):
 
 
 class PublisherQueue:
-    """One session's unfinished publications, in order: first those that have started, then the others."""
+    """A queue of a session's unfinished publications. The started ones come before those that wait to start."""
 
     __slots__ = ("_bytes", "_full", "_started", "blockers", "is_advancing", "is_confirming", "step", "unstarted")
 

@@ -28,7 +28,7 @@ _Source = tuple[int, int, int, StoredEvent, Iterator[StoredEvent], Part]  # it s
 
 
 class RetainedSearch:
-    """One search for the newest `count_max` retained events that match a prefix or wildcard pattern."""
+    """A search for the newest `count_max` retained events that match a prefix or wildcard pattern."""
 
     def __init__(
         self, ledger: Ledger, realm: str, match: str, pattern: str, *, visible: Visible, count_max: int

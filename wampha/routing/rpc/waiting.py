@@ -20,7 +20,7 @@ REPEATS_MAX: Final = 2  # a call that loses more callees than this may be what k
 
 
 class WaitPolicy:
-    """One realm's decisions on the calls whose callee is failing over."""
+    """Decides for a realm which calls wait for a failover, and which are repeated."""
 
     def __init__(self, ports: Ports, *, realm: str, failovers: Failovers, rules: Iterable[ProcedureRule]) -> None:
         self._realm: Final = realm

@@ -17,6 +17,7 @@ COMMITS: Final = {
     "0.4.0": "f442467b",
     "0.5.0": "fb88aa5a",
     "0.6.0": "6bd9ddac",
+    "0.7.0": "eb81fa23",
 }
 FIRST: Final = COMMITS["0.1.0"]  # docs/development/decisions.md, 30
 V0_2: Final = COMMITS["0.2.0"]  # the last one whose `wampha certs` made one CA for clients and nodes

@@ -12,6 +12,7 @@ from pydantic import BeforeValidator, Field, field_validator, model_validator
 
 from wampha.config.authentication import Auth
 from wampha.config.components import ComponentSettings
+from wampha.config.mqtt import MQTT, MqttSettings
 from wampha.config.operators import MonitoringAuth
 from wampha.config.paths import AnyPath, BackendUrl, GetStatus
 from wampha.config.plugins import PLUGINS_MAX, PluginSettings
@@ -442,14 +443,18 @@ class RealmTemplate(Realm):
 
 
 class ListenerSettings(Section):
-    """A port or Unix socket for clients. WebSocket and RawSocket can share it; the first byte tells them apart."""
+    """A port or Unix socket for clients. Its protocols can share it, because the first byte tells them apart."""
 
     endpoint: Endpoint = Field(
         description="Twisted endpoint, e.g. tcp:8080 (IPv4), tcp6:8080 (IPv6 and IPv4) or unix:/run/wampha.sock"
     )
-    protocols: tuple[Literal["websocket", "rawsocket"], ...] = Field(
-        ("websocket", "rawsocket"), min_length=1, description="the transports that clients may use"
+    protocols: tuple[Literal["websocket", "rawsocket", "mqtt"], ...] = Field(
+        ("websocket", "rawsocket"),
+        min_length=1,
+        description="the protocols that clients may use: WAMP over WebSocket, WAMP over RawSocket, and MQTT over TCP "
+        "and WebSocket",
     )
+    mqtt: MqttSettings = Field(MqttSettings(), description="options for MQTT clients")
     tls: Tls | None = Field(
         None, description="TLS encryption (wss, https); without it, use TCP only on a trusted network"
     )
@@ -513,7 +518,7 @@ class ListenerSettings(Section):
         if named or "websocket" not in self.protocols or not self.has_auth:
             return named
         taken = {section.path for section in self.paths}
-        return tuple(path for path in PATHS if path not in taken)
+        return tuple(path for path in (*PATHS, *(["/mqtt"] if MQTT in self.protocols else ())) if path not in taken)
 
     @model_validator(mode="after")
     def _check_endpoint(self) -> Self:
@@ -527,6 +532,12 @@ class ListenerSettings(Section):
             raise ValueError(
                 "has access_log or hsts_max_age, which apply only to HTTP paths; add paths, or remove these keys"
             )
+        return self
+
+    @model_validator(mode="after")
+    def _check_mqtt(self) -> Self:
+        if MQTT not in self.protocols and self.mqtt != MqttSettings():
+            raise ValueError("has options for MQTT, but does not accept it; add mqtt to protocols")
         return self
 
     @model_validator(mode="after")

@@ -1,4 +1,4 @@
-"""Upgrade three nodes from each release that forwards stored events, and roll them back, while such events flow.
+"""Upgrade three nodes from earlier releases, and roll them back, while stored events flow.
 
 `python -m tests.chaos.stored_upgrade` takes about a minute. It fails if an event is lost, doubled or reordered.
 """

@@ -1,4 +1,4 @@
-/*! @wampha/client 0.7.0
+/*! @wampha/client 0.8.0
 
 MIT License
 

@@ -303,3 +303,7 @@ class Auth(Section):
         description="error URIs for failed logins. wamp: wamp.error.authentication_failed and "
         "no_matching_auth_method; crossbar: wamp.error.not_authorized and no_auth_method",
     )
+
+    @property
+    def has_method(self) -> bool:
+        return any(method for name, method in self if name != "reasons")

@@ -14,6 +14,7 @@ from pydantic import BaseModel, ValidationError
 
 from wampha.config.endpoints import BindAddress, bind_address, host_of, is_loopback
 from wampha.config.error_messages import did_you_mean
+from wampha.config.mqtt import MQTT
 from wampha.config.paths import canonical
 from wampha.config.proxies import covers_all_addresses
 from wampha.config.schema import Drain, HistorySettings, Settings, is_secret
@@ -124,10 +125,10 @@ def _of_realms(data: Any, *steps: str | int) -> Iterator[Found]:
         yield from select(data, section, EACH, *steps)
 
 
-def _of_auths(data: Any, *steps: str | int) -> Iterator[Found]:
-    """Yield (path, value) for each value at `steps` below the `auth` section of any listener or HTTP path."""
-    yield from select(data, "listeners", EACH, "auth", *steps)
-    yield from select(data, "listeners", EACH, "paths", EACH, "auth", *steps)
+def of_auths(data: Any, *steps: str | int) -> Iterator[Found]:
+    """Yield (path, value) for each value at `steps` below the `auth` section of any listener, path or `mqtt`."""
+    for within in ((), ("paths", EACH), (MQTT,)):
+        yield from select(data, "listeners", EACH, *within, "auth", *steps)
 
 
 def _strings(data: Any, *steps: str | int) -> list[Found]:
@@ -192,7 +193,7 @@ def _realm_patterns(document: Document) -> Iterator[Problem]:
         *(
             each
             for method in ("anonymous", *dict(_PRINCIPALS))
-            for each in _of_auths(data, method, "authenticator-realm")
+            for each in of_auths(data, method, "authenticator-realm")
         ),
     ):
         if isinstance(realm, str) and "*" in realm and realm not in realms:
@@ -214,7 +215,7 @@ def _roles(data: Any) -> Iterator[Problem]:
     for path, listener in select(data, "listeners", EACH):
         if not isinstance(listener, dict) or _has_auth(listener):
             continue
-        if not listener.get("paths"):
+        if not listener.get("paths") and all(auth is None for _, auth in select(listener, MQTT, "auth")):
             yield path, _NO_AUTH
         for at, section in select(data, *path, "paths", EACH):
             if (
@@ -253,7 +254,7 @@ def _operators(data: Any) -> Iterator[Problem]:
         for name, operator in operators.items() if isinstance(operators, dict) else ():
             if not isinstance(operator, dict) or any(operator.get(key) for key in ("ticket", "ticket_hash")):
                 continue
-            found = [principal for _, principal in _of_auths(data, "ticket", "principals", str(name))]
+            found = [principal for _, principal in of_auths(data, "ticket", "principals", str(name))]
             if not found or any(each != found[0] for each in found):
                 cause = "the listeners have different ticket principals" if found else "no ticket principal exists"
                 yield (*path, name), f"has no password, and {cause} with this name; add ticket_hash (`wampha hash`)"
@@ -261,7 +262,7 @@ def _operators(data: Any) -> Iterator[Problem]:
 
 def token_uses(data: Any) -> Iterator[Found]:
     """Yield (path, name) for each reference to an entry of `tokens`."""
-    yield from ((path, name) for path, name in _of_auths(data, "ticket", "tokens", EACH) if isinstance(name, str))
+    yield from ((path, name) for path, name in of_auths(data, "ticket", "tokens", EACH) if isinstance(name, str))
     for path, issuers in select(data, "monitoring", "auth", "tokens"):
         yield from (((*path, name), name) for name in (issuers if isinstance(issuers, dict) else ()))
 
@@ -281,14 +282,16 @@ def _suggest(written: str, kind: str, names: list[str]) -> str:
 
 def _cookies(data: Any) -> Iterator[Problem]:
     """Check that cookies have a method for the first login, a suitable transport, and TLS if their settings need it."""
-    for path, cookie in _of_auths(data, "cookie"):
+    for path, cookie in of_auths(data, "cookie"):
         _, auth = next(select(data, *path[:-1]))
         is_login = not isinstance(cookie, dict) or cookie.get("login") is not False
         if is_login and not any(auth.get(method) for method in _COOKIE_METHODS):
             yield path, f"needs another method for the first login; add one of {', '.join(_COOKIE_METHODS)}"
         _, listener = next(select(data, *path[:2]))
         protocols = listener.get("protocols")
-        if isinstance(protocols, tuple) and "websocket" not in protocols and "paths" not in path:
+        if MQTT in path:
+            yield path, "does not work with MQTT; remove it"
+        elif isinstance(protocols, tuple) and "websocket" not in protocols and "paths" not in path:
             yield path, "works only with WebSocket, which this listener does not accept"
         encrypted = listener.get("tls") or str(listener.get("endpoint")).startswith("ssl:")
         if not isinstance(cookie, dict) or encrypted or cookie.get("secure"):
@@ -303,8 +306,10 @@ def _assigned(data: Any, key: str) -> Iterator[Found]:
     """Yield (path, name) for each role or realm that a client is given. `key` is "role" or "realm".
 
     This covers components (unless they have `router`), dashboard operators, anonymous logins, the listeners' token
-    issuers, and the principals listed in the file.
+    issuers, the principals listed in the file, and the realms of MQTT clients and of their payloads' procedures.
     """
+    for within in ((), ("payloads", EACH)):
+        yield from _strings(data, "listeners", EACH, MQTT, *within, key)
     for issuer in dict.fromkeys(name for path, name in token_uses(data) if path[0] == "listeners"):
         yield from _strings(data, "tokens", issuer, key)
         for path, roles in select(data, "tokens", issuer, "roles") if key == "role" else ():
@@ -316,7 +321,7 @@ def _assigned(data: Any, key: str) -> Iterator[Found]:
     for path, name in _strings(data, "components", EACH, key):
         if _string(data, *path[:-1], "router", "url") is None:  # otherwise it may refer to another router
             yield path, name
-    for auth, _ in _of_auths(data):
+    for auth, _ in of_auths(data):
         yield from _strings(data, *auth, "anonymous", key)
         for method, principals in _PRINCIPALS:
             for path, by_authid in select(data, *auth, method, principals):
@@ -345,18 +350,20 @@ def _grants(document: Document) -> Iterator[Problem]:
 def _authenticators(document: Document) -> Iterator[Problem]:
     """Warn if no client could log in to register the dynamic authenticator.
 
-    That is the case if every login method needs a dynamic authenticator, and the node has no components.
+    That is the case if every login method for WAMP needs a dynamic authenticator, and the node has no components.
     """
     dynamic: list[Found] = []
-    for path, auth in _of_auths(document.data):
+    for path, auth in of_auths(document.data):
+        _, listener = next(select(document.data, *path[:2]))
+        is_for_wamp = MQTT not in path and (listener.get("protocols") != (MQTT,) or listener.get("paths"))
         for method, section in auth.items() if isinstance(auth, dict) else ():
             if method in ("cookie", "reasons") or section is None:
                 continue
-            if not isinstance(section, dict) or section.get("authenticator") is None or section.get("tokens"):
-                return  # a static method exists
-            if str(section["authenticator"]).startswith("wampha."):
-                return  # it runs inside the node
-            dynamic.append(((*path, method, "authenticator"), section["authenticator"]))
+            uri = section.get("authenticator") if isinstance(section, dict) and not section.get("tokens") else None
+            if uri is not None and not str(uri).startswith("wampha."):  # those run inside the node
+                dynamic.append(((*path, method, "authenticator"), uri))
+            elif is_for_wamp:
+                return
     if isinstance(document.data, dict) and document.data.get("components"):
         return
     for path, uri in dynamic:

@@ -14,7 +14,6 @@ from typing import Any, Final, NamedTuple, TypeVar, cast, get_args, get_origin
 
 from pydantic import BaseModel
 
-from wampha.config.authentication import Auth
 from wampha.config.schema import Permission, Settings
 from wampha.marks import FormerDefault, Mark
 from wampha.names.authids import PLACEHOLDER, has_placeholder
@@ -181,8 +180,7 @@ def fingerprint(settings: Settings, *, first: bool = False) -> Mapping[str, str]
     With `first`, return the digests that a node of Wampha's first release would compute, for rolling upgrades. They
     never equal the current digests.
     """
-    entries: list[Any] = [entry for listener in settings.listeners for entry in (listener, *listener.paths)]
-    auths = [entry.auth for entry in entries if isinstance(getattr(entry, "auth", None), Auth)]
+    auths = [auth for _, auth in settings.auth_sections()]
     used = {
         key.step: getattr(settings, key.name)
         for key in _keys(settings, first=False)

@@ -21,11 +21,10 @@ def uses(settings: Settings) -> Iterator[tuple[PathInFile, str]]:
                 for at, permission in enumerate(role.permissions):
                     if permission.payload:
                         yield (*key, "permissions", at, "payload"), permission.payload
-    for index, listener in enumerate(settings.listeners):
-        for within, entry in (((), listener), *((("paths", at), path) for at, path in enumerate(listener.paths))):
-            for name, method in getattr(entry, "auth", None) or ():
-                if uri := getattr(method, "authenticator", None):
-                    yield ("listeners", index, *within, "auth", name, "authenticator"), uri
+    for path, auth in settings.auth_sections():
+        for name, method in auth:
+            if uri := getattr(method, "authenticator", None):
+                yield (*path, name, "authenticator"), uri
 
 
 def report(document: Document, settings: Settings) -> None:

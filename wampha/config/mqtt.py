@@ -6,11 +6,13 @@ from typing import Final, Literal, Self
 
 from pydantic import Field, field_validator, model_validator
 
+from wampha.config.authentication import Auth
 from wampha.config.section import RealmName, Section, Uri, UriEntry, with_stars
 from wampha.limits import KIB, MIB
 from wampha.marks import Divided
 
 MQTT: Final = "mqtt"  # in a listener's `protocols`
+METHODS: Final = ("tls", "ticket", "anonymous")  # the authentication methods that MQTT clients can use
 
 
 class PayloadMapping(UriEntry):
@@ -50,6 +52,11 @@ class MqttSettings(Section):
     realm: RealmName | None = Field(
         None,
         description="the realm that MQTT clients join, unless their login names another; default: the only realm",
+    )
+    auth: Auth | None = Field(
+        None,
+        description="authentication methods for MQTT over TCP, instead of the listener's: tls, ticket or anonymous. "
+        "MQTT over WebSocket uses those of its path",
     )
     dots: Literal["literal", "separator"] = Field(
         "literal",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from wampha.config.consistency import EACH, select
+from wampha.config.consistency import of_auths
 from wampha.config.schema import Permission, Realm, Role, Settings
 from wampha.config.yaml_document import Document, PathInFile
 from wampha.names.authids import PLACEHOLDER, has_placeholder
@@ -48,8 +48,7 @@ def _roles_with_shared_name(document: Document) -> set[object]:
     """Return the roles of anonymous clients that all get the same authid."""
     return {
         method.get("role")
-        for within in ((), ("paths", EACH))
-        for _, method in select(document.data, "listeners", EACH, *within, "auth", "anonymous")
+        for _, method in of_auths(document.data, "anonymous")
         if isinstance(method, dict) and method.get("authid")
     }
 

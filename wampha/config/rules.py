@@ -150,16 +150,13 @@ def _uses(settings: schema.Settings, section_of: Callable[[str], int | None]) ->
         for number, role in enumerate(realm.roles):
             if role.authorizer:
                 uses.setdefault(_Use(role.authorizer, None, (section,)), (name, index, "roles", number, "authorizer"))
-    for index, listener in enumerate(settings.listeners):
-        entries = [((), listener), *((("paths", at), path) for at, path in enumerate(listener.paths))]
-        for within, entry in entries:
-            for name, method in getattr(entry, "auth", None) or ():
-                if uri := getattr(method, "authenticator", None):
-                    realm = method.authenticator_realm
-                    one = None if realm is None else section_of(realm)
-                    where = range(len(sections)) if realm is None else () if one is None else (one,)
-                    key = ("listeners", index, *within, "auth", name, "authenticator")
-                    uses.setdefault(_Use(uri, realm, where), key)
+    for path, auth in settings.auth_sections():
+        for name, method in auth:
+            if uri := getattr(method, "authenticator", None):
+                realm = method.authenticator_realm
+                one = None if realm is None else section_of(realm)
+                where = range(len(sections)) if realm is None else () if one is None else (one,)
+                uses.setdefault(_Use(uri, realm, where), (*path, name, "authenticator"))
     return {use: key for use, key in uses.items() if not is_reserved(use.uri)}  # clients cannot register those
 
 

@@ -504,8 +504,13 @@ class ListenerSettings(Section):
 
     @property
     def has_auth(self) -> bool:
-        """True if the listener's own `auth` has an authentication method."""
-        return any(method for name, method in self.auth if name != "reasons")
+        """True if the listener's own `auth` or its `mqtt.auth` has an authentication method."""
+        return any(map(self.admits, self.protocols))
+
+    def admits(self, protocol: str) -> bool:
+        """Return True if the listener accepts this protocol, and has an authentication method for it beside `paths`."""
+        auth = self.mqtt.auth if protocol == MQTT and self.mqtt.auth else self.auth
+        return protocol in self.protocols and auth.has_method
 
     @property
     def websocket_paths(self) -> tuple[str, ...]:
@@ -515,7 +520,7 @@ class ListenerSettings(Section):
         path. This default applies only if the listener accepts WebSocket and has its own authentication method.
         """
         named = tuple(section.path for section in self.paths if section.type == "websocket")
-        if named or "websocket" not in self.protocols or not self.has_auth:
+        if named or not self.admits("websocket"):
             return named
         taken = {section.path for section in self.paths}
         return tuple(path for path in (*PATHS, *(["/mqtt"] if MQTT in self.protocols else ())) if path not in taken)
@@ -543,9 +548,7 @@ class ListenerSettings(Section):
     @model_validator(mode="after")
     def _check_compression(self) -> Self:
         if self.compression and "websocket" not in self.protocols:
-            raise ValueError(
-                "has compression, which RawSocket does not support; remove it, or add websocket to protocols"
-            )
+            raise ValueError("has compression, which only WebSocket supports; remove it, or add websocket to protocols")
         return self
 
     @model_validator(mode="after")
@@ -555,7 +558,7 @@ class ListenerSettings(Section):
             return self
         kind = self.endpoint.partition(":")[0]
         uses_http_header = proxies.header != PROXY_PROTOCOL
-        if uses_http_header and "rawsocket" in self.protocols and self.has_auth:
+        if uses_http_header and self.admits("rawsocket"):
             raise ValueError(
                 f"has trusted_proxies with header: {proxies.header}, but RawSocket has no HTTP headers; set "
                 f"protocols: [websocket], or header: {PROXY_PROTOCOL}"
@@ -654,6 +657,16 @@ class Settings(Section):
         MonitoringSettings(), description="health checks, metrics and the dashboard; null turns them off"
     )
     log: Live[PerNode[LogSettings]] = Field(LogSettings(), description="log level and format")
+
+    def auth_sections(self) -> Iterator[tuple[tuple[str | int, ...], Auth]]:
+        """Yield the `auth` section of each listener, path and `mqtt` section, with its place in the file."""
+        for index, listener in enumerate(self.listeners):
+            yield ("listeners", index, "auth"), listener.auth
+            for at, path in enumerate(listener.paths):
+                if isinstance(auth := getattr(path, "auth", None), Auth):
+                    yield ("listeners", index, "paths", at, "auth"), auth
+            if listener.mqtt.auth:
+                yield ("listeners", index, "mqtt", "auth"), listener.mqtt.auth
 
 
 def _sections(of: type[Section]) -> Iterator[type[Section]]:

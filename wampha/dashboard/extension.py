@@ -8,7 +8,6 @@ from functools import partial
 from wampha.auth.ticket import TicketHolder
 from wampha.config.authentication import TicketPrincipal
 from wampha.config.operators import MonitoringAuth, OperatorSettings
-from wampha.config.paths import LongPollPath, WebSocketPath
 from wampha.config.schema import Settings
 from wampha.dashboard.live import Live
 from wampha.dashboard.operators import LoginRules, Operators
@@ -69,9 +68,7 @@ def _account(name: str, given: OperatorSettings, settings: Settings) -> Account 
 
 
 def _principal(name: str, settings: Settings) -> TicketPrincipal | None:
-    for listener in settings.listeners:
-        paths = (path.auth for path in listener.paths if isinstance(path, WebSocketPath | LongPollPath))
-        for auth in (listener.auth, *paths):
-            if auth and auth.ticket and name in auth.ticket.principals:
-                return auth.ticket.principals[name]
+    for _, auth in settings.auth_sections():
+        if auth.ticket and name in auth.ticket.principals:
+            return auth.ticket.principals[name]
     return None

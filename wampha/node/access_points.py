@@ -10,6 +10,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.signed_tickets import CheckerSlot
 from wampha.config.authentication import Auth
 from wampha.config.logins import listener_auth
+from wampha.config.mqtt import MQTT
 from wampha.config.paths import LongPollPath, WebSocketPath
 from wampha.config.schema import ListenerSettings, Settings
 from wampha.limits import ConnectionLimits, Limits, LiveLimits, overridden
@@ -33,11 +34,13 @@ class AccessSettings(NamedTuple):
 def access_settings(listener: ListenerSettings) -> dict[str | None, AccessSettings]:
     """Return the listener's authentication, origin and limit settings under None, and each WAMP path's by path.
 
-    A WAMP path is an HTTP path for WebSocket or long-poll. It inherits the values that it does not set.
+    A WAMP path is an HTTP path for WebSocket or long-poll. It inherits the values that it does not set. If MQTT over
+    TCP has its own `auth`, its settings are under the key "mqtt".
     """
     own = AccessSettings(listener.auth, listener.origins, (listener.limits,), listener.compression, listener.get_status)
     paths = [section for section in listener.paths if isinstance(section, WebSocketPath | LongPollPath)]
-    return {None: own, **{section.path: _path_settings(own, section) for section in paths}}
+    mqtt: dict[str | None, AccessSettings] = {MQTT: own._replace(auth=listener.mqtt.auth)} if listener.mqtt.auth else {}
+    return {None: own, **{section.path: _path_settings(own, section) for section in paths}, **mqtt}
 
 
 def _path_settings(own: AccessSettings, section: WebSocketPath | LongPollPath) -> AccessSettings:
@@ -96,7 +99,7 @@ class ListenerAccess(NamedTuple):
     """The reloadable parts of a listener."""
 
     endpoint: str
-    points: Mapping[str | None, AccessPoint]  # by HTTP path, and the listener's own under None
+    points: Mapping[str | None, AccessPoint]  # with the keys of `access_settings`
     certificates: Certificates | None
     proxies: TrustedProxies | None
 

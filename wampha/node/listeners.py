@@ -80,7 +80,7 @@ class ClientListeners:
         services = {path: self._service(listener, point, access.proxies) for path, point in access.points.items()}
         return Listener(
             endpoint_string=listener.endpoint,
-            protocols=listener.protocols if listener.has_auth else (),
+            protocols=tuple(filter(listener.admits, listener.protocols)),
             service=services.pop(None),
             path_services=services,
             descriptors=self.descriptors,

@@ -51,6 +51,7 @@ def _listener(listener: ListenerSettings, private: bool) -> dict[str, Any]:
         "tls": listener.tls is not None or listener.endpoint.startswith("ssl:"),
         "origins": list(listener.origins),
         "auth": _methods(listener.auth),
+        **({"mqtt_auth": _methods(listener.mqtt.auth)} if listener.mqtt.auth else {}),
         "paths": [
             {
                 "path": section.path if private else None,

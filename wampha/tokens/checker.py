@@ -11,7 +11,6 @@ from wampha.auth.principals import ROUTER_AUTHID
 from wampha.auth.signed_tickets import PROVIDER
 from wampha.auth.steps import CallProcedure, Grant, Proved, Step, Steps, login_unavailable
 from wampha.auth.ticket import METHOD as TICKET
-from wampha.config.authentication import Auth
 from wampha.config.schema import Settings
 from wampha.config.tokens import TokenIssuer, listed
 from wampha.config.yaml_document import PathInFile
@@ -137,18 +136,9 @@ class TokenChecker:
         return None if prefix == issuer.section.authid_prefix else "has the authid_prefix of another issuer"
 
 
-def auth_sections(settings: Settings) -> Iterator[tuple[PathInFile, Auth]]:
-    """Yield the `auth` section of each listener and path, with its place in the file."""
-    for index, listener in enumerate(settings.listeners):
-        yield ("listeners", index, "auth"), listener.auth
-        for at, path in enumerate(listener.paths):
-            if isinstance(auth := getattr(path, "auth", None), Auth):
-                yield ("listeners", index, "paths", at, "auth"), auth
-
-
 def issuer_lists(settings: Settings) -> Iterator[tuple[PathInFile, Sequence[str]]]:
     """Yield the entries of `tokens` that each listener, path or the dashboard accepts, with their place in the file."""
-    for path, auth in auth_sections(settings):
+    for path, auth in settings.auth_sections():
         if auth.ticket and auth.ticket.tokens:
             yield (*path, "ticket", "tokens"), auth.ticket.tokens
     if settings.monitoring and settings.monitoring.auth and settings.monitoring.auth.tokens:
@@ -160,7 +150,7 @@ def _configured_names(settings: Settings) -> Iterator[str]:
     yield from (component.authid or component.name for component in settings.components)
     if settings.monitoring and settings.monitoring.auth:
         yield from settings.monitoring.auth.operators
-    for _, auth in auth_sections(settings):
+    for _, auth in settings.auth_sections():
         if auth.anonymous and auth.anonymous.authid:
             yield auth.anonymous.authid
         for method in filter(None, (auth.ticket, auth.wampcra, auth.scram, auth.cryptosign, auth.tls)):

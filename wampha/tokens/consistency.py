@@ -12,7 +12,7 @@ from wampha.config.consistency import Problem, token_uses
 from wampha.config.schema import Settings
 from wampha.config.tokens import TokenIssuer, listed, url_problem
 from wampha.config.yaml_document import Document
-from wampha.tokens.checker import FixedKeys, auth_sections, issuer_lists
+from wampha.tokens.checker import FixedKeys, issuer_lists
 from wampha.tokens.fetch import tls_context
 from wampha.tokens.keys import KeysUnusable
 from wampha.tokens.token import looks_like_token
@@ -51,7 +51,7 @@ def _accepted(section: TokenIssuer) -> set[tuple[object, ...]]:
 
 
 def _fixed_tickets(settings: Settings) -> Iterator[Problem]:
-    for path, auth in auth_sections(settings):
+    for path, auth in settings.auth_sections():
         for name, principal in auth.ticket.principals.items() if auth.ticket and auth.ticket.tokens else ():
             if looks_like_token(principal.ticket or ""):
                 message = "has the form of a token, so it would be checked as one; choose another ticket"

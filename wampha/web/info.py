@@ -48,7 +48,7 @@ class InfoPage(Resource):
         configured = [section.path for section in listener.paths if section.type == "websocket"]
         self._websockets: Final = configured or listener.websocket_paths[:1]  # the two default paths are equivalent
         self._longpolls: Final = [section.path for section in listener.paths if section.type == "longpoll"]
-        self._rawsocket: Final = "rawsocket" in listener.protocols and listener.has_auth
+        self._rawsocket: Final = listener.admits("rawsocket")
 
     def render_GET(self, request: Any) -> bytes:  # noqa: N802 - Twisted's name
         """Render the page with the URLs as this client sees them."""

@@ -54,6 +54,13 @@
 - /listeners/*/auth/tls
 - /listeners/*/auth/wampcra
 - /listeners/*/limits
+- /listeners/*/mqtt/auth/anonymous
+- /listeners/*/mqtt/auth/cryptosign
+- /listeners/*/mqtt/auth/reasons
+- /listeners/*/mqtt/auth/scram
+- /listeners/*/mqtt/auth/ticket
+- /listeners/*/mqtt/auth/tls
+- /listeners/*/mqtt/auth/wampcra
 - /listeners/*/origins
 - /listeners/*/paths/*/auth/anonymous
 - /listeners/*/paths/*/auth/cryptosign

@@ -1036,7 +1036,7 @@ def test_unusable_proxy_settings_are_rejected(files: Files, addresses: str, head
 def test_compression_is_for_websocket(files: Files) -> None:
     text = f"{SMALLEST}    compression: true\n"
     assert load(files.write(text), {}).listeners[0].compression
-    sentence = "has compression, which RawSocket does not support; remove it, or add websocket to protocols"
+    sentence = "has compression, which only WebSocket supports; remove it, or add websocket to protocols"
     assert sentence in files.problem(f"{text}    protocols: [rawsocket]\n")
 
 

@@ -138,6 +138,8 @@ def _describe(settings: Settings, path: PathInFile, name: str, role: str) -> str
         access = settings.monitoring.auth.tokens[name].get(role)
         return f"the dashboard ({access})" if access else None
     listener = settings.listeners[int(path[1])]
+    if "mqtt" in path:
+        return f"{listener.endpoint} (MQTT)"
     return f"{listener.endpoint} {listener.paths[int(path[3])].path}" if "paths" in path else listener.endpoint
 
 

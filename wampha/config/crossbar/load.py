@@ -61,8 +61,8 @@ def _added_limits(settings: Settings) -> Iterator[str]:
             f"{limits.retained_topics_max} topics, and stores no event above "
             f"{limits.standalone_event_bytes_max // MIB} MiB"
         )
-    auths = (getattr(each, "auth", None) for listener in settings.listeners for each in (listener, *listener.paths))
-    if any(auth and (auth.ticket or auth.wampcra or auth.scram or auth.cryptosign) for auth in auths):
+    auths = (auth for _, auth in settings.auth_sections())
+    if any(auth.ticket or auth.wampcra or auth.scram or auth.cryptosign for auth in auths):
         yield (
             "unlike Crossbar.io, failed logins are limited per authid and address; all clients behind a proxy count as "
             "one address"

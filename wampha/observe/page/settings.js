@@ -26,7 +26,7 @@ function path(each) {
 const LISTENER = [
   { name: "Endpoint", value: (row) => [code(row.endpoint), row.tls ? badge("TLS", "good") : null] },
   { name: "Transports", value: (row) => row.protocols.join(", ") },
-  { name: "Login", class: "lines", value: (row) => lines(row.auth.map(method)) },
+  { name: "Login", class: "lines", value: (row) => lines([...row.auth.map(method), ...(row.mqtt_auth ?? []).map((one) => ["MQTT: ", ...method(one)])]) },
   { name: "Origins", value: (row) => isolated(row.origins.join(", ")) },
   { name: "Paths", class: "lines", value: (row) => lines(row.paths.map(path)) },
 ];

@@ -1,0 +1,100 @@
+"""Check that MQTT clients can log in and join a realm. `config/consistency.py` checks that the named realms exist."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from wampha.config.authentication import Auth, Method
+from wampha.config.mqtt import METHODS, MQTT
+from wampha.config.paths import WebSocketPath
+from wampha.config.proxies import PROXY_PROTOCOL
+from wampha.config.schema import ListenerSettings, Realm, Settings
+from wampha.config.yaml_document import Document, PathInFile
+from wampha.names.patterns import matcher
+from wampha.names.uri import is_reserved
+
+_NO_METHOD: Final = "has no authentication method that MQTT clients can use; add ticket, tls or anonymous"
+
+_Problems = Iterator[tuple[PathInFile, str]]  # each path starts at the listener
+
+
+def check(document: Document, settings: Settings) -> None:
+    """Report the errors and warnings of each listener that accepts MQTT."""
+    for index, listener in enumerate(settings.listeners):
+        if MQTT in listener.protocols:
+            for path, message in _errors(listener, settings):
+                document.report(("listeners", index, *path), message)
+            for path, message in (*_realm_warnings(listener, settings), *_proxy_warnings(listener)):
+                document.warn(("listeners", index, *path), message)
+
+
+def _errors(listener: ListenerSettings, settings: Settings) -> _Problems:
+    methods = [method for auth in _auths(listener) for method in _methods(auth)]
+    if listener.mqtt.auth and not _methods(listener.mqtt.auth):
+        yield (MQTT, "auth"), _NO_METHOD
+    elif not methods and (listener.has_auth or listener.paths):  # otherwise it has no method at all, which is reported
+        yield (), _NO_METHOD
+    if methods and _realm_name(listener, settings) is None and not any(_assigns(each, settings) for each in methods):
+        names = ", ".join(realm.name for realm in settings.realms[:8])
+        yield (
+            ("protocols",),
+            f"has mqtt, but MQTT clients cannot choose among the realms ({names}); name one, as in: "
+            f"mqtt: {{realm: {settings.realms[0].name}}}",
+        )
+
+
+def _auths(listener: ListenerSettings) -> Iterator[Auth]:
+    """Yield the authentication settings for MQTT over TCP, and for MQTT at each WebSocket path."""
+    yield listener.mqtt.auth or listener.auth
+    named = [path.auth or listener.auth for path in listener.paths if isinstance(path, WebSocketPath)]
+    yield from named or ([listener.auth] if listener.websocket_paths else [])
+
+
+def _methods(auth: Auth) -> list[Method]:
+    return [method for name in METHODS if (method := getattr(auth, name))]
+
+
+def _realm_name(listener: ListenerSettings, settings: Settings) -> str | None:
+    """Return the realm that the listener's MQTT clients request, or None if their login must name one."""
+    return listener.mqtt.realm or (settings.realms[0].name if len(settings.realms) == 1 else None)
+
+
+def _assigns(method: Method, settings: Settings) -> bool:
+    """Return True if a login with this method can name the client's realm."""
+    if method.authenticator_realm or is_reserved(method.authenticator or ""):  # others run in the requested realm
+        return True
+    issuers = [settings.tokens[name] for name in getattr(method, "tokens", ()) if name in settings.tokens]
+    return any(each.realm for each in (*getattr(method, "principals", {}).values(), *issuers))
+
+
+def _realm_warnings(listener: ListenerSettings, settings: Settings) -> _Problems:
+    name = _realm_name(listener, settings)
+    realms = _sections_of(name, settings) if name else []
+    path = (MQTT, "realm") if listener.mqtt.realm else ("protocols",)
+    if realms and all(realm.uri_check == "strict" for realm in realms):
+        yield (
+            path,
+            f'realm "{name}" has uri_check: strict, so MQTT topics may contain only a-z, 0-9, _ and /; '
+            "remove that setting if your devices use other topics",
+        )
+    anonymous = (listener.mqtt.auth or listener.auth).anonymous
+    role = anonymous.role if anonymous else None
+    if role and realms and not any(each.name == role for realm in realms for each in realm.roles):
+        yield path, f'realm "{name}" has no role "{role}", so it refuses anonymous MQTT clients; add the role'
+
+
+def _sections_of(name: str, settings: Settings) -> list[Realm]:
+    """Return the realm of this name, or else the templates that match it."""
+    named = [realm for realm in settings.realms if realm.name == name]
+    return named or [each for each in settings.realm_templates if matcher(*each.pattern)(name)]
+
+
+def _proxy_warnings(listener: ListenerSettings) -> _Problems:
+    proxies = listener.trusted_proxies
+    if proxies and proxies.header != PROXY_PROTOCOL and listener.admits(MQTT):
+        yield (
+            ("trusted_proxies", "header"),
+            "does not apply to MQTT over TCP, which has no HTTP headers, so such clients share their proxy's address; "
+            f"for them, use a listener with header: {PROXY_PROTOCOL}",
+        )

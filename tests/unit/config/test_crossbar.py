@@ -544,7 +544,7 @@ def test_tls_paths_become_relative_to_the_new_file(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "transport",
     [
-        {"type": "mqtt", "endpoint": TCP},
+        {"type": "stomp", "endpoint": TCP},
         {"type": "flashpolicy", "endpoint": TCP},
         {"type": "websocket", "endpoint": {"type": "onion", "port": 80}},
         {"type": "websocket", "endpoint": {"type": "tcp", "port": "PORT"}},

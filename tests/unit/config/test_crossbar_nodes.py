@@ -122,7 +122,7 @@ NODES: Final[dict[str, tuple[list[Any], list[str], set[str]]]] = {
     "everything on one port, a program beside it": (
         [router([ANYTHING], UNIVERSAL), {"type": "guest", "executable": "node", "arguments": ["x.js"]}],
         ["tcp:8080"],
-        {f"{AT}.mqtt"},
+        set(),
     ),
     "MQTT on a port of its own, history, links to other routers": (
         [
@@ -134,8 +134,8 @@ NODES: Final[dict[str, tuple[list[Any], list[str], set[str]]]] = {
                 store={"type": "memory", "event-history": [{"uri": "org.example.", "match": "prefix", "limit": 10}]},
             )
         ],
-        ["tcp:8080:backlog=1024"],
-        {"workers[0].transports[1]", "workers[0].realms[0].rlinks", "workers[0].realms[0].store"},
+        ["tcp:8080:backlog=1024", "tcp:1883"],
+        {"workers[0].realms[0].rlinks", "workers[0].realms[0].store"},
     ),
 }
 

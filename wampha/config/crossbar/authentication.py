@@ -44,7 +44,7 @@ def auth(part: Part | None, transport: Part, known: Known) -> dict[str, Any]:
         transport.skip("cookie", _UNUSED_COOKIE)
         # In Crossbar, a transport without `auth` admits anonymous clients.
         if "anonymous" in known.roles:
-            return {"anonymous": {"role": "anonymous"}, **_REASONS}
+            return anonymous_as("anonymous")
         message = (
             'is unusable: it has no auth, and no realm has the role "anonymous" that its clients would get; assign '
             'another role with "auth": {"anonymous": {"type": "static", "role": ...}}'
@@ -64,6 +64,11 @@ def auth(part: Part | None, transport: Part, known: Known) -> dict[str, Any]:
         result["cookie"] = cookie
     part.close()
     return {**result, **_REASONS} if result else {}
+
+
+def anonymous_as(role: str) -> dict[str, Any]:
+    """Return an `auth` section that admits all clients with this role."""
+    return {"anonymous": {"role": role}, **_REASONS}
 
 
 def is_for_proxies(transport: Part) -> bool:

@@ -6,9 +6,10 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from wampha.config.crossbar import authentication
+from wampha.config.crossbar import authentication, mqtt
 from wampha.config.crossbar.authentication import Known
 from wampha.config.crossbar.endpoints import Relocation, endpoint
+from wampha.config.crossbar.mqtt import MqttEndpoint
 from wampha.config.crossbar.part import Part
 from wampha.config.crossbar.paths import joined, longpoll, services
 from wampha.config.yaml_document import PathInFile
@@ -92,6 +93,9 @@ class ClientEndpoint:
         return {"path": self.path, "type": "websocket", **different}
 
 
+_Converted = ClientEndpoint | MqttEndpoint | dict[str, Any]  # a dict is an entry of `paths`
+
+
 class AnonymousAccess(NamedTuple):
     """The access that a client without credentials gets at an endpoint."""
 
@@ -129,10 +133,13 @@ class Transports:
         result = endpoint(source, self._relocation) if source is not None else None
         entries = [each for each in found if isinstance(each, ClientEndpoint) and each.auth]
         sections = [each for each in found if isinstance(each, dict)]
-        if result is None or not (entries or sections):
+        devices = next((each for each in found if isinstance(each, MqttEndpoint)), None)
+        if result is None or not (entries or sections or devices):
             part.note("has nothing usable, and is left out", missing=not authentication.is_for_proxies(part))
             return None
         listener = _listener(result, entries, sections, part)
+        if devices is not None:
+            devices.add_to(listener, is_alone=not (entries or sections))
         if "paths" in listener:
             listener |= self._web_options
         other = self._listeners.setdefault(str(result["endpoint"]), listener)
@@ -179,7 +186,12 @@ class Transports:
             limits["message_bytes_max"] = min(1 << (int(bytes_max) - 1).bit_length(), _DEFAULTS.message_bytes_max)
         yield ClientEndpoint(part.path, None, authentication.auth(part.part("auth"), part, self._known), [], limits)
 
-    def _universal(self, part: Part) -> Iterator[ClientEndpoint | dict[str, Any]]:
+    def _mqtt(self, part: Part) -> Iterator[MqttEndpoint]:
+        part.ignore("id", "type")
+        if (converted := mqtt.convert(part.section("options"), self._known)) is not None:
+            yield converted
+
+    def _universal(self, part: Part) -> Iterator[_Converted]:
         sockets = set()
         for path, websocket in part.named_parts("websocket"):
             websocket.ignore("type")
@@ -193,7 +205,10 @@ class Transports:
         web = part.section("web")
         yield from self._web(web, sockets)
         web.close()
-        part.skip("mqtt", "MQTT is not supported", missing=True)
+        devices = part.part("mqtt")
+        if devices is not None:
+            yield from self._mqtt(devices)
+            devices.close()
 
     def _web(self, part: Part, sockets: Collection[str] = ()) -> Iterator[ClientEndpoint | dict[str, Any]]:
         """Convert the web services, except those whose first path segment is in `sockets`: WebSocket serves those."""
@@ -321,9 +336,10 @@ def _limits(part: Part, *keys: str) -> dict[str, Any]:
     return result
 
 
-_KINDS: Final[Mapping[str, Callable[[Transports, Part], Iterator[ClientEndpoint | dict[str, Any]]]]] = {
+_KINDS: Final[Mapping[str, Callable[[Transports, Part], Iterator[_Converted]]]] = {
     "websocket": Transports._websocket,
     "rawsocket": Transports._rawsocket,
+    "mqtt": Transports._mqtt,
     "universal": Transports._universal,
     "web": Transports._web,
 }

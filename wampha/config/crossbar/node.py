@@ -122,7 +122,7 @@ def convert(
         raise ConfigError(notes.failures)
     if workers and not routers and not hosted:
         raise ConfigError([_NO_ROUTER, *notes.lines(missing=True)])
-    if _has(settings["listeners"], "type", "dynamic"):
+    if _has(settings["listeners"], "authenticator"):
         settings["limits"] = dict(_AUTHENTICATOR_TIMEOUTS)
     if _has(settings["listeners"], "role", _TRUSTED) or _has(hosted, "role", _TRUSTED):
         _add_trusted(settings["realms"])
@@ -163,10 +163,12 @@ def _realms(routers: list[Part]) -> list[dict[str, Any]]:
     return result
 
 
-def _has(sections: Any, key: str, value: str) -> bool:
-    """Return True if any nested section has `key` set to `value`."""
+def _has(sections: Any, key: str, value: str | None = None) -> bool:
+    """Return True if any nested section has `key` set to `value`, or to any string if `value` is None."""
     if isinstance(sections, Mapping):
-        return sections.get(key) == value or any(_has(each, key, value) for each in sections.values())
+        found = sections.get(key)
+        is_here = isinstance(found, str) and value in (None, found)
+        return is_here or any(_has(each, key, value) for each in sections.values())
     return isinstance(sections, (list, tuple)) and any(_has(each, key, value) for each in sections)
 
 

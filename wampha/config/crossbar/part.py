@@ -109,6 +109,10 @@ class Part:
         """Mark a key as used and return its nested section, which is empty if it is absent."""
         return Part(self.notes, (*self.path, key), self.take(key, Mapping, {}))
 
+    def only(self, *keys: str) -> Part:
+        """Return this section without its other keys."""
+        return Part(self.notes, self.path, {key: value for key, value in self._data.items() if key in keys})
+
     def parts(self, key: str) -> Iterator[Part]:
         """Mark a key as used and yield the sections in its list. Add a note for each entry that is no section."""
         for index, data in enumerate(self.take(key, (list, tuple), ())):

@@ -384,6 +384,11 @@ class Realm(Section):
         description="result format of wamp.subscription.get_events. arguments: one argument per event; list: one "
         "list as in Crossbar, newest event first, with 10 events unless the call sets a limit",
     )
+    retained_testaments: Added[bool] = Field(
+        False,
+        description="retain a testament that has the option `retain`; otherwise that option is ignored. After the "
+        "first such testament, a rollback to a release without this setting requires stopping all nodes",
+    )
     presence: Added[PresenceEntries] = Field(
         (), description="topics whose subscribers clients can list and watch; must be the same on all nodes"
     )

@@ -9,6 +9,7 @@ from wampha.ledger.base import NodeLedger
 from wampha.ledger.disk.journal import Journal
 from wampha.routing.ports import Cancellable, Clock, LedgerEvents
 from wampha.state.commands import (
+    KEYS_SINCE,
     AddRegistration,
     AddRoute,
     Command,
@@ -17,6 +18,7 @@ from wampha.state.commands import (
     Owner,
     RemoveRegistration,
     RemoveRoute,
+    SetTime,
     Up,
 )
 from wampha.state.machine import Machine
@@ -154,6 +156,8 @@ class LocalLedger:
         """Stop serving, remove this node's sessions and other data from the tables, and call `done()` at once."""
         if self._serving:
             self._serving = False
+            if self.tables.newest >= KEYS_SINCE:
+                self.propose(SetTime(self._clock.wall_ms()), _assert_ok)
             self.propose(Leave(self.owner), _assert_ok)
         done()
 

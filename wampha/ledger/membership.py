@@ -8,11 +8,14 @@ from typing import Protocol
 import attrs
 
 from wampha.routing.ports import Cancellable, Clock
-from wampha.state.commands import Command, Down, Leave, Outcome, Owner, Up
+from wampha.state.commands import KEYS_SINCE, Command, Down, Leave, Outcome, Owner, SetTime, Up
 from wampha.state.tables import Tables
 
 
 class Proposer(Protocol):
+    @property
+    def tables(self) -> Tables: ...
+
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None: ...
 
     def up_refused(self, owner: Owner) -> None:
@@ -72,7 +75,13 @@ class MembershipProposals:
             elif self._on_left:
                 self._propose_leave(owner)
 
-        self._ledger.propose(Leave(owner), on_outcome)
+        self._propose(Leave(owner), on_outcome)
+
+    def _propose(self, command: Command, on_outcome: Callable[[Outcome], None]) -> None:
+        """Propose a command that may remove a node, after the time for that node's testaments (protocol rule 152)."""
+        if self._ledger.tables.newest >= KEYS_SINCE:
+            self._ledger.propose(SetTime(self._clock.wall_ms()), lambda _: None)
+        self._ledger.propose(command, on_outcome)
 
     def _finish(self) -> None:
         done, self._on_left = self._on_left, None
@@ -90,4 +99,4 @@ class MembershipProposals:
             if outcome is Outcome.DEAD and isinstance(command, Up):
                 self._ledger.up_refused(owner)
 
-        self._ledger.propose(command, on_outcome)
+        self._propose(command, on_outcome)

@@ -77,6 +77,7 @@ class LogWriter(ABC, Generic[_Fact]):
             return False
         if self._batch and command is not None:
             self._counters.add(self._repeats)
+            command = self._command = self._repeated(command)
         elif self._waiting:
             self._batch = self._next()
             self._number += 1
@@ -86,6 +87,10 @@ class LogWriter(ABC, Generic[_Fact]):
         self._proposed = True
         self._ledger.propose(command, partial(self._decided, command))
         return True
+
+    def _repeated(self, command: Command) -> Command:
+        """Return the command with which to propose the pending batch again."""
+        return command
 
     def _next(self) -> list[_Fact]:
         """Remove the items of the next batch from the queue and return them."""

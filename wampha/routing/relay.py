@@ -175,6 +175,8 @@ class Relay:
             self._realms[pending.caller.realm].dealer.replied(pending, reply)
 
     def _reported(self, source: Owner, mark: SessionsReported) -> None:
+        self._log_delivery.turns.on_reported(source, mark.number)
+        self._log_delivery.advance()
         self._meta.marked(source, mark.number)
 
     def _asked(self, source: Owner, query: Query) -> None:

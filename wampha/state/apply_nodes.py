@@ -10,8 +10,9 @@ from typing import Final
 
 from wampha.names.workers import node_of
 from wampha.state.apply_context import ApplyContext, Handler, RowRules
+from wampha.state.apply_testaments import store_due
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
-from wampha.state.commands import Command, Down, Lead, Leave, Outcome, Owner, Up
+from wampha.state.commands import KEYS_SINCE, Command, Down, Lead, Leave, Outcome, Owner, Up
 from wampha.state.tables import DEAD_MAX, NodeRow
 
 
@@ -52,11 +53,13 @@ class NodeRules:
         named = [live[each] for each in (up.owner.incarnation, *up.succeeds) if each in live]
         if up.owner.incarnation in up.succeeds or any(owner.name != up.owner.name for owner in named):
             return Outcome.REFUSED  # a node may only name incarnations of its own name, and cannot succeed itself
+        first = len(self._apply_context.changes)
         for incarnation in dict.fromkeys(up.succeeds):
             if incarnation in live:
                 self._remove_node(index, live[incarnation], "succeeded")
             else:
                 self._remember_dead(incarnation)
+        self._store_testaments(index, up.owner, first)
         if up.owner not in tables.up:
             other_worker_up = self._other_worker_is_up(up.owner)
             tables.up[up.owner] = index
@@ -77,8 +80,14 @@ class NodeRules:
     def _end(self, index: int, owner: Owner, reason: str) -> Outcome:
         if owner not in self._apply_context.tables.up:
             return self._apply_context.dead()
+        first = len(self._apply_context.changes)
         self._remove_node(index, owner, reason)
+        self._store_testaments(index, owner, first)
         return Outcome.OK
+
+    def _store_testaments(self, index: int, owner: Owner, first: int) -> None:
+        if self._apply_context.tables.newest >= KEYS_SINCE:
+            store_due(self._apply_context, index, owner, first)
 
     def _remove_node(self, index: int, owner: Owner, reason: str) -> None:
         """Remove the incarnation from all tables, and mark it as dead so it cannot return (protocol rule 28)."""

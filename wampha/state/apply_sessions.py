@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from wampha.state.apply_context import ApplyContext, Handler
+from wampha.state.apply_testaments import store_due
 from wampha.state.changes import (
     Change,
     SessionIdTaken,
@@ -23,16 +24,18 @@ from wampha.state.changes import (
     SubscriberChanged,
     TestamentsDue,
 )
-from wampha.state.commands import Command, Outcome, Owner, Report
-from wampha.state.session_table import NOTHING, LostSession, SessionRow, SessionTable
+from wampha.state.commands import KEYS_SINCE, Command, ExtendedReport, Outcome, Owner, Report, SetTime
+from wampha.state.session_table import NOTHING, LostSession, SessionRow, SessionTable, Terms
 from wampha.state.session_updates import (
     AUTHID,
     AUTHROLE,
     DETACHED,
     EVERYBODY,
+    REPLACED,
     SCOPES,
     SESSION,
     Bequeath,
+    Claim,
     Come,
     Detach,
     End,
@@ -46,6 +49,7 @@ from wampha.state.session_updates import (
 )
 
 SESSION_EVENTS: Final = (SessionJoined, SessionLeft, TestamentsDue)  # the changes that cause events for clients
+_REPLACED_MESSAGE: Final = "Another session has claimed the key of this session."
 _SELECTORS: Final[Mapping[str, Callable[[SessionRow | LostSession], int | str]]] = {
     SESSION: lambda row: row.id,
     AUTHID: lambda row: row.authid,
@@ -57,7 +61,11 @@ _SELECTORS: Final[Mapping[str, Callable[[SessionRow | LostSession], int | str]]]
 class SessionRules:
     def __init__(self, context: ApplyContext) -> None:
         self._apply_context: Final = context
-        self.handlers: Final[Mapping[type[Command], Handler]] = {Report: self._report}
+        self.handlers: Final[Mapping[type[Command], Handler]] = {
+            Report: self._report,
+            ExtendedReport: self._report,
+            SetTime: self._set_time,
+        }
         self._facts: Final[Mapping[type, Callable[[Report, int, Any], None]]] = {
             Join: self._join,
             End: self._end,
@@ -70,6 +78,7 @@ class SessionRules:
             Lock: self._lock,
             Revive: self._revive,
             Subscribing: self._subscribing,
+            Claim: self._claim,
         }
 
     @property
@@ -87,8 +96,10 @@ class SessionRules:
         table.remove_node(owner)
 
     def _report(self, index: int, report: Report) -> Outcome:
-        context, table = self._apply_context, self._session_table
-        if report.owner not in context.tables.up:
+        context = self._apply_context
+        tables = context.tables
+        table, first = tables.session_table, len(context.changes)
+        if report.owner not in tables.up:
             return context.dead()
         last = table.reported(report.owner).number
         if report.number <= last:
@@ -99,6 +110,15 @@ class SessionRules:
         table.report(report.owner, report.number, index)
         for place, fact in enumerate(report.facts):
             self._facts[type(fact)](report, place, fact)
+        if type(report) is ExtendedReport:
+            tables.newest = max(tables.newest, KEYS_SINCE)  # a standalone node checks no versions
+            table.terms = Terms(report.time_ms, report.topics_max, report.bytes_max)
+        if tables.newest >= KEYS_SINCE:
+            store_due(context, index, report.owner, first)
+        return Outcome.OK
+
+    def _set_time(self, index: int, command: SetTime) -> Outcome:
+        self._session_table.terms = msgspec.structs.replace(self._session_table.terms, time_ms=command.time_ms)
         return Outcome.OK
 
     def _join(self, report: Report, place: int, join: Join) -> None:
@@ -121,7 +141,7 @@ class SessionRules:
             self._join(report, place, come)
             table.release_id_everywhere(come.session)
         else:
-            table.move(msgspec.structs.replace(SessionRow.of(come, report.owner), more=row.more))
+            table.move(msgspec.structs.replace(SessionRow.of(come, report.owner), more=row.more, key=row.key))
 
     def _lock(self, report: Report, place: int, lock: Lock) -> None:
         table = self._session_table
@@ -185,6 +205,25 @@ class SessionRules:
         changes.append(
             SessionsMatched(report.owner, report.number, place, tuple(row.id for row in matched), kill, lost)
         )
+
+    def _claim(self, report: Report, place: int, claim: Claim) -> None:
+        """Give the key to a session of the reporting node, and kill its holder (protocol rule 160)."""
+        table = self._session_table
+        row = table.owned(report.owner).get(claim.session)
+        if row is None or not claim.key:
+            return
+        holder = table.holder(row.realm, claim.key)
+        if claim.expected not in (None, 0 if holder is None else holder.id):
+            return
+        if holder is not None and holder.id != row.id:
+            if not holder.is_user(row.authid, row.authrole, row.authmethod):
+                return
+            if claim.silent:
+                table.set_testaments(holder.realm, holder.id, NOTHING)
+            self._kill(report, place, Kill(row.realm, SESSION, holder.id, row.id, REPLACED, _REPLACED_MESSAGE))
+        table.set_key(row, claim.key)
+        if claim.testament is not None:
+            self._bequeath(report, place, Bequeath(row.id, DETACHED, claim.testament))
 
     def _modify(self, report: Report, place: int, modify: Modify) -> None:
         table = self._session_table

@@ -95,6 +95,7 @@ class SessionLeft(Change, frozen=True, gc=False):
     testaments: tuple[Testament, ...]
     report: int = 0  # the number of the home node's report; 0 after a kill, a node's death or a snapshot
     killed: Kill | None = None
+    from_log: bool = False  # an `EventsStored` has the testaments, and they are delivered with it
 
 
 class SessionIdTaken(Change, frozen=True, gc=False):
@@ -110,6 +111,7 @@ class TestamentsDue(Change, frozen=True, gc=False):
     member: SessionRow
     testaments: tuple[Testament, ...]
     report: int  # the number of the home node's report
+    from_log: bool = False  # as in `SessionLeft`
 
 
 class SessionsMatched(Change, frozen=True, gc=False):
@@ -127,7 +129,10 @@ class SessionsMatched(Change, frozen=True, gc=False):
 
 
 class EventsStored(Change, frozen=True, gc=False):
-    """A node's batch of requests to store or delete events was applied. A *place* is a position in that batch."""
+    """A node's batch of requests to store or delete events was applied. A *place* is a position in that batch.
+
+    With the `number` 0, the events are testaments instead. There may be any number, and refused ones are delivered too.
+    """
 
     index: int  # of the log entry
     owner: Owner
@@ -137,6 +142,7 @@ class EventsStored(Change, frozen=True, gc=False):
     refused: tuple[int, ...] = ()  # the places of events that exceeded the realm's limits
     repeated: Sequence[tuple[int, int]] = ()  # (place, publication id) of events that were already stored with that id
     early: Sequence[int] = ()  # the places of events that must wait for their turn (protocol rule 109)
+    report: int = 0  # the number of the report in which the node `owner` has ended the testaments' sessions
 
 
 class CookieForgotten(Change, frozen=True, gc=False):

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wampha.state.session_updates import AnyFact
+from wampha.state.session_updates import AnyFact, Claim
 
 
 class Owner(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
@@ -120,6 +120,24 @@ class Report(Command, frozen=True, gc=False, tag=9):
     owner: Owner
     number: int
     facts: tuple[AnyFact, ...]
+
+
+class ExtendedReport(Report, frozen=True, gc=False, tag=18):
+    """A `Report` that may have claims and retained testaments. It shares the numbers of `Report`.
+
+    The other fields apply to the testaments that are published from now on, until the next such report.
+    """
+
+    facts: tuple[AnyFact | Claim, ...]  # type: ignore[assignment]  # read by one handler
+    time_ms: int  # by the proposer's wall clock; only informational
+    topics_max: int  # as in `Keep`
+    bytes_max: int
+
+
+class SetTime(Command, frozen=True, gc=False, tag=19):
+    """Sets the time of the testaments that are published from now on. It precedes a command that removes a node."""
+
+    time_ms: int  # as in `ExtendedReport`
 
 
 class KeptEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -309,7 +327,8 @@ class Outcome(enum.Enum):
 # ---- encoding
 
 
-VERSION: Final = 3  # the newest command version that this release can read
+VERSION: Final = 4  # the newest command version that this release can read
+KEYS_SINCE: Final = 4  # the version that introduced session keys and retained testaments
 # The version that introduced each command, if later than 1.
 SINCE: Final[dict[type[Command], int]] = {
     RememberCookie: 2,
@@ -318,6 +337,8 @@ SINCE: Final[dict[type[Command], int]] = {
     ExtendedKeep: 3,
     DeclareOrdered: 3,
     Erase: 3,
+    ExtendedReport: KEYS_SINCE,
+    SetTime: KEYS_SINCE,
 }
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -338,6 +359,8 @@ _DECODER: Final[msgspec.msgpack.Decoder[Any]] = msgspec.msgpack.Decoder(
     | ExtendedKeep
     | DeclareOrdered
     | Erase
+    | ExtendedReport
+    | SetTime
 )
 
 

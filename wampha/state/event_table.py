@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from wampha.names.uri import MATCHES
-from wampha.state.commands import OLDEST_LARGE, KeptEvent, Owner, Ring
+from wampha.state.commands import OLDEST_LARGE, Clear, Entrusted, KeptEvent, Owner, Ring
 from wampha.state.history import History
 from wampha.state.ordering import Ordering
 from wampha.state.retained_table import RetainedTable
@@ -113,7 +113,7 @@ class Archive:
 
 
 class EventTable:
-    __slots__ = ("archives", "erasures", "handled", "last_index", "ordering")
+    __slots__ = ("archives", "by_testaments", "erasures", "handled", "last_index", "ordering")
 
     def __init__(self) -> None:
         self.archives: Final[dict[str, Archive]] = {}
@@ -121,6 +121,7 @@ class EventTable:
         self.handled: Final[dict[Owner, Handled]] = {}
         self.ordering: Final = Ordering()
         self.last_index = 0  # of the last batch that was applied to these tables; snapshots omit it
+        self.by_testaments: tuple[Entrusted | Clear, ...] = ()  # the last changes by testaments, for the journal
 
     def of(self, realm: str) -> Archive | None:
         return self.archives.get(realm)

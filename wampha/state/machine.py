@@ -21,6 +21,7 @@ from wampha.state.apply_nodes import NodeRules
 from wampha.state.apply_registrations import RegistrationRules
 from wampha.state.apply_routes import RouteRules
 from wampha.state.apply_sessions import SESSION_EVENTS, SessionRules, difference
+from wampha.state.apply_testaments import after_snapshot
 from wampha.state.changes import Change
 from wampha.state.commands import VERSION, Command, Outcome, UnreadableError, UnsupportedError, decode
 from wampha.state.snapshot import Decoder, Encoder
@@ -161,7 +162,8 @@ class Machine:
         former = self.tables
         self.tables = self._apply_context.tables = tables
         kept = [change for change in self._apply_context.changes if isinstance(change, SESSION_EVENTS)]
-        self._apply_context.changes = [*kept, *difference(former.session_table, tables.session_table)]
+        skipped = (*kept, *difference(former.session_table, tables.session_table))
+        self._apply_context.changes = list(map(after_snapshot, skipped))
 
     def digest(self) -> bytes:
         """Return a SHA-256 hash of the tables. Two nodes get the same hash only if their tables are equal."""

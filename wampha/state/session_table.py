@@ -16,6 +16,7 @@ from wampha.state.commands import Owner
 from wampha.state.session_updates import DESTROYED, DETACHED, Evidence, Join, Lock, Testament, Transport
 
 _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
+_ANONYMOUS: Final = "anonymous"
 
 
 class SessionRow(msgspec.Struct, frozen=True, gc=False):
@@ -30,6 +31,7 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
     authprovider: str
     transport: Transport
     more: dict[str, Any] = {}  # details that were added by `wamp.session.modify_details`
+    key: str = ""  # no other session of the realm has it; empty if the session has claimed none
 
     @staticmethod
     def of(join: Join, owner: Owner) -> SessionRow:
@@ -45,10 +47,15 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
             transport=join.transport,
         )
 
+    def is_user(self, authid: str, authrole: str, authmethod: str) -> bool:
+        """Return True if this login may take the session's key. All anonymous clients of a role count as one user."""
+        return authid == self.authid or (authmethod == self.authmethod == _ANONYMOUS and authrole == self.authrole)
+
     def details(self) -> dict[str, Any]:
         """Return the session details for `wamp.session.get` and `wamp.session.on_join`."""
         return {
             **self.more,
+            **({"session_key": self.key} if self.key else {}),
             "session": self.id,
             "authid": self.authid,
             "authrole": self.authrole,
@@ -101,13 +108,32 @@ class LastReport(msgspec.Struct, frozen=True, gc=False):
     index: int
 
 
+class Terms(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The time and limits for the testaments that are published now, from the last `ExtendedReport` or `SetTime`."""
+
+    time_ms: int = 0
+    topics_max: int = 0
+    bytes_max: int = 0
+
+
 NOTHING: Final = Testaments()
 _NO_REPORT: Final = LastReport(0, 0)
 _NO_LOAD: Final = Load()
 
 
 class SessionTable:
-    __slots__ = ("_killed", "_loads", "_owned", "_realms", "_reported", "_rows", "_testaments", "locks")
+    __slots__ = (
+        "_keys",
+        "_killed",
+        "_loads",
+        "_owned",
+        "_realms",
+        "_reported",
+        "_rows",
+        "_testaments",
+        "locks",
+        "terms",
+    )
 
     def __init__(self) -> None:
         self._rows: Final[dict[int, SessionRow]] = {}  # session id -> row
@@ -117,7 +143,9 @@ class SessionTable:
         self._testaments: Final[dict[int, Testaments]] = {}  # by session id; never empty
         self._loads: Final[dict[str, Load]] = {}  # the totals for each realm
         self._reported: Final[dict[Owner, LastReport]] = {}
+        self._keys: Final[dict[tuple[str, str], int]] = {}  # (realm, session key) -> session id
         self.locks: Final = Locks()
+        self.terms = Terms()
 
     # ---- reading
 
@@ -128,6 +156,14 @@ class SessionTable:
     def within(self, realm: str) -> Mapping[int, SessionRow]:
         """Return a realm's sessions by id, in log order. A session that moves to another node goes to the end."""
         return self._realms.get(realm, _EMPTY)
+
+    def holder(self, realm: str, key: str) -> SessionRow | None:
+        session = self._keys.get((realm, key))
+        return None if session is None else self._rows[session]
+
+    def keyed(self) -> list[SessionRow]:
+        """Return the sessions that have a key, in the order of their claims."""
+        return list(map(self._rows.__getitem__, self._keys.values()))
 
     def realms(self) -> Iterable[str]:
         return self._realms
@@ -185,8 +221,16 @@ class SessionTable:
         self._realms.setdefault(row.realm, {})[row.id] = row
         self._owned.setdefault(row.owner, {})[row.id] = row
 
+    def set_key(self, row: SessionRow, key: str) -> None:
+        """Give a session a key that no other session has. It loses its former key."""
+        self._keys.pop((row.realm, row.key), None)
+        self._keys[row.realm, key] = row.id
+        self.add(msgspec.structs.replace(row, key=key))
+
     def remove(self, row: SessionRow) -> Testaments:
-        """Remove a session with its resume token digest and its testaments, and return the testaments."""
+        """Remove a session with its key, its resume token digest and its testaments, and return the testaments."""
+        if row.key:
+            del self._keys[row.realm, row.key]
         del self._rows[row.id]
         _drop(self._realms, row.realm, row.id)
         _drop(self._owned, row.owner, row.id)

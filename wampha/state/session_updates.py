@@ -1,7 +1,7 @@
 """Defines the session updates ("facts"), such as joins and leaves, that a node batches into one `Report` command.
 
 Updates are applied in order. `End`, `Detach`, `Bequeath`, `Flush` and `Lock` change only sessions of the node that sent
-them. `Kill`, `Modify`, `Come` and `Revive` may name a session of any node.
+them. `Kill`, `Modify`, `Come`, `Revive` and `Claim` may change a session of any node.
 """
 
 from __future__ import annotations
@@ -21,6 +21,9 @@ AUTHID: Final = "authid"
 AUTHROLE: Final = "authrole"
 EVERYBODY: Final = "all"
 
+REPLACED: Final = "wampha.close.replaced"  # the reason for GOODBYE after another session has claimed the key
+CLEAR: Final = "_clear"  # with this option, an event with `retain` deletes the retained events instead
+
 
 class Transport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The details of a client's connection that the meta API shows to other clients."""
@@ -36,8 +39,12 @@ class Testament(msgspec.Struct, frozen=True, array_like=True):
     publication: int
     topic: str
     payload: Payload
-    options: dict[str, Any]  # the PUBLISH options that select the receivers
+    options: dict[str, Any]  # the PUBLISH options that select the receivers; `retain` only in an `ExtendedReport`
     details: dict[str, Any]  # EVENT.Details, without the keys that vary by subscription
+
+    @property
+    def is_retained(self) -> bool:
+        return "retain" in self.options
 
     @property
     def weight(self) -> int:
@@ -152,6 +159,16 @@ class Revive(Join, frozen=True, gc=False, tag=10):
     """
 
     digest: bytes = b""
+
+
+class Claim(Fact, frozen=True, gc=False, tag=12):
+    """Gives a key to a session, and ends the session that holds it, unless that one belongs to another user."""
+
+    session: int
+    key: str
+    testament: Testament | None  # added with the scope `detached` if the claim succeeds
+    expected: int | None  # the claim fails unless this session holds the key; 0 stands for no holder
+    silent: bool  # discard the testaments of the earlier holder
 
 
 AnyFact = Join | End | Detach | Bequeath | Flush | Kill | Modify | Subscribing | Come | Lock | Revive

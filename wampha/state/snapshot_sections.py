@@ -16,7 +16,7 @@ from wampha.state.event_table import ERASURES, Handled
 from wampha.state.losses import Loss, Losses
 from wampha.state.ordering import Declaration
 from wampha.state.retained_table import View
-from wampha.state.session_table import LostSession, SessionRow
+from wampha.state.session_table import LostSession, SessionRow, Terms
 from wampha.state.session_updates import SCOPES, Evidence, Lock, Testament, Transport
 from wampha.state.stored_event import StoredEvent, weight
 from wampha.state.tables import Callee, Registration, Route, Tables
@@ -479,6 +479,55 @@ class LossSection(Section):
                 history.losses.restore(row.loss)
 
 
+# ---- session keys and retained testaments
+
+
+class _KeyRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    realm: str
+    session: int
+    key: str
+
+
+class KeysPiece(msgspec.Struct, frozen=True, array_like=True, tag=18):
+    rows: list[_KeyRow]
+
+
+class KeySection(Section):
+    piece = KeysPiece
+
+    def rows(self, tables: Tables) -> list[tuple[str, list[SessionRow]]]:
+        return [("", tables.session_table.keyed())]
+
+    def pack(self, _: str, row: SessionRow, start: SnapshotStart) -> tuple[object, ...]:
+        return (row.realm, row.id, row.key)
+
+    def restore(self, rows: Sequence[_KeyRow], tables: Tables, owners: Sequence[Owner]) -> None:
+        table = tables.session_table
+        for row in rows:
+            assert row.key and table.holder(row.realm, row.key) is None, "a session key is empty or not unique"
+            table.set_key(table.within(row.realm)[row.session], row.key)
+
+
+class TermsPiece(msgspec.Struct, frozen=True, array_like=True, tag=19):
+    rows: list[Terms]
+
+
+class TermsSection(Section):
+    """The snapshot section with the time and limits for testaments. It has one row, or none while they are unset."""
+
+    piece = TermsPiece
+
+    def rows(self, tables: Tables) -> list[tuple[str, list[Terms]]]:
+        terms = tables.session_table.terms
+        return [] if terms == Terms() else [("", [terms])]
+
+    def pack(self, _: str, row: Terms, start: SnapshotStart) -> tuple[object, ...]:
+        return msgspec.structs.astuple(row)
+
+    def restore(self, rows: Sequence[Terms], tables: Tables, owners: Sequence[Owner]) -> None:
+        tables.session_table.terms = rows[0]
+
+
 Piece = (
     RoutesPiece
     | RegistrationsPiece
@@ -492,6 +541,8 @@ Piece = (
     | CookiesPiece
     | OrderingPiece
     | LossesPiece
+    | KeysPiece
+    | TermsPiece
 )
 SECTIONS: Final[tuple[Section, ...]] = (
     RouteSection(),
@@ -506,6 +557,8 @@ SECTIONS: Final[tuple[Section, ...]] = (
     CookieSection(),
     OrderingSection(),
     LossSection(),
+    KeySection(),
+    TermsSection(),
 )
 # All releases know the first nine sections. Later ones have rows only after commands of a newer version were applied.
 ORIGINAL_SECTIONS: Final = 9

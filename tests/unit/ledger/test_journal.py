@@ -23,12 +23,14 @@ from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal import RETRY_S, Journal
 from wampha.ledger.disk.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
 from wampha.ledger.disk.journal_writer import JournalWriter
+from wampha.messages.payload import Family, Payload
 from wampha.metrics import Counters
 from wampha.state.commands import (
     Clear,
     Command,
     EndPeriod,
     Entrusted,
+    ExtendedReport,
     ForgetCookie,
     Identity,
     Keep,
@@ -43,6 +45,8 @@ from wampha.state.commands import (
 )
 from wampha.state.cookie_table import PERIOD_S
 from wampha.state.machine import Machine
+from wampha.state.session_updates import Bequeath, Join
+from wampha.state.session_updates import Testament as Will
 
 HEAD = HEADS[1]
 JOE = Identity("realm1", "joe", "ticket", b"proof")
@@ -637,3 +641,42 @@ def write_example(path: Path) -> None:
 
 if __name__ == "__main__":
     write_example(Path(sys.argv[1]))
+
+
+# ---- retained testaments
+
+
+def bequeath(process: Process, *topics: str, data: bytes = b"x", **details: Any) -> None:
+    """Join a session that has a retained testament for each topic."""
+    payload, number = (
+        Payload(Family.MSGPACK, 1, data),
+        process.machine.tables.session_table.reported(process.owner).number,
+    )
+    facts = [Bequeath(number + 1, "detached", Will(9, each, payload, {"retain": True}, details)) for each in topics]
+    join = Join(number + 1, "realm1", "joe", "user", "ticket", "static")
+    assert process.execute(ExtendedReport(process.owner, number + 1, (join, *facts), NOW_MS, 3, 2**30)) is Outcome.OK
+
+
+def test_retained_testaments_are_stored_as_commands_that_all_releases_read(tmp_path: Path) -> None:
+    process = Process(tmp_path)
+    process.keep(retained(1, "com.cleared"), retained(2, "com.replaced"))
+    bequeath(process, "com.replaced", "com.new", "com.no_room")
+    bequeath(process, "com.cleared", _clear=True)
+    process.end()
+    with (tmp_path / "journal").open("rb") as file:
+        file.seek(len(HEAD))
+        assert [frame.content[0] for frame in FrameReader(file)] == [1, 1]
+    again = Process(tmp_path)
+    assert content(again.machine) == content(process.machine)
+    assert list(again.machine.tables.kept.archives["realm1"].retained) == ["com.new", "com.replaced"]
+    again.end()
+
+
+def test_testaments_that_exceed_a_frame_are_stored_by_a_rewrite(tmp_path: Path) -> None:
+    process = Process(tmp_path)
+    bequeath(process, *["com.large"] * 170, "com.last", data=bytes(100_000))
+    process.end()
+    again = Process(tmp_path)
+    assert not again.journal.damage
+    assert list(again.machine.tables.kept.archives["realm1"].retained) == ["com.large", "com.last"]
+    again.end()

@@ -89,7 +89,9 @@ class TestMembership:
         self.clock = VirtualClock()
         self.tables = Tables()
         self.membership = MembershipProposals(
-            ledger=SimpleNamespace(propose=lambda *call: self.proposed.append(call), up_refused=self.refused.append),
+            ledger=SimpleNamespace(
+                tables=Tables(), propose=lambda *call: self.proposed.append(call), up_refused=self.refused.append
+            ),
             clock=self.clock,
             leave_s=2.0,
             address="a:1",

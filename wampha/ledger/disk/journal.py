@@ -56,6 +56,8 @@ _CLOSE_S: Final = 3.0  # timeout for the final writes
 _POLL_S: Final = 0.001  # polling interval during the final writes
 _PERSISTED: Final = frozenset((Keep, ExtendedKeep, Erase, RememberCookie, ForgetCookie, EndPeriod))
 _PERSISTED_TAGS: Final = frozenset(kind.__struct_config__.tag for kind in _PERSISTED)
+_NO_LIMIT: Final = 1 << 62
+_TESTAMENTS_BYTES_MAX: Final = 8 * MIB  # half of the limit for a frame; if one log entry retains more, rewrite the file
 _TAG_OFFSET: Final = 2  # in an encoded command, after the version and the MessagePack array's length
 _TOO_SLOW: Final = "the disk is too slow"
 _HANGS: Final = "the disk does not respond"
@@ -286,6 +288,8 @@ class Journal:
         """Queue an applied command for writing if it changes stored events or cookies. This never blocks or raises."""
         if type(command) in _PERSISTED:
             self.add_encoded(index, encode(command))
+        elif self.tables and self.tables.kept.last_index == index:
+            self._add_testaments(index, self.tables)
 
     def add_encoded(self, index: int, command: bytes) -> None:
         """Queue an applied, encoded command for writing if it changes stored events or cookies.
@@ -293,6 +297,8 @@ class Journal:
         If the queue is full, skip this and all later commands, until a rewrite of the whole file saves their effect.
         """
         if command[_TAG_OFFSET] not in _PERSISTED_TAGS:
+            if self.tables and self.tables.kept.last_index == index:
+                self._add_testaments(index, self.tables)
             return
         self.index = index
         content = command if self.generation is None else index.to_bytes(NUMBER_BYTES) + command
@@ -311,6 +317,15 @@ class Journal:
         self._gap = True
         if self.voter:
             self._writer.mark_incomplete()
+
+    def _add_testaments(self, index: int, tables: Tables) -> None:
+        """Queue the effects of a log entry's retained testaments as a `Keep`, which all releases read (rule 154)."""
+        requests, tables.kept.by_testaments = tables.kept.by_testaments, ()
+        command = encode(Keep(REPLAY_OWNER, 0, _NO_LIMIT, _NO_LIMIT, requests))
+        if len(command) > _TESTAMENTS_BYTES_MAX:
+            self.restart(tables, self.generation, index)
+        elif requests:
+            self.add_encoded(index, command)
 
     def restart(self, tables: Tables, generation: int | None, index: int) -> None:
         """Begin to replace the journal with a snapshot of `tables`, which are at the log index `index`.

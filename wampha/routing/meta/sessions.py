@@ -24,6 +24,7 @@ from wampha.routing.resume.session_registry import DISCARDED, KILLED_REASON
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.sessions import details_like_crossbar
 from wampha.routing.sessions.session_updates import SessionUpdates
+from wampha.state.apply_testaments import is_silent
 from wampha.state.changes import SessionJoined, SessionLeft
 from wampha.state.session_table import SessionRow
 from wampha.state.session_updates import AUTHID, AUTHROLE, EVERYBODY, SESSION, Kill, Modify
@@ -168,11 +169,6 @@ def _number(member: SessionRow) -> int:
     It includes the session's node, so the id differs if the session joins again at another node.
     """
     return (member.owner.incarnation << 64) + member.id
-
-
-def is_silent(change: SessionLeft) -> bool:
-    """Return True if `kill_all` ended the session. The specification then allows no meta events or testaments."""
-    return change.killed is not None and change.killed.of == EVERYBODY
 
 
 def undecided(limits: Limits) -> WampError:

@@ -2,7 +2,7 @@
 
 See the advanced profile, "Testament". Testaments are small and stored in the log with their payload, so they survive
 the death of their session's node. Each node publishes them once to its own subscribers when it applies the session's
-end.
+end. Those of a session with a key or a retained testament take the path of stored events (`state/apply_testaments.py`).
 """
 
 from __future__ import annotations
@@ -11,36 +11,48 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
+import msgspec
+
 from wampha.errors import AwaitingAuthorization, FeatureNotSupported, InvalidArgument, ProtocolViolation, Unavailable
 from wampha.messages.cbor_items import LIST, MAP, split
 from wampha.messages.loading import load
 from wampha.messages.model import NO_OPTIONS, Options
-from wampha.messages.options import RECEIVER_LISTS, OptionsReader
+from wampha.messages.options import BINARY, RECEIVER_LISTS, OptionsReader
 from wampha.messages.payload import Payload, Untranscodable
 from wampha.messages.values import Family, dump
 from wampha.names.uri import check_not_reserved
-from wampha.routing.meta.sessions import is_silent, undecided
-from wampha.routing.order.kinds import CHECK, TESTAMENT
+from wampha.names.workers import nodes_in
+from wampha.routing.meta.sessions import undecided
+from wampha.routing.order.kinds import CHECK, MOOT, TESTAMENT
 from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.receiver_filter import check_lists
+from wampha.routing.pubsub.retention import report_no_room
 from wampha.routing.realms.realm import Realm
+from wampha.routing.resume.session_registry import SessionRegistry
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.sessions.details import event_details
 from wampha.routing.sessions.session import Session
-from wampha.routing.sessions.session_updates import SessionUpdates
-from wampha.state.changes import SessionLeft, TestamentsDue
+from wampha.state.apply_testaments import is_silent
+from wampha.state.changes import EventsStored, SessionLeft, TestamentsDue
+from wampha.state.commands import KEYS_SINCE
 from wampha.state.session_table import Load
-from wampha.state.session_updates import DESTROYED, SCOPES, Bequeath, Flush, Testament
+from wampha.state.session_updates import DESTROYED, DETACHED, SCOPES, Bequeath, Flush, Testament
+from wampha.state.stored_event import OVERHEAD_BYTES
+from wampha.state.tables import Tables
+
+_POLL_S: Final = 0.01  # between checks for a session's stored events, once its pipeline has stopped waiting for them
 
 
 class TestamentApi:
     def __init__(
-        self, ports: Ports, *, realms: Mapping[str, Realm], session_updates: SessionUpdates, pipelines: Pipelines
+        self, ports: Ports, *, realms: Mapping[str, Realm], session_registry: SessionRegistry, pipelines: Pipelines
     ) -> None:
         self._pipelines: Final = pipelines
         self._realms: Final = realms
-        self._session_updates: Final = session_updates
+        self._session_registry: Final = session_registry
+        self._session_updates: Final = session_registry.session_updates
+        self._ports: Final = ports
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
@@ -57,62 +69,97 @@ class TestamentApi:
         Answer once all serving nodes have stored it. Raise Unavailable if it exceeds a limit on testaments.
         """
         session, scope = call.caller, _scope(call, 4)
-        testament = self._testament(realm, call)
-        self._check_limits(session, testament)
-        used = session.testaments.get(scope, Load())
-        session.testaments[scope] = Load(used.count + 1, used.bytes + testament.weight)
-        self._propose(call, Bequeath(session.id, scope, testament))
+        topic, payload, options = call.text(0, "topic"), _payload(call), self._publish_options(call)
+        if not realm.rules.retained_testaments:
+            options = {name: value for name, value in options.items() if name != "retain"}
+        testament = self._build(call, session, topic, payload, options)
+        count_added(session, scope, testament)
+        self._propose(call, Bequeath(session.id, scope, testament), is_extended=testament.is_retained)
 
     def flush(self, call: MetaCall) -> None:
         scope = _scope(call, 0)
         call.caller.testaments.pop(scope, None)
         self._propose(call, Flush(call.caller.id, scope))
 
+    # ---- for extensions
+
+    def build(self, session: Session, topic: str, payload: Payload, options: Options) -> Testament:
+        """Check a testament like `add_testament`, and return it for `SessionKeys.claim`. `retain` is always obeyed.
+
+        Raise WampError to refuse it. After RetryLater, call this again with the same arguments.
+        """
+        return self._build(session, session, topic, payload, options)
+
+    def discard(self, session: Session) -> None:
+        """Remove the session's testaments of scope `detached`. This takes effect before the session's end."""
+        if session.testaments.pop(DETACHED, None):
+            self._session_updates.report_now(Flush(session.id, DETACHED), lambda _: None)
+
+    def publish(self, session: Session) -> None:
+        """Publish an open session's testaments of scope `detached`, after its earlier publications."""
+        if not self._pipelines.delay(session, partial(self._detach, session), ignoring=MOOT):
+            self._detach(session)
+
+    def _detach(self, session: Session) -> None:
+        if not session.open:
+            return
+        if self._realms[session.realm].broker.holds_up(session):
+            self._ports.clock.call_later(_POLL_S, self._detach, session)
+        else:
+            self._session_registry.detached(session)
+
+    # ---- publishing
+
     def due(self, change: SessionLeft | TestamentsDue) -> None:
         """Publish an ended or detached session's testaments to this node's subscribers, except after `kill_all`."""
         realm = self._realms.get(change.member.realm)
-        if realm is not None and not (isinstance(change, SessionLeft) and is_silent(change)):
+        if realm is not None and change.testaments and not change.from_log and not is_silent(change):
             for each in change.testaments:
-                if realm.retention.is_ordered(each.topic):  # it was added before the topic became ordered
-                    self._counters.add("testaments_refused")
-                    continue
-                realm.broker.publish_here(each.topic, each.publication, each.payload, each.details, each.options)
+                if self._may_publish(realm, each.topic):
+                    realm.broker.publish_here(each.topic, each.publication, each.payload, each.details, each.options)
+
+    def deliverable(self, entry: EventsStored) -> EventsStored:
+        """Return a log entry's testaments without those that this node must not deliver. Report unretained ones."""
+        for place in entry.refused:
+            name, stored = entry.events[place]
+            report_no_room(self._ports, name, stored.event.topic, stored.event.publisher)
+        events = [
+            (name, stored)
+            for name, stored in entry.events
+            if (realm := self._realms.get(name)) is not None and self._may_publish(realm, stored.event.topic)
+        ]
+        return msgspec.structs.replace(entry, events=events)
+
+    def _may_publish(self, realm: Realm, topic: str) -> bool:
+        if realm.retention.is_ordered(topic):  # the testament was added before the topic became ordered
+            self._counters.add("testaments_refused")
+            return False
+        return True
 
     # ---- one testament
 
-    def _testament(self, realm: Realm, call: MetaCall) -> Testament:
-        session = call.caller
-        topic = call.text(0, "topic")
-        args = call.optional(1, "args", list, "a list") or []
-        kwargs = call.optional(2, "kwargs", dict, "an object") or {}
+    def _build(self, message: object, session: Session, topic: str, payload: Payload, options: Options) -> Testament:
+        """`message` identifies the request while a payload check decides."""
+        realm, retain = self._realms[session.realm], options.get("retain") is True
         realm.uris.check(topic)
         check_not_reserved(topic)
-        verdict = session.permissions.require("publish", topic)
+        verdict = session.permissions.require("publish", topic, options if retain else NO_OPTIONS)
         if realm.retention.is_ordered(topic):
             raise InvalidArgument(
-                f"{call.procedure}: {topic!r} has an ordered history, which cannot store testaments. Use another topic."
+                f"{topic!r} has an ordered history, which cannot store testaments. Use another topic."
             )
-        options = self._publish_options(call)
-        try:
-            payload = Payload.of(args, kwargs)
-            if call.payload.family is Family.CBOR:
-                data = _cbor_item(call, 1, "args", args) + (_cbor_item(call, 2, "kwargs", kwargs) if kwargs else b"")
-                payload = Payload(Family.CBOR, payload.count, data)
-        except Untranscodable as error:
-            raise InvalidArgument(f"{call.procedure}: {error}") from None
+        if retain:
+            check_members(self._ledger.tables)
         if verdict.checks:
             try:
-                payload = realm.payload_checks.checked(call, session, verdict, (topic, "publish", options), payload)
+                payload = realm.payload_checks.checked(message, session, verdict, (topic, "publish", options), payload)
             except AwaitingAuthorization as awaiting:
                 awaiting.awaited.then(self._pipelines.hold(session, CHECK).finish)
                 raise
-        return Testament(
-            publication=self._ids.publication(),
-            topic=topic,
-            payload=payload,
-            options=_receivers(options, session),
-            details=dict(event_details(options, verdict, session.originator)),
-        )
+        details = dict(event_details(options, verdict, session.originator))
+        testament = Testament(self._ids.publication(), topic, payload, _kept_options(options, session), details)
+        self._check_limits(session, testament)
+        return testament
 
     def _publish_options(self, call: MetaCall) -> Options:
         given = call.optional(3, "publish_options", dict, "an object")
@@ -129,8 +176,11 @@ class TestamentApi:
 
     def _check_limits(self, session: Session, testament: Testament) -> None:
         limits, weight = self._limits, testament.weight
-        if weight > limits.testament_bytes_max:
-            self._refuse(f"A testament is limited to {limits.testament_bytes_max} bytes; this one has {weight}.")
+        bytes_max = limits.testament_bytes_max
+        if testament.is_retained:
+            bytes_max = min(bytes_max, limits.kept_event_bytes_max - OVERHEAD_BYTES)
+        if weight > bytes_max:
+            self._refuse(f"A testament is limited to {bytes_max} bytes; this one has {weight}.")
         loads = session.testaments.values()
         if sum(load.count for load in loads) >= limits.session_testaments_max:
             self._refuse(f"A session is limited to {limits.session_testaments_max} testaments.")
@@ -146,10 +196,46 @@ class TestamentApi:
         self._counters.add("testaments_refused")
         raise Unavailable(message)
 
-    def _propose(self, call: MetaCall, fact: Bequeath | Flush) -> None:
-        self._session_updates.report_now(
-            fact, lambda affected: call.refuse(undecided(self._limits)) if affected is None else call.answer()
+    def _propose(self, call: MetaCall, fact: Bequeath | Flush, *, is_extended: bool = False) -> None:
+        def decided(affected: tuple[int, ...] | None) -> None:
+            if affected is None:
+                call.refuse(undecided(self._limits))
+            elif is_extended and self._ledger.tables.newest < KEYS_SINCE:
+                call.refuse(Unavailable("The testament was not added, because a node of an older release has joined."))
+            else:
+                call.answer()
+
+        self._session_updates.report_now(fact, decided, is_extended=is_extended)
+
+
+def check_members(tables: Tables) -> None:
+    """Raise Unavailable if a member of the cluster cannot read session keys and retained testaments."""
+    if tables.newest < KEYS_SINCE and (
+        older := [each.name for each, row in tables.nodes.items() if row.reads < KEYS_SINCE]
+    ):
+        raise Unavailable(
+            "Session keys and retained testaments cannot be used while a node runs an older release: "
+            f"{', '.join(nodes_in(older))}. Upgrade all nodes first."
         )
+
+
+def count_added(session: Session, scope: str, testament: Testament) -> None:
+    """Count a testament towards its session's limits."""
+    used = session.testaments.get(scope, Load())
+    session.testaments[scope] = Load(used.count + 1, used.bytes + testament.weight)
+
+
+def _payload(call: MetaCall) -> Payload:
+    args = call.optional(1, "args", list, "a list") or []
+    kwargs = call.optional(2, "kwargs", dict, "an object") or {}
+    try:
+        payload = Payload.of(args, kwargs)
+        if call.payload.family is not Family.CBOR:
+            return payload
+        data = _cbor_item(call, 1, "args", args) + (_cbor_item(call, 2, "kwargs", kwargs) if kwargs else b"")
+        return Payload(Family.CBOR, payload.count, data)
+    except Untranscodable as error:
+        raise InvalidArgument(f"{call.procedure}: {error}") from None
 
 
 def _cbor_item(call: MetaCall, position: int, name: str, value: list[Any] | dict[str, Any]) -> bytes:
@@ -178,12 +264,16 @@ def _scope(call: MetaCall, position: int) -> str:
     return scope
 
 
-def _receivers(options: Options, session: Session) -> dict[str, Any]:
-    """Return a testament's `exclude*` and `eligible*` lists. They exclude its session unless `exclude_me` is false.
+def _kept_options(options: Options, session: Session) -> dict[str, Any]:
+    """Return the options that delivering a testament needs. They exclude its session unless `exclude_me` is false.
 
-    That matters for a detached session, which can still receive events.
+    That matters for a detached session, which can still receive events. A retained testament keeps `exclude_me`
+    instead, because an event with lists would not replace the topic's retained events.
     """
-    lists = {name: options[name] for name in RECEIVER_LISTS if name in options}
-    if options.get("exclude_me") is not False:
-        lists["exclude"] = [*lists.get("exclude", ()), session.id]
-    return dict(sorted(lists.items()))
+    kept = {name: options[name] for name in (*RECEIVER_LISTS, BINARY) if name in options}
+    excludes_me = options.get("exclude_me") is not False
+    if options.get("retain") is True:
+        kept |= {"retain": True, "exclude_me": excludes_me}
+    elif excludes_me:
+        kept["exclude"] = [*kept.get("exclude", ()), session.id]
+    return dict(sorted(kept.items()))

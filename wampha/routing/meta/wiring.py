@@ -103,6 +103,7 @@ class MetaApis:
         log_delivery: LogDelivery,
         erasures: Erasures,
         renewals: RenewalApi,
+        testaments: TestamentApi,
     ) -> None:
         self._log_delivery: Final = log_delivery
         self._stored_index = 0  # of the last stored events, unless a marker for them was queued
@@ -123,9 +124,7 @@ class MetaApis:
         self._authorizers: Final = AuthorizerApi(
             realms=realms.by_name, cluster_queries=cluster_queries, policy_reload=policy_reload
         )
-        self._testaments: Final = TestamentApi(
-            ports, realms=realms.by_name, session_updates=session_updates, pipelines=pipelines
-        )
+        self._testaments: Final = testaments
         self._resume: Final = ResumeApi(ports, declarations=declarations, log_delivery=log_delivery, slices=slices)
         self._event_fence: Final = EventFence(ports, publisher=self)
         self._request_fence: Final = RequestFence(
@@ -204,7 +203,8 @@ class MetaApis:
         """Return True if a meta call has killed this session, and local subscribers may get events about that."""
         if change.killed is None:
             return False
-        return bool(change.testaments) or self._has_subscribers(change.member.realm, (ON_LEAVE,))
+        has_testaments = bool(change.testaments) and not change.from_log
+        return has_testaments or self._has_subscribers(change.member.realm, (ON_LEAVE,))
 
     def _queue_fenced(self, change: Any, owner: Owner) -> None:
         """Queue a change whose meta events must wait until it is in effect on node `owner` (protocol rule 87)."""

@@ -120,7 +120,11 @@ class LinkOrder:
         """Make later messages follow the events that a snapshot has skipped."""
         self.members_changed()
         if self._ledger.tables.kept.handled:
-            self._mark(self._ledger.tables.up, self._ledger.applied)
+            self.follow_log()
+
+    def follow_log(self) -> None:
+        """Make later messages on all links follow the stored events that this node has applied."""
+        self._mark(self._ledger.tables.up, self._ledger.applied)
 
     def _mark(self, owners: Iterable[Owner], index: int) -> None:
         own, nodes, markers = self._ledger.owner, self._ledger.tables.nodes, self._markers

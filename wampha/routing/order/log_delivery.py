@@ -17,7 +17,7 @@ from wampha.routing.order.pace import Pace
 from wampha.routing.order.turns import Turns
 from wampha.routing.ports import Ports
 from wampha.state.changes import EventsStored
-from wampha.state.stored_event import StoredEvent, order_at, position_at
+from wampha.state.stored_event import PLACES, StoredEvent, order_at, position_at
 from wampha.state.tables import Tables
 
 _PORTION_S: Final = 0.005  # time for stored events per event-loop iteration; one may have very many subscribers
@@ -69,13 +69,12 @@ class LogDelivery:
         """Return `position` if this node has passed it, or else the highest one that it is known to have passed."""
         if self.has_passed(position):
             return position
-        return position_at(*self._backlog[0][1].order) - 1 if self._backlog else position_at(self.added)
+        return self._next_position() - 1 if self._backlog else position_at(self.added)
 
     def has_passed(self, position: int) -> bool:
         """Like `has_delivered`, but for a position within an entry (`position_at`)."""
         if self._backlog:
-            first = self._backlog[0][1]
-            return position < position_at(first.index, first.place)
+            return position < self._next_position()
         index = order_at(position)[0]
         if index <= self.added:
             return True
@@ -83,6 +82,11 @@ class LogDelivery:
         tables = self._ledger.tables
         is_reported = tables.kept.last_index <= self.added and (self.tables is None or self.tables is tables)
         return is_reported and index <= self._ledger.applied
+
+    def _next_position(self) -> int:
+        """Return the position of the backlog's first event. An entry's surplus testaments share its last position."""
+        first = self._backlog[0][1]
+        return position_at(first.index, first.place if first.place < PLACES else PLACES - 1)
 
     def when_delivered(self, index: int, callback: Callback) -> None:
         """Call `callback` once `has_delivered(index)` holds, possibly at once.
@@ -109,7 +113,7 @@ class LogDelivery:
                 if entry.from_log and entry.events:
                     self._backlog.extend(entry.events)
                     self._entries.append((entry.index, self._clock.now()))
-                    if entry.early:
+                    if entry.early or entry.report:
                         self.turns.add(entry)
 
     def installed(self, recovered: Sequence[tuple[str, StoredEvent]]) -> None:
@@ -173,7 +177,7 @@ class LogDelivery:
                 heapq.heappop(waits)[2]()
             if not backlog or (left <= 0 and self._forget_delivered() <= _BACKLOG_ENTRIES_MAX):
                 return
-            if turns.waiting and turns.holds(position_at(*backlog[0][1].order)):
+            if turns.waiting and turns.holds(self._next_position()):
                 self._is_held = True
                 return
             queued = len(backlog)

@@ -3,6 +3,9 @@
 A session that alternates stored events with results or plain events would otherwise need one commit for each (protocol
 rule 109). The publisher's node knows when the turn has come. Other nodes learn that from its markers, which follow
 those messages on the link.
+
+Testaments that are delivered from the log wait here too, until the marker of their session's end has arrived (rule
+153).
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from wampha.routing.order.event_fence import MARK_TIMEOUT_S
 from wampha.routing.ports import Ports
 from wampha.state.changes import EventsStored
 from wampha.state.commands import Owner
@@ -29,6 +33,9 @@ class Turns:
         self.waiting: Final[deque[tuple[int, Owner]]] = deque()  # (position, the publisher's node), in log order
         self.own: Final[dict[int, HasTurn]] = {}  # by position, for this node's publishers
         self._passed: Final[dict[Owner, float]] = {}  # node -> position up to which its events have had their turn
+        self._reports: Final[dict[int, int]] = {}  # position of a waiting testament -> the report that made it due
+        self._reported: Final[dict[Owner, int]] = {}  # node -> the last report whose marker has arrived
+        self._node: Final = ports.node
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
@@ -37,6 +44,13 @@ class Turns:
     def add(self, entry: EventsStored) -> None:
         if self._ledger.tables.up.get(self._ledger.owner, math.inf) < entry.index:  # otherwise no marker comes
             self.waiting.extend((position_at(entry.index, place), entry.owner) for place in sorted(entry.early))
+            if entry.report:
+                self.waiting.append((position_at(entry.index, 0), entry.owner))
+                self._reports[position_at(entry.index, 0)] = entry.report
+
+    def on_reported(self, source: Owner, number: int) -> None:
+        """Record that all events have arrived that the node `source` sent before its report `number`."""
+        self._reported[source] = number
 
     def on_marker(self, source: Owner, position: int) -> None:
         """Record that the node `source` has delivered the events up to `position`, and sent all that precedes them."""
@@ -48,8 +62,9 @@ class Turns:
         self._passed[source] = math.inf
 
     def members_changed(self) -> None:
-        for owner in self._passed.keys() - self._ledger.tables.up.keys():
-            del self._passed[owner]
+        for known in (self._passed, self._reported):
+            for owner in known.keys() - self._ledger.tables.up.keys():
+                del known[owner]
 
     def holds(self, position: int) -> bool:
         """Return True if the event at this position must wait. All earlier events must have been delivered."""
@@ -58,13 +73,14 @@ class Turns:
             first, source = waiting[0]
             if first == position and not self._has_turn(first, source):
                 now = self._clock.now()
-                self._deadline = min(self._deadline, now + _WAIT_MAX_S)
+                self._deadline = min(self._deadline, now + (MARK_TIMEOUT_S if first in self._reports else _WAIT_MAX_S))
                 if now < self._deadline:
                     return True
                 self._counters.add("order_waits_expired")
                 self.give_up(source)
             waiting.popleft()
             self.own.pop(first, None)
+            self._reports.pop(first, None)
             self._deadline = math.inf
         return False
 
@@ -72,9 +88,13 @@ class Turns:
         """Forget the waiting events, because they are delivered or dropped."""
         self.waiting.clear()
         self.own.clear()
+        self._reports.clear()
         self._deadline = math.inf
 
     def _has_turn(self, position: int, source: Owner) -> bool:
         if source == self._ledger.owner:
             return position not in self.own or self.own[position]()
+        report = self._reports.get(position)
+        if report and (self._reported.get(source, 0) >= report or not self._node.is_linked(source.name)):
+            return True
         return self._passed.get(source, 0) >= position or source not in self._ledger.tables.up

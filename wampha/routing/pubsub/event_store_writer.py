@@ -52,6 +52,7 @@ class _Write(msgspec.Struct):
     callback: OnStored
     size: int  # see `_weight`
     has_turn: HasTurn | None = None  # for an event that starts before its turn
+    joins_next: bool = False  # it must be in the same log entry as the next request
 
 
 _request_of: Final = attrgetter("request")
@@ -84,16 +85,27 @@ class EventStoreWriter(LogWriter[_Write]):
         self._full = False
         self._scheduled = False  # the next portion is scheduled
 
-    def keep(self, request: StoreRequest, callback: OnStored, has_turn: HasTurn | None = None) -> None:
+    def keep(
+        self,
+        request: StoreRequest,
+        callback: OnStored,
+        has_turn: HasTurn | None = None,
+        deletions: Sequence[StoreRequest] = (),
+    ) -> None:
         """Store an event or clear retained events. Call `callback` when that is in effect (protocol rule 105).
 
         `callback` gets None if the realm has no room for this retained event. It may run before this returns, and never
         runs if this node stops or is declared dead first. With `has_turn`, no node delivers the event before that
-        function returns True (rule 109). Call `turn_came` then.
+        function returns True (rule 109). Call `turn_came` then. `deletions` come first, and the last of them is in the
+        same log entry as `request`.
         """
         size = _weight(request)
+        writes = [_Write(request, callback, size, has_turn)]
+        if deletions:
+            writes[:0] = (_Write(each, _ignore, _weight(each)) for each in deletions)
+            writes[-2].joins_next, size = True, sum(write.size for write in writes)
         self._waiting_bytes += size
-        self._queue([_Write(request, callback, size, has_turn)])
+        self._queue(writes)
 
     def turn_came(self) -> None:
         self._log_delivery.advance()
@@ -139,6 +151,14 @@ class EventStoreWriter(LogWriter[_Write]):
 
     def _size(self, fact: _Write) -> int:
         return fact.size
+
+    def _next(self) -> list[_Write]:
+        batch = super()._next()
+        if batch[-1].joins_next and len(batch) > 1:
+            self._waiting.appendleft(batch.pop())
+        elif batch[-1].joins_next:
+            batch.append(self._waiting.popleft())
+        return batch
 
     def _command_of(self, batch: Sequence[_Write]) -> Command:
         self._waiting_bytes -= sum(map(attrgetter("size"), batch))

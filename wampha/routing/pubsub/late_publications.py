@@ -15,7 +15,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter, Kept
 from wampha.routing.pubsub.publisher_queue import Publication, PublisherQueue
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
-from wampha.routing.pubsub.retention import Retention, no_room
+from wampha.routing.pubsub.retention import Retention, no_room, report_no_room
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Clear
 
@@ -45,6 +45,7 @@ class LatePublications:
         self.queues: Final[dict[Session, PublisherQueue]] = {}  # only publishers with an event being stored
         self._pipelines: Final = pipelines
         self._link_order: Final = link_order
+        self._ports: Final = ports
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._counts: Final = ports.counters.values
@@ -145,17 +146,18 @@ class LatePublications:
         return publication.ready
 
     def _store(self, publication: Publication) -> None:
-        *deletions, request = publication.requests
+        requests = publication.requests
         has_turn = partial(self._has_turn, publication) if publication.is_early else None
-        for deletion in deletions:
-            self._event_store_writer.keep(deletion, lambda _: None)
-        self._event_store_writer.keep(request, partial(self._on_stored, publication), has_turn)
+        self._event_store_writer.keep(requests[-1], partial(self._on_stored, publication), has_turn, requests[:-1])
 
     def _on_stored(self, publication: Publication, kept: Kept | None) -> None:
         """Record that a publication is stored, or (None) that the realm's retained events are full."""
         publication.ready = True
         if kept is None:
             publication.refusal = no_room(self._limits)
+            publish, publisher = publication.publish, publication.publisher
+            if publish.options.get("acknowledge") is not True:
+                report_no_room(self._ports, publisher.realm, publish.topic, publisher.id)
         else:
             publication.index, publication.delivered = kept.index, kept.delivered
             publication.id = kept.publication or publication.id

@@ -13,6 +13,7 @@ from wampha.names.patterns import overlap
 from wampha.routing.realms.realm import Realm
 from wampha.routing.sessions.session import Session
 from wampha.state.apply_events import FROM_LOG_SINCE
+from wampha.state.commands import KEYS_SINCE
 from wampha.state.event_table import Archive
 from wampha.state.stored_event import LAST, PLACES, Order, StoredEvent, position_at
 from wampha.state.tables import Tables
@@ -21,6 +22,8 @@ from wampha.state.tables import Tables
 def may_have_skipped(former: Tables, tables: Tables, after: int) -> bool:
     """Return True if a node may have stored events after the log index `after`. `tables` replace `former`."""
     has_new = any(handled.index > after for handled in tables.kept.handled.values())
+    if tables.newest >= KEYS_SINCE:  # a report may have retained testaments
+        has_new = has_new or any(report.index > after for report in tables.session_table.reports().values())
     return has_new or (bool(tables.kept.archives) and not tables.dead.keys() <= former.dead.keys())
 
 

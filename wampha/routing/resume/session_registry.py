@@ -149,7 +149,8 @@ class SessionRegistry:
             elif kind is SessionsMatched:
                 self.session_updates.met(change)
                 if change.kill is not None:
-                    expelled.update(self._kill_unreported(change.kill))
+                    if change.kill.of != SESSION or not change.sessions:  # too slow for each of many claims
+                        expelled.update(self._kill_unreported(change.kill))
                     expelled.update(self._remember(change.kill, (*change.sessions, *(each.id for each in change.lost))))
         return expelled
 

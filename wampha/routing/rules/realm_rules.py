@@ -42,6 +42,7 @@ class RealmRules:
     filtered: bool = False  # check a pattern subscriber's permission for each event
     auth_procedures: tuple[AuthProcedure, ...] = ()  # see `config.rules.rules_of`
     procedures: tuple[ProcedureRule, ...] = ()  # repeatable procedures, and waits for a failover
+    retained_testaments: bool = False  # `add_testament` obeys the option `retain`
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,10 @@ from typing import Final, NamedTuple
 
 from wampha.auth.cookie import LOGOUT
 from wampha.errors import Unavailable
+from wampha.state import session_updates
 
 SYSTEM_SHUTDOWN: Final = "wamp.close.system_shutdown"
+REPLACED: Final = session_updates.REPLACED
 Notify = Callable[[], None]  # sends one client its last messages
 
 

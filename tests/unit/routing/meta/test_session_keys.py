@@ -1,0 +1,216 @@
+"""At most one session of a realm holds a key, and a claim ends the earlier holder (protocol rules 160-165)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.core import ALL, Peer
+from tests.unit.routing.meta.keyed import STATUS, Devices, says, session_of, texts
+from tests.unit.routing.test_resumption import RULES, token_of
+from wampha.errors import InvalidArgument, NotAuthorized, Unavailable
+from wampha.messages.model import Goodbye, Result
+from wampha.messages.payload import Payload
+from wampha.routing.meta.session_keys import CLAIM, KEY_BYTES_MAX
+from wampha.routing.rules.permissions import Permissions
+from wampha.routing.sessions.end_reasons import REPLACED
+from wampha.state.commands import ExtendedReport
+
+
+@pytest.fixture
+def devices() -> Devices:
+    return Devices()
+
+
+def will(devices: Devices, peer: Peer, text: str = "offline", topic: str = STATUS) -> Any:
+    options = {"retain": True, "exclude_me": False}
+    return devices.node_of(peer).router.testaments.build(session_of(peer), topic, Payload.of([text]), options)
+
+
+def was_replaced(peer: Peer) -> bool:
+    return [each.reason for each in peer.take() if isinstance(each, Goodbye)] == [REPLACED]
+
+
+@pytest.mark.parametrize("node", "ab")
+def test_a_claim_ends_the_holder_and_publishes_its_testament_once(devices: Devices, node: str) -> None:
+    watchers = [devices.watch(each) for each in "abc"]
+    first, second = devices.device("a", "k"), devices[node].join()
+    second.ask(CLAIM, "k")
+    says(second, "online", retain=True)
+    devices.run()
+    assert isinstance(second.one(), Result) and was_replaced(first)
+    assert [texts(each) for each in watchers] == [["offline", "online"]] * 3
+    assert (devices.holder("k"), devices.retained()) == (second.session, ["online"])
+    assert devices.ask(second, "wamp.session.get", second.session)[0]["session_key"] == "k"
+
+
+def test_of_simultaneous_claims_exactly_one_session_remains(devices: Devices) -> None:
+    peers = [devices[node].join() for node in "abcabc"]
+    outcomes = [devices.claim(peer, "k") for peer in peers]
+    devices.run()
+    (winner,) = [peer for peer in peers if not was_replaced(peer)]
+    assert devices.holder("k") == winner.session
+    assert outcomes[peers.index(winner)] == [None] and max(map(len, outcomes)) == 1
+
+
+def test_a_session_has_one_key_which_ends_with_it(devices: Devices) -> None:
+    peer = devices["a"].join()
+    assert [devices.ask(peer, CLAIM, key) for key in ("k", "k", "other")] == [[], [], []]
+    assert (devices.holder("k"), devices.holder("other")) == (None, peer.session)
+    assert devices.claim(devices["b"].join(realm="realm2"), "other") == []
+    devices.run()
+    assert not peer.take()
+    peer.client_leaves()
+    assert devices["a"].router.session_keys.holder("realm1", "other") is None  # before the log knows
+    devices.run()
+    assert devices.holder("other") is None
+
+
+def test_only_the_same_user_may_take_a_key() -> None:
+    devices = Devices(roles={"guest": Permissions((ALL,))})
+    holder = devices.user("a", "joe", "user")
+    devices.claim(holder, "k")
+    stranger = devices.user("b", "ann", "guest")
+    refused = devices.claim(stranger, "k", testament=will(devices, stranger))  # only the log can know
+    devices.run()
+    assert [type(each) for each in refused] == [NotAuthorized]
+    with pytest.raises(NotAuthorized):
+        devices["b"].router.session_keys.check(session_of(stranger), "k")
+    stranger.client_leaves()
+    devices.run()
+    assert (holder.take(), devices.holder("k"), devices.retained()) == ([], holder.session, [])
+    for name, role in (("joe", "guest"), ("any", "guest")):  # the same name, then anonymous in the same role
+        peer = devices.user("c", name, role)
+        outcome = devices.claim(peer, "k")
+        devices.run()
+        assert (outcome, devices.holder("k")) == ([None], peer.session)
+
+
+def test_the_procedure_needs_an_explicit_permission() -> None:
+    devices = Devices(permissions=(ALL,))
+    assert devices.ask(devices["a"].join(), CLAIM, "k") == NotAuthorized.uri
+    assert devices["a"].ledger.tables.newest == 1
+
+
+def test_a_key_is_a_string_of_limited_size(devices: Devices) -> None:
+    peer = devices["a"].join()
+    for key in ("", "ä" * (KEY_BYTES_MAX // 2) + "x", 7, None):
+        assert devices.ask(peer, CLAIM, key) == InvalidArgument.uri
+    assert [type(each) for each in devices.claim(peer, "\ud800")] == [InvalidArgument]
+    assert devices.ask(peer, CLAIM, "x" * KEY_BYTES_MAX) == []
+
+
+def test_a_claim_can_expect_a_holder_and_discard_its_testaments(devices: Devices) -> None:
+    watcher, first, second = devices.watch("c"), devices.device("a", "k"), devices["b"].join()
+    for expected in (0, first.session + 1):
+        outcome = devices.claim(second, "k", expected=expected, testament=will(devices, second, "refused"))
+        devices.run()
+        assert [type(each) for each in outcome] == [Unavailable] and not first.take()
+    outcome = devices.claim(second, "k", expected=first.session, silent=True, testament=will(devices, second, "last"))
+    devices.run()
+    assert (outcome, was_replaced(first), texts(watcher)) == ([None], True, [])
+    second.client_leaves()
+    devices.run()
+    assert (texts(watcher), devices.retained()) == (["last"], ["last"])
+
+
+def test_testaments_that_the_holder_has_just_discarded_stay_unpublished(devices: Devices) -> None:
+    watcher, first, second = devices.watch("c"), devices.device("b", "k"), devices["a"].join()
+    devices.run()
+    devices["b"].router.testaments.discard(session_of(first))
+    first.goodbye()
+    outcome = devices.claim(second, "k")  # node a's proposals would enter the log first
+    devices.run()
+    assert (outcome, texts(watcher), devices.retained()) == ([None], [], [])
+
+
+def test_the_holder_may_be_on_a_dead_node_that_is_not_declared_so(devices: Devices) -> None:
+    watcher, _, second = devices.watch("c"), devices.device("a", "k"), devices["b"].join()
+    frozen = devices.nodes.pop("a")
+    second.ask(CLAIM, "k")
+    says(second, "online", retain=True)
+    devices.run(5.0)
+    assert isinstance(second.one(), Result)
+    devices.nodes["a"] = frozen
+    devices.die("a")
+    devices.run()
+    assert (texts(watcher), devices.retained()) == (["offline", "online"], ["online"])
+
+
+@pytest.mark.parametrize("retain", [False, True])
+@pytest.mark.parametrize("linked", [True, False])
+def test_nothing_overtakes_a_testament_that_still_waits_at_some_node(retain: bool, linked: bool) -> None:
+    devices = Devices()
+    watcher, first, second = devices.watch("c"), devices.device("a", "k", retain=retain), devices["b"].join()
+    devices.run()
+    if not linked:  # node b cannot ask node c then, and waits only until that node has applied the claim
+        devices["b"].local_node.unlinked.add("c")
+    says(first, "last")
+    first.client_leaves()
+    devices["a"].tick()
+    devices.commit()
+    outcome = devices.claim(second, "k")
+    for _ in range(3):
+        devices.commit()
+        devices.hear("b")
+    assert (outcome, texts(watcher)) == ([] if linked else [None], [])  # node c still lacks "last"
+    if not linked:
+        says(second, "online")
+        devices.carry("b", "c")
+    devices.run()
+    if linked:
+        says(second, "online")
+        devices.run()
+    assert (outcome, texts(watcher)) == ([None], ["last", "offline", "online"])
+
+
+def test_a_key_follows_a_session_that_migrates() -> None:
+    devices = Devices(resumption=RULES)
+    peer = devices["a"].join(resumable=True)
+    assert devices.ask(peer, CLAIM, "k") == []
+    moved = devices["b"].join(resume_session=peer.session, resume_token=token_of(peer), after=peer._request)
+    devices.run(0.5)
+    holder = devices["c"].router.session_keys.holder("realm1", "k")
+    assert holder is not None and (holder.id, holder.owner.name) == (peer.session, "b")
+    assert devices.ask(devices["c"].join(), CLAIM, "k") == []
+    assert was_replaced(moved)
+
+
+def test_many_claims_share_entries_and_queries_and_are_answered_in_portions(devices: Devices) -> None:
+    count, watcher = 1200, devices.watch("c")
+    for node in "ab":
+        entries, queries = len(devices.log.entries), devices[node].counters["gathers"]
+        peers = [devices[node].join() for _ in range(count)]
+        outcomes = [
+            devices.claim(peer, f"k{n}", testament=will(devices, peer, topic=f"dev.{n}"))
+            for n, peer in enumerate(peers)
+        ]
+        devices.run(0.5)
+        assert outcomes == [[None]] * count
+        assert len(devices.log.entries) - entries < 20 and devices[node].counters["gathers"] - queries < 20
+    assert len(texts(watcher)) == count
+
+
+def test_nothing_new_enters_the_log_while_an_older_node_is_a_member(devices: Devices) -> None:
+    devices.add("old", reads=3)
+    peer = devices["a"].join()
+    devices.run()
+    assert devices.ask(peer, CLAIM, "k") == devices.bequeath(peer, "offline", retain=True) == Unavailable.uri
+    with pytest.raises(Unavailable, match=r"older release: old\. Upgrade"):
+        devices["a"].router.session_keys.check(session_of(peer), "k")
+    assert not any(isinstance(command, ExtendedReport) for command in devices["a"].ledger.proposed)
+
+
+def test_an_older_node_that_joins_meanwhile_blocks_no_session_updates(devices: Devices) -> None:
+    peer = devices["a"].join()
+    devices.run()
+    outcome = devices.claim(peer, "k")
+    peer.ask("wamp.session.add_testament", STATUS, [], {}, {"retain": True})
+    later = devices["a"].join()
+    devices.add("old", reads=3)
+    devices.run(0.3)
+    assert [type(each) for each in outcome] == [Unavailable] and peer.one().error == Unavailable.uri
+    tables = devices["old"].ledger.tables
+    assert (tables.newest, tables.session_table.all_testaments()) == (1, {})
+    assert tables.session_table.has(later.session)

@@ -1,0 +1,197 @@
+"""Session keys: strings that at most one session of a realm holds in the whole cluster (protocol rules 160-164).
+
+    claim -> the holder's node commits its updates -> log entry -> all nodes have delivered its testaments -> done
+
+The log decides, and ends the earlier holder in the same entry (`state/apply_sessions.py`). Each step serves all claims
+that wait when it starts.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final, NamedTuple
+
+import msgspec
+
+from wampha.errors import InvalidArgument, NotAuthorized, Unavailable, WampError
+from wampha.routing.cluster_queries import ClusterQueries
+from wampha.routing.meta.sessions import undecided
+from wampha.routing.meta.testaments import check_members, count_added
+from wampha.routing.order.confirmations import AtIndex, Confirmations, LogWaits
+from wampha.routing.order.link_order import LinkOrder
+from wampha.routing.order.log_delivery import LogDelivery
+from wampha.routing.ports import Ports
+from wampha.routing.realms.realm import Realm
+from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.routing.sessions.readindex import ReadIndex
+from wampha.routing.sessions.session import Session
+from wampha.routing.sessions.session_updates import SessionUpdates
+from wampha.state.session_table import SessionRow
+from wampha.state.session_updates import DETACHED, Claim, Testament
+
+CLAIM: Final = "wampha.session.claim"
+KEY_BYTES_MAX: Final = 2048
+_FINISHED_MAX: Final = 200  # claims that are answered per event-loop iteration; their clients may have sent much
+
+Done = Callable[[WampError | None], None]
+
+
+class StoredDelivered(AtIndex, frozen=True, tag="StoredDelivered"):
+    """Asks a node to answer once it has delivered the stored events and testaments of the log up to `index`."""
+
+
+class _Request(NamedTuple):
+    session: Session
+    key: str
+    done: Done
+
+
+class SessionKeys:
+    """Claims keys for this node's sessions."""
+
+    def __init__(
+        self,
+        ports: Ports,
+        *,
+        sessions: Mapping[int, Session],
+        session_updates: SessionUpdates,
+        read_index: ReadIndex,
+        cluster_queries: ClusterQueries,
+        log_waits: LogWaits,
+        log_delivery: LogDelivery,
+        link_order: LinkOrder,
+    ) -> None:
+        self._granted: list[_Request] = []  # they wait for the next round of confirmations
+        self._confirmed: Final[deque[_Request]] = deque()  # they wait for their answer
+        self._sessions: Final = sessions
+        self._session_updates: Final = session_updates
+        self._read_index: Final = read_index
+        self._log_waits: Final = log_waits
+        self._link_order: Final = link_order
+        self._ledger: Final = ports.ledger
+        self._limits: Final = ports.limits
+        self._clock: Final = ports.clock
+        self._node: Final = ports.node
+        self._confirmations: Final = Confirmations(
+            ports,
+            cluster_queries=cluster_queries,
+            log_waits=log_waits,
+            question=StoredDelivered,
+            confirm=log_delivery.when_delivered,
+        )
+        self._is_confirming = False
+
+    def offer(self, realm: Realm) -> None:
+        realm.procedures.add(CLAIM, self._called, changes=True, removes=True)
+
+    def holder(self, realm: str, key: str) -> SessionRow | None:
+        """Return the session that holds the key in this node's tables, unless it has just ended on this node."""
+        row = self._ledger.tables.session_table.holder(realm, key)
+        return None if row is None or (row.owner == self._ledger.owner and row.id not in self._sessions) else row
+
+    def check(self, session: Session, key: str) -> None:
+        """Raise InvalidArgument, Unavailable or NotAuthorized if this node can tell that a claim would fail."""
+        self._check_usable(key)
+        holder = self.holder(session.realm, key)
+        if holder is not None and not holder.is_user(session.authid, session.authrole, session.grant.authmethod):
+            raise NotAuthorized("A session of another user holds this key. Use another key.")
+
+    def claim(
+        self,
+        session: Session,
+        key: str,
+        done: Done,
+        *,
+        testament: Testament | None = None,
+        expected: int | None = None,
+        silent: bool = False,
+    ) -> None:
+        """Give the key to the session, and end its earlier holder. `Claim` describes the keyword arguments.
+
+        `done` gets None once the session's publications can only follow the testaments of earlier holders, or else an
+        error. It may run at once, and may never run if the session ends. This checks no permission.
+        """
+        try:
+            self._check_usable(key)
+        except WampError as error:
+            done(error)
+            return
+        if testament is not None:
+            count_added(session, DETACHED, testament)
+        propose = partial(
+            self._propose, _Request(session, key, done), Claim(session.id, key, testament, expected, silent)
+        )
+        holder = self.holder(session.realm, key)
+        if holder is not None and holder.owner != self._ledger.owner and self._node.is_linked(holder.owner.name):
+            self._read_index.read(lambda _: propose())  # the holder may have left, or flushed its testaments
+        else:
+            propose()
+
+    def reset(self) -> None:
+        """Forget the pending claims. Called when the cluster has declared this node dead, which ends its sessions."""
+        self._granted, self._is_confirming = [], False
+        self._confirmed.clear()
+
+    def _called(self, call: MetaCall) -> None:
+        self.claim(call.caller, call.text(0, "key"), lambda error: call.refuse(error) if error else call.answer())
+        call.insist()
+
+    def _check_usable(self, key: str) -> None:
+        try:
+            size = len(key.encode())
+        except UnicodeError:
+            raise InvalidArgument("A session key must be valid Unicode.") from None
+        if not 0 < size <= KEY_BYTES_MAX:
+            raise InvalidArgument(f"A session key must have 1 to {KEY_BYTES_MAX} bytes; this one has {size}.")
+        check_members(self._ledger.tables)
+
+    # ---- the steps of a claim
+
+    def _propose(self, request: _Request, claim: Claim) -> None:
+        if DETACHED not in request.session.testaments:  # it may have flushed the testament meanwhile
+            claim = msgspec.structs.replace(claim, testament=None)
+        if request.session.open:
+            self._session_updates.report_now(claim, partial(self._decided, request), is_extended=True)
+
+    def _decided(self, request: _Request, matched: tuple[int, ...] | None) -> None:
+        if error := undecided(self._limits) if matched is None else self._refusal(request):
+            request.done(error)
+            return
+        self._granted.append(request)
+        self._confirm()
+
+    def _refusal(self, request: _Request) -> WampError | None:
+        """Return why the session does not hold the key that it has claimed, or None if it does."""
+        holder = self.holder(request.session.realm, request.key)
+        if holder is not None and holder.id == request.session.id:
+            return None
+        try:
+            self.check(request.session, request.key)
+        except WampError as error:
+            return error
+        return Unavailable("The holder of this key has changed meanwhile; try again.")
+
+    def _confirm(self) -> None:
+        if self._granted and not self._is_confirming:
+            requests, self._granted, self._is_confirming = self._granted, [], True
+            self._link_order.follow_log()
+            self._confirmations.ask(self._ledger.tables.up, partial(self._on_confirmed, requests))
+
+    def _on_confirmed(self, requests: list[_Request]) -> None:
+        self._is_confirming, is_idle = False, not self._confirmed
+        self._confirmed.extend(requests)
+        if is_idle:
+            self._finish_when_serving()
+        self._confirm()
+
+    def _finish_when_serving(self) -> None:
+        self._log_waits.when_safe(0, self._finish_some)
+
+    def _finish_some(self) -> None:
+        requests = [self._confirmed.popleft() for _ in range(min(_FINISHED_MAX, len(self._confirmed)))]
+        if self._confirmed:
+            self._clock.call_later(0, self._finish_when_serving)
+        for request in requests:
+            request.done(self._refusal(request))

@@ -1,0 +1,106 @@
+"""Turns testaments into stored events, in the log entry that ends or detaches their session (protocol rules 150-154).
+
+That applies to all due testaments of a session that has a key or a retained testament. Nodes then deliver them from the
+log, in one order with all retained events. Other testaments stay meta events (`routing/meta/testaments.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from wampha.messages.options import RECEIVER_LISTS
+from wampha.names.uri import EXACT
+from wampha.state.apply_context import ApplyContext
+from wampha.state.changes import Change, EventsStored, SessionLeft, TestamentsDue
+from wampha.state.commands import Clear, Entrusted, KeptEvent, Owner
+from wampha.state.session_table import Terms
+from wampha.state.session_updates import CLEAR, EVERYBODY, Testament
+from wampha.state.stored_event import StoredEvent
+from wampha.state.tables import Tables
+
+_pack: Final = msgspec.msgpack.Encoder().encode
+
+
+def store_due(context: ApplyContext, index: int, owner: Owner, first: int) -> None:
+    """Store the testaments that the log entry `index` of the node `owner` has made due.
+
+    The entry's changes start at position `first` of `context.changes`. The stored events go in front of them, so that
+    `on_leave` follows the testaments (protocol rule 104).
+    """
+    changes, tables = context.changes, context.tables
+    events: list[tuple[str, StoredEvent]] = []
+    effects: list[Entrusted | Clear] = []
+    refused, report = [], 0
+    for position in range(first, len(changes)):
+        change = changes[position]
+        if not isinstance(change, SessionLeft | TestamentsDue) or not _takes_log(change):
+            continue
+        changes[position] = msgspec.structs.replace(change, from_log=True)
+        realm, report = change.member.realm, max(report, change.report)
+        for testament in change.testaments:
+            stored = StoredEvent(index, len(events), _event_of(testament, change.member.id, tables.session_table.terms))
+            events.append((realm, stored))
+            if testament.is_retained and not _retain(tables, realm, stored, testament, effects):
+                refused.append(stored.place)
+    if events:
+        tables.kept.last_index, tables.kept.by_testaments = index, tuple(effects)
+        changes.insert(first, EventsStored(index, owner, 0, True, events, tuple(refused), report=report))
+
+
+def is_silent(change: SessionLeft | TestamentsDue) -> bool:
+    """Return True if `kill_all` ended the session. The specification then allows no meta events or testaments."""
+    return isinstance(change, SessionLeft) and change.killed is not None and change.killed.of == EVERYBODY
+
+
+def after_snapshot(change: Change) -> Change:
+    """Return a change that a snapshot has skipped, with only the testaments that its tables cannot have (rule 155)."""
+    if not isinstance(change, SessionLeft | TestamentsDue) or not change.testaments:
+        return change
+    plain = tuple(each for each in change.testaments if not each.is_retained)
+    return msgspec.structs.replace(change, testaments=plain, from_log=False)
+
+
+def _takes_log(change: SessionLeft | TestamentsDue) -> bool:
+    return not is_silent(change) and any(change.member.key or each.is_retained for each in change.testaments)
+
+
+def _retain(
+    tables: Tables, realm: str, stored: StoredEvent, testament: Testament, effects: list[Entrusted | Clear]
+) -> bool:
+    """Change the topic's retained events, and add that change to `effects`. Return False if the realm has no room.
+
+    The events that the testament would have replaced are then deleted, because they are outdated.
+    """
+    archive, terms, event = tables.kept.in_realm(realm), tables.session_table.terms, stored.event
+    clears = testament.details.get(CLEAR) is True
+    # A standalone node's large events have a budget of their own.
+    if not clears and archive.retain(stored, terms.topics_max, terms.bytes_max + archive.large_bytes):
+        effects.append(Entrusted(realm, event, True, ()))
+        return True
+    if (clears or not event.lists) and archive.retained.of(event.topic):
+        archive.clear(EXACT, event.topic)
+        effects.append(Clear(realm, EXACT, event.topic))
+    return clears
+
+
+def _event_of(testament: Testament, session: int, terms: Terms) -> KeptEvent:
+    options, payload = testament.options, testament.payload
+    return KeptEvent(
+        publication=testament.publication,
+        topic=testament.topic,
+        time_ms=terms.time_ms,
+        publisher=session,
+        to_publisher=options.get("exclude_me") is not True,
+        lists=_packed({name: entries for name, entries in options.items() if name in RECEIVER_LISTS}),
+        details=_packed(testament.details),
+        family=int(payload.family),
+        count=payload.count,
+        data=payload.data,
+    )
+
+
+def _packed(values: Mapping[str, Any]) -> bytes:
+    return _pack(values) if values else b""

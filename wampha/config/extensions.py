@@ -34,6 +34,10 @@ EXTENSIONS: Final[Mapping[str, Entry]] = {
         lambda settings: settings.monitoring and settings.monitoring.auth,
         has_check=False,
     ),
+    "mqtt": Entry(
+        "wampha.mqtt.extension:MqttExtension",
+        lambda settings: any("mqtt" in each.protocols for each in settings.listeners),
+    ),
     "presence": Entry(
         "wampha.presence.extension:PresenceExtension",
         lambda settings: any(realm.presence for realm in (*settings.realms, *settings.realm_templates)),

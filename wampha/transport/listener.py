@@ -46,6 +46,8 @@ _REFUSED_MAX: Final = 300  # opening connections closed per event-loop iteration
 _TLS_START: Final = b"\x16\x03"  # start of a TLS handshake record of any version
 # A TLS client reports this response as "wrong version number" or similar, which users recognize.
 _NO_TLS: Final = answer(HTTPStatus.BAD_REQUEST, "This port does not use TLS; connect with ws:// or rs://.")
+_MQTT_START: Final = re.compile(rb"\x10.{1,4}\0[\4\6]MQ", re.DOTALL)
+_NO_MQTT: Final = b"\x20\2\0\1"  # CONNACK: unacceptable protocol version
 _PROXY_STARTS: Final = (b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n")  # start of a PROXY header, versions 1 and 2
 
 
@@ -114,13 +116,18 @@ class ProtocolDetector(OpeningConnection):
             self._log_unexpected_proxy()
         elif data[0] == MAGIC:
             factory = self._factory.rawsocket
-        elif data[:1].isalpha():  # the method of an HTTP request
+        elif data[: 1 if self._factory.other is None else 2].isalpha():  # the method of an HTTP request
             factory = self._factory.for_http(data)
+        elif not data.startswith(_TLS_START):
+            factory = self._factory.other
         self._service.deadlines.discard(self)
         if factory is None:
             self._service.counters.add("undecided_refused")
             if data.startswith(_TLS_START) and not over_tls(self.transport):
                 self._refuse_tls()
+            elif _MQTT_START.match(data):
+                self._audit_disabled(data)
+                self._close_with(_NO_MQTT)
             else:
                 if not data.startswith(_PROXY_STARTS):
                     self._audit_disabled(data)
@@ -128,22 +135,25 @@ class ProtocolDetector(OpeningConnection):
             return
         hand_over(self.transport, factory, data, age=self._age, refusal=self.refusal)
 
-    def _refuse_tls(self) -> None:
+    def _close_with(self, data: bytes) -> None:
         transport = cast(Any, self.transport)
-        transport.write(_NO_TLS)
+        transport.write(data)
         transport.loseConnection()
+
+    def _refuse_tls(self) -> None:
+        self._close_with(_NO_TLS)
         if count := self._service.unexpected_tls.due():
             self._log.warn(
                 "refused {count} connection(s) that begin with TLS (wss://), the last from {peer}; this listener "
                 "has no `tls` section, so connect with ws:// or rs://",
                 count=count,
-                peer=address_of(transport),
+                peer=address_of(self.transport),
             )
 
     def _audit_disabled(self, data: bytes) -> None:
-        """Write an audit record if the client tries WebSocket or RawSocket and this listener has that disabled."""
+        """Write an audit record if the client tries a protocol that this listener has disabled."""
         wanted = RAWSOCKET if data[0] == MAGIC else WEBSOCKET if b"websocket" in data.lower() else None
-        if wanted is not None:
+        if (wanted := "mqtt" if _MQTT_START.match(data) else wanted) is not None:
             cause = f"This listener does not accept {wanted}: add it to the listener's `protocols`."
             self._service.audit.record("handshake_refused", {"peer": address_of(self.transport), "cause": cause})
 
@@ -191,6 +201,7 @@ class _UniversalFactory(Factory):
     _encrypted: bool
     for_http: ChooseFactory
     rawsocket: RawSocketFactory | None
+    other: ConnectionFactory | None = None  # for connections that are neither HTTP nor RawSocket
 
     def logPrefix(self) -> str:  # noqa: N802 - Twisted's name
         return "the port for clients is"
@@ -257,21 +268,35 @@ class Listener:
         for each in self._services:
             each.on_closed = self._on_closed
             descriptors.share(each.deadlines)
-        websocket = None
-        if WEBSOCKET in protocols:
-            # A URL for a Unix socket has no room for an HTTP path. xconn-go requests the path of the socket file.
-            websocket = WebSocketFactory(service, serializers, anywhere=endpoint_string.startswith("unix:"))
+        self._serializers: Final = serializers
+        self._websocket = self._new_websocket() if WEBSOCKET in protocols else None
         self._factory: Final = _UniversalFactory(
             service=service,
             descriptors=descriptors,
             connection_limit=connection_limit,
-            for_http=lambda _: websocket,
+            for_http=lambda _: self._websocket,
             rawsocket=RawSocketFactory(service, serializers) if RAWSOCKET in protocols else None,
             encrypted=certificates is not None or endpoint_string.startswith("ssl:"),
         )
         self.certificates: Final = certificates
         self._port: Any = None
         self._drained: list[defer.Deferred[None]] = []
+
+    def _new_websocket(self) -> WebSocketFactory:
+        # A URL for a Unix socket has no room for an HTTP path. xconn-go requests the path of the socket file.
+        return WebSocketFactory(self.service, self._serializers, anywhere=self._endpoint_string.startswith("unix:"))
+
+    def serve_other(self, factory: ConnectionFactory, subprotocols: Mapping[str, Callable[[Any], None]]) -> None:
+        """Add a protocol other than WAMP. `factory` gets the connections that are neither HTTP nor RawSocket.
+
+        `subprotocols` has its names for WebSocket, each with a function that takes over the open connection.
+        """
+        self._factory.other = factory
+        for each in self._services:
+            each.other_subprotocols = subprotocols
+        if self._websocket is None:
+            self._websocket = self._new_websocket()
+            self._websocket.by_subprotocol.clear()
 
     def serve_http(self, choose: ChooseFactory) -> None:
         """Let `choose` decide on all HTTP connections, including WebSocket handshakes."""

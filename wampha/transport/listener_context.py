@@ -115,6 +115,7 @@ class Service:
 
     def __attrs_post_init__(self) -> None:
         self.unnamed_subprotocols = () if self._unnamed_subprotocol is None else (self._unnamed_subprotocol,)
+        self.other_subprotocols: Mapping[str, Callable[[Any], None]] = {}  # see `Listener.serve_other`
         self.audit = self._audit
         self.deadlines = Deadlines(reactor=self.reactor, limits=self.limits, lease_gate=self.lease_gate)
         self.clock = ReactorClock(self.reactor)

@@ -39,6 +39,7 @@ class ClientFeatures:
     callee_revocable: bool = False  # registration_revocation
     publisher_passthru: bool = False
     subscriber_revocable: bool = False  # subscription_revocation, if the library really supports it
+    subscriber_pulls_retained: bool = False  # a client inside the node that gets `RetainedFound`, without a limit
     # payload_transparency: a payload may be one binary value instead of a list (`enc_algo`)
     caller_takes_binary: bool = False
     callee_takes_binary: bool = False

@@ -85,7 +85,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
     def admit(self, request: ConnectionRequest) -> tuple[str, dict[str, str]]:
         """Admit the handshake request as the base class does, and add any negotiated compression to the response."""
         subprotocol, headers = super().admit(request)
-        if self._agreement is not None:
+        if self._agreement is not None and subprotocol not in self.service.other_subprotocols:
             headers = {**headers, "Sec-WebSocket-Extensions": self._agreement.answer}
         return subprotocol, headers
 

@@ -148,7 +148,8 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
         """Return the request's first supported subprotocol and the response headers, or raise ConnectionDeny."""
         if self.refusal is not None:
             raise denial(HTTPStatus.SERVICE_UNAVAILABLE, self.refusal)
-        if not self.factory.has(request.path):
+        others = self.service.other_subprotocols
+        if not (self.factory.has(request.path) or request.path.strip("/") in others):
             raise self._deny_and_audit(
                 request, HTTPStatus.NOT_FOUND, f"Nothing is at this path; connect to {PATHS[0]}."
             )
@@ -164,8 +165,11 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
                 self._serializer = subprotocol.serializer
                 self._keep_headers(request.headers)
                 return name, self._read_cookie(request.headers)
-        supported = ", ".join(self.factory.by_subprotocol)
-        message = f"Ask for a WAMP subprotocol in Sec-WebSocket-Protocol; supported: {supported}."
+            if name in others:
+                self._keep_headers(request.headers)
+                return name, {}
+        supported = ", ".join((*self.factory.by_subprotocol, *others))
+        message = f"Ask for a {'' if others else 'WAMP '}subprotocol in Sec-WebSocket-Protocol; supported: {supported}."
         raise self._deny_and_audit(request, HTTPStatus.BAD_REQUEST, message)
 
     def _deny_and_audit(self, request: ConnectionRequest, status: HTTPStatus, message: str) -> Exception:
@@ -232,6 +236,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # typ
     def _start_subprotocol(self, name: str) -> None:
         """Switch to the subprotocol `name`, and connect the client to the router."""
         self.state = self.STATE_OPEN
+        if name in self.service.other_subprotocols:
+            self.service.other_subprotocols[name](self)
+            return
         serializer, batching = self.factory.by_subprotocol[name]
         self._first = WEBSOCKET_BINARY if serializer.BINARY else WEBSOCKET_TEXT
         try:

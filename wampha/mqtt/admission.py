@@ -1,0 +1,136 @@
+"""Create a session for a CONNECT, or for a kept session that a stopping node hands over (protocol rule 175)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import Any, Final
+
+import msgspec
+
+from wampha.auth.fixed import FixedLogin
+from wampha.auth.steps import Grant, PortableGrant
+from wampha.extension import Host
+from wampha.mqtt.client import hello, hello_of
+from wampha.mqtt.connection import MqttConnection
+from wampha.mqtt.gateway import Gateway
+from wampha.mqtt.moves import Moves
+from wampha.mqtt.opening import Opening
+from wampha.mqtt.session import MqttSession, State
+from wampha.mqtt.waiting import run
+from wampha.mqtt.wire.packets import V4, V5, Connect, Publish, Reason, Refused
+from wampha.names.peer import ClientAddress
+from wampha.names.workers import node_of
+from wampha.routing.cluster_queries import Question
+from wampha.state.commands import Owner
+
+_ASSIGNED_BYTES: Final = 16
+_HANDED_OVER: Final = ClientAddress("offline", transport="mqtt")
+
+
+class Acceptor:
+    """Accepts the CONNECT packets of one listener."""
+
+    def __init__(self, gateway: Gateway, moves: Moves, realm: str | None) -> None:
+        self.packet_bytes_max: Final = gateway.settings.packet_bytes_max
+        self._gateway: Final = gateway
+        self._moves: Final = moves
+        self._realm: Final = realm
+
+    def accept(self, connection: MqttConnection, connect: Connect) -> None:
+        if "authentication_method" in connect.properties:
+            raise Refused("enhanced authentication is not supported; use a password", Reason.BAD_AUTHENTICATION_METHOD)
+        if not connect.client_id and connect.version != V5 and not (connect.version == V4 and connect.clean):
+            raise Refused("the client id is empty; that needs MQTT 3.1.1 and a clean session", Reason.CLIENT_ID_INVALID)
+        gateway, settings = self._gateway, self._gateway.settings
+        client_id = connect.client_id or f"auto-{gateway.host.random_source.bytes(_ASSIGNED_BYTES).hex()}"
+        session = MqttSession(gateway, client_id, connection.service.listener_auth)
+        session.attach(connection)
+        limit_s = settings.session_expiry_max_s
+        wanted_s = connect.properties.get("session_expiry", 0 if connect.clean or connect.version == V5 else limit_s)
+        session.expiry_s = min(wanted_s, limit_s)
+        session.will_delay_s = 0 if connect.will is None else connect.will.properties.get("will_delay", 0)
+        connection.channel.agree(
+            connect.properties, in_flight_max=settings.in_flight_max, aliases_max=settings.topic_aliases_max
+        )
+        properties: dict[str, Any] = {
+            "topic_alias_maximum": settings.topic_aliases_max,
+            **({} if connect.client_id else {"assigned_client_id": client_id}),
+            **({"session_expiry": limit_s} if wanted_s > limit_s else {}),
+            "maximum_packet_size": connection.packet_bytes_max,
+            "receive_maximum": settings.in_flight_max,
+        }
+        greeting = hello_of(connect, client_id, self._realm, has_certificate=connection.certificate() is not None)
+        opening = Opening(session, self._moves)
+        password = connect.password or b""
+        run(opening.run(greeting, password=password, will=connect.will, clean=connect.clean, properties=properties))
+
+
+class Adopt(Question, frozen=True, tag="MqttAdopt"):
+    """Asks a node to continue a kept session without its client. The answer is True if it has done so."""
+
+    session: int
+    realm: str
+    client_id: str
+    endpoint: str  # of its listener
+    grant: PortableGrant
+    is_verified: bool
+    expiry_s: float
+    will: Publish | None
+    will_delay_s: float
+
+
+class HandOvers:
+    """Moves kept sessions away from a node that is being drained, and takes those of other nodes."""
+
+    def __init__(self, host: Host, moves: Moves, gateways: Sequence[Gateway]) -> None:
+        self._host: Final = host
+        self._moves: Final = moves
+        self._gateways: Final = gateways
+        self._turns: Final = count()
+        host.router.cluster_queries.answer_later(Adopt, lambda *args: run(self._on_adopt(*args)), answers=bool)
+
+    def start(self, session: MqttSession, done: Callable[[], None]) -> bool:
+        """Offer an offline session to the other nodes in turn, then call `done`. Return False if there are none."""
+        own = node_of(self._host.ledger.owner.name)
+        others = [each for each in self._host.ledger.tables.up if node_of(each.name) != own]
+        if others:
+            first = next(self._turns) % len(others)
+            run(self._offer(session, others[first:] + others[:first], done))
+        return bool(others)
+
+    async def _offer(self, session: MqttSession, nodes: Sequence[Owner], done: Callable[[], None]) -> None:
+        for owner in nodes:
+            if session.state is not State.OFFLINE:
+                break
+            result = await self._moves.ask(owner, self._question(session), self._host.limits.decide_timeout_s)
+            if result.answers.get(owner):
+                break
+        done()
+
+    def _question(self, session: MqttSession) -> Adopt:
+        wamp, now = session.wamp.session, self._host.clock.now()
+        return Adopt(
+            session=wamp.id,
+            realm=wamp.realm,
+            client_id=session.client_id,
+            endpoint=session.gateway.endpoint,
+            grant=msgspec.structs.replace(wamp.grant.portable(), proved=None),
+            is_verified=wamp.grant.verified,
+            expiry_s=session.expires_at - now,
+            will=session.will,
+            will_delay_s=max(0.0, session.will_due_at - now),
+        )
+
+    async def _on_adopt(self, adopt: Adopt, answer: Callable[[bool], None]) -> None:
+        gateway = next((each for each in self._gateways if each.endpoint == adopt.endpoint), self._gateways[0])
+        is_full = gateway.offline >= gateway.settings.kept_sessions_max
+        if is_full or adopt.expiry_s <= 0 or self._host.router.session_manager.drained:
+            answer(False)
+            return
+        session = MqttSession(gateway, adopt.client_id, gateway.listener_auth)
+        session.peer, session.expiry_s, session.will_delay_s = _HANDED_OVER, adopt.expiry_s, adopt.will_delay_s
+        grant = Grant(**msgspec.structs.asdict(adopt.grant), verified=adopt.is_verified)
+        session.handler.login = FixedLogin(adopt.realm, grant)
+        session.on_settled = answer
+        await Opening(session, self._moves).run(hello(adopt.realm), will=adopt.will, only=adopt.session)

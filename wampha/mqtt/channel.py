@@ -1,0 +1,91 @@
+"""Write packets to one connection, in the form that its CONNECT asked for."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+from wampha.mqtt.message import Copy, Message
+from wampha.mqtt.wire.packets import PUBLISH, V5, Properties
+from wampha.mqtt.wire.properties import write_property
+from wampha.mqtt.wire.strings import binary, integer
+from wampha.mqtt.wire.writing import packet
+from wampha.transport.output.outbox import ClientOutbox
+
+_PACKET_BYTES_MAX: Final = 2**28  # the most that a packet's length field can state
+_HEAD: Final = PUBLISH << 4
+_NO_TOPIC: Final = binary(b"")
+
+
+class Channel:
+    """The output side of a connection."""
+
+    __slots__ = ("_aliases", "_aliases_max", "_bytes_max", "_framing", "format", "in_flight_max", "outbox", "version")
+
+    def __init__(self, outbox: ClientOutbox, framing: Callable[[bytes], bytes] | None, version: int) -> None:
+        """`framing` wraps a packet for WebSocket."""
+        self._aliases: Final[dict[bytes, int]] = {}  # topic -> its alias
+        self.outbox: Final = outbox
+        self.version: Final = version
+        self.format: Final = (version == V5) + 2 * (framing is not None)  # equal for channels that can share frames
+        self.in_flight_max = 0
+        self._framing: Final = framing
+        self._bytes_max = _PACKET_BYTES_MAX
+        self._aliases_max = 0
+
+    def agree(self, properties: Properties, *, in_flight_max: int, aliases_max: int) -> None:
+        """Apply the limits in CONNECT. The keyword arguments are the listener's."""
+        self.in_flight_max = properties.get("receive_maximum", in_flight_max)
+        self._bytes_max = min(_PACKET_BYTES_MAX, properties.get("maximum_packet_size", _PACKET_BYTES_MAX))
+        self._aliases_max = min(aliases_max, properties.get("topic_alias_maximum", 0))
+
+    @property
+    def is_slow(self) -> bool:
+        return type(self.outbox.queue) is not list
+
+    def write(self, data: bytes) -> bool:
+        """Queue a packet. Return False, and drop it, if it exceeds the client's Maximum Packet Size (3.1.2.11.4)."""
+        if not 0 < len(data) <= self._bytes_max:
+            return False
+        self.outbox.write(data if self._framing is None else self._framing(data))
+        return True
+
+    def write_plain(self, message: Message) -> bool:
+        """Queue a message with QoS 0 and no flags as a shared frame. Return False if this client needs its own."""
+        if self._aliases_max or message.expires_at is not None or message.payload is None:
+            return False
+        frames = message.frames
+        if frames is None:
+            frames = message.frames = {}
+        frame = frames.get(self.format)
+        if frame is None:
+            properties = integer(len(message.properties)) + message.properties if self.version == V5 else b""
+            frame = packet(_HEAD, message.topic + properties + message.payload)
+            frame = frames[self.format] = frame if self._framing is None else self._framing(frame)
+        if len(frame) > self._bytes_max:
+            return False
+        self.outbox.write(frame)
+        return True
+
+    def write_copy(self, copy: Copy, now: float, *, is_repeat: bool) -> bool:
+        """Queue a PUBLISH. Return False if it is too large for the client."""
+        message = copy.message
+        assert message.payload is not None, "the message is encoded"
+        head = _HEAD | is_repeat << 3 | copy.qos << 1 | copy.retain
+        topic, middle = message.topic, copy.id.to_bytes(2) if copy.qos else b""
+        if self.version != V5:
+            return self.write(packet(head, topic + middle + message.payload))
+        properties = b"".join(write_property("subscription_id", each) for each in copy.identifiers) + message.properties
+        if message.expires_at is not None:
+            properties += write_property("message_expiry", max(0, math.ceil(message.expires_at - now)))
+        alias = known = self._aliases.get(topic, 0)
+        if not known and len(self._aliases) < self._aliases_max:
+            alias = len(self._aliases) + 1
+        if alias:
+            properties += write_property("topic_alias", alias)
+        body = b"".join((_NO_TOPIC if known else topic, middle, integer(len(properties)), properties, message.payload))
+        is_written = self.write(packet(head, body))
+        if alias and is_written:
+            self._aliases[topic] = alias
+        return is_written

@@ -1,0 +1,283 @@
+"""Split a client's bytes into MQTT packets, over TCP, TLS or WebSocket, and watch its keep-alive."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, ClassVar, Final, NamedTuple, Protocol, cast
+
+from twisted.internet import protocol
+
+from wampha.errors import RetryLater
+from wampha.limits import KIB
+from wampha.mqtt.channel import Channel
+from wampha.mqtt.wire import writing
+from wampha.mqtt.wire.packets import CONNECT, V4, VERSIONS, Connect, Packet, Reason, Refused, Violation
+from wampha.mqtt.wire.reading import read_packet, version_of
+from wampha.mqtt.wire.strings import read_integer
+from wampha.routing.sessions.end_reasons import Ending
+from wampha.system.sockets import client_address
+from wampha.transport.connection import OPEN, ClientConnection
+from wampha.transport.listener_context import Service
+from wampha.transport.output.frames import WEBSOCKET_BINARY, Serializer, whole_binary
+from wampha.transport.output.write_batching import PORTION
+from wampha.transport.websocket.protocol import WebSocketConnection
+
+_CONNECT_BYTES_MAX: Final = 384 * KIB  # room for its five longest fields
+_KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
+_ONE_BYTE: Final = 128
+
+
+class Receiver(Protocol):
+    """The session of a connection."""
+
+    def receive(self, packet: Packet) -> None:
+        """Handle a packet after CONNECT. Raises Violation, or RetryLater if the same packet must come again."""
+
+    def close(self, refused: Refused) -> None: ...
+
+    def lost(self, ending: Ending) -> None: ...
+
+    def on_drained(self) -> None: ...
+
+
+class Acceptor(Protocol):
+    """The MQTT side of a listener."""
+
+    @property
+    def packet_bytes_max(self) -> int: ...
+
+    def accept(self, connection: MqttConnection, connect: Connect) -> None:
+        """Set `connection.session` and start its login, or raise Refused."""
+
+
+class _Version(NamedTuple):
+    """The protocol's version, which lists and logs show in place of a serializer."""
+
+    SERIALIZER_ID: str
+
+
+class MqttConnection(ClientConnection):
+    """The part of a connection that is the same for TCP and WebSocket."""
+
+    FRAMING: ClassVar[Callable[[bytes], bytes] | None] = None
+
+    session: Receiver | None = None
+    channel: Channel
+    keep_alive_s = 0
+    _acceptor: Acceptor
+    _version = 0  # 0 before CONNECT
+    _bytes_max = 0  # of a packet
+    _unread: bytearray | None = None  # an incomplete packet, or those that wait while input is paused
+    _lacking = 0  # bytes that `_unread` needs before it is parsed again
+    _heard_at = 0.0
+    _opening_age = 0
+
+    def start(self, acceptor: Acceptor) -> None:
+        """Expect CONNECT."""
+        self.phase, self.flowing, self._opening_age = OPEN, True, self._age
+        self._acceptor = acceptor
+        self._bytes_max = min(_CONNECT_BYTES_MAX, self.packet_bytes_max)
+        self.channel = Channel(self.outbox, type(self).FRAMING, V4)
+
+    @property
+    def packet_bytes_max(self) -> int:
+        return min(self._acceptor.packet_bytes_max, self.service.limits.message_bytes_max)
+
+    def subprotocol(self) -> str:
+        return "mqtt"
+
+    # ---- input
+
+    def _feed(self, data: bytes) -> None:
+        """Handle complete packets until input pauses, and keep the remaining bytes."""
+        if (unread := self._unread) is not None:
+            unread += data
+            self._lacking -= len(data)
+            if self._lacking > 0:
+                return
+            data, self._unread = bytes(unread), None
+        self._heard_at = self.service.clock.now()
+        try:
+            at = self._read_packets(data)
+        except Refused as refused:
+            self._refuse(refused)
+        else:
+            if at < len(data):
+                self._unread = bytearray(data[at:])
+
+    def _read_packets(self, data: bytes) -> int:
+        """Return the offset of the first unhandled packet, and set `_lacking` for it."""
+        at, end, self._lacking = 0, len(data), 0
+        if not self._version and data and data[0] != CONNECT << 4:
+            raise Violation("the first packet is not CONNECT; this port expects MQTT", Reason.PROTOCOL_ERROR)
+        for _ in PORTION:
+            if at == end or not self.flowing:
+                return at
+            try:
+                size, body = data[at + 1], at + 2
+                if size >= _ONE_BYTE:
+                    size, body = read_integer(data, at + 1)
+            except IndexError:
+                self._lacking = 1
+                return at
+            after = body + size
+            if after - at > self._bytes_max:
+                self.service.counters.add("messages_too_large")
+                message = f"a packet has {after - at} bytes, and the limit is {self._bytes_max} (mqtt.packet_bytes_max)"
+                raise Violation(message, Reason.PACKET_TOO_LARGE)
+            if after > end:
+                self._lacking = after - end
+                return at
+            if self._version:
+                self._deliver(read_packet(data[at], data[body:after], self._version))
+            else:
+                self._connect(data[body:after])
+            at = after
+        if self.flowing:
+            self.service.write_batcher.end_portion(self)
+        return at
+
+    def _connect(self, body: bytes) -> None:
+        self._version = version = version_of(body)
+        self._serializer = cast(Serializer, _Version(VERSIONS[version]))
+        self._bytes_max = self.packet_bytes_max
+        self.channel = Channel(self.outbox, type(self).FRAMING, version)
+        self.outbox.peer = client_address(self.transport.getPeer(), self.TRANSPORT, VERSIONS[version])
+        connect = cast(Connect, read_packet(CONNECT << 4, body, version))
+        if self.refusal is not None:
+            raise Refused(self.refusal, Reason.SERVER_UNAVAILABLE)
+        self.keep_alive_s = connect.keep_alive_s
+        self._acceptor.accept(self, connect)
+
+    def _deliver(self, packet: Packet) -> None:
+        assert self.session is not None, "input flows only while there is a session"
+        try:
+            self.session.receive(packet)
+        except RetryLater as later:
+            self._wait_with(packet, later)
+
+    def _retry_pending(self) -> bool:
+        packet, self._kept = self._kept, None
+        if self.phase is OPEN:
+            try:
+                self._deliver(packet)
+            except Refused as refused:
+                self._refuse(refused)
+            if self._kept is None:
+                self.service.backpressure.leave(self)
+        return self.flowing or self.phase is not OPEN
+
+    def _refuse(self, refused: Refused) -> None:
+        """Close the connection, and give the client the reason if its protocol can express it."""
+        if isinstance(refused, Violation):
+            self.service.counters.add("protocol_violations")
+        if self.session is not None:
+            self.session.close(refused)
+            return
+        self.service.counters.add("mqtt_connections_refused")
+        fields = {"peer": self.describe(), "request": "CONNECT", "reason": f"{refused.reason:#04x}"}
+        self.service.audit.record("mqtt_refused", {**fields, "cause": str(refused)})
+        self.channel.write(writing.connack(self.channel.version, refused.reason))
+        self.finish()
+
+    # ---- time and the end
+
+    def tick(self, frozen: bool) -> None:
+        """Time out a missing CONNECT, or a client that is silent for 1.5 times its keep-alive."""
+        if self.phase is not OPEN or (self.session is not None and not self.keep_alive_s):
+            super().tick(frozen)
+        elif frozen or self._held:
+            self._heard_at = self.service.clock.now()
+        elif self.session is None:
+            self._opening_age += 1
+            if self._opening_age > self.service.deadlines.opening and self.service.deadlines.may_abort():
+                self._force_close_for("opening_timeouts", None)
+        else:
+            self._check_keep_alive(self.session)
+
+    def _check_keep_alive(self, session: Receiver) -> None:
+        silent_s = self.service.clock.now() - self._heard_at
+        is_late = silent_s >= _KEEP_ALIVE_FACTOR * self.keep_alive_s and not self.has_input()
+        if is_late and self.service.deadlines.may_abort():
+            self.service.counters.add("clients_cut_silent")
+            message = f"no packet for {silent_s:.0f} s, with a keep-alive of {self.keep_alive_s} s"
+            session.close(Refused(message, Reason.KEEP_ALIVE_TIMEOUT))
+
+    def on_drained(self) -> None:
+        super().on_drained()
+        if self.session is not None:
+            self.session.on_drained()
+
+    def ended(self) -> None:
+        session, self.session, self._unread = self.session, None, None
+        vars(self).pop("channel", None)  # it forms a cycle with the outbox
+        if session is not None:
+            try:
+                session.lost(self.ending)
+            except Exception:
+                self._log.failure("internal error while ending the session of {client}", client=self.describe())
+
+
+class TcpConnection(MqttConnection, protocol.Protocol):
+    TRANSPORT = "mqtt"
+    factory: Any
+
+    def connectionMade(self) -> None:  # noqa: N802 - Twisted's name
+        self.begin(self.factory.service, self.factory.age)
+        self.start(self.factory.acceptor)
+
+    def connectionLost(self, reason: Any = None) -> None:  # noqa: N802 - Twisted's name
+        self.on_closed(reason)
+
+    def consume(self, data: bytes) -> None:
+        if self.phase is OPEN:
+            self._feed(data)
+            if not self.flowing:
+                self.hold_rest(b"")
+
+    def ping(self) -> bool:
+        """Return False, because only clients ping."""
+        return False
+
+
+class TcpFactory:
+    protocol = TcpConnection
+
+    def __init__(self, service: Service, acceptor: Acceptor) -> None:
+        self.service: Final = service
+        self.acceptor: Final = acceptor
+        self.age = 0  # age in ticks of the connection that is being created
+
+
+class MqttWebSocketConnection(MqttConnection, WebSocketConnection):  # type: ignore[misc]  # as for its base
+    """A WebSocket whose binary messages form a stream of packets (6.0)."""
+
+    TRANSPORT = "mqtt-websocket"
+    READS_AHEAD = False  # a long frame may hold thousands of packets
+    FRAMING = whole_binary
+
+    @classmethod
+    def take_over(cls, acceptor: Acceptor, connection: WebSocketConnection) -> None:
+        """Continue a connection whose handshake has chosen MQTT."""
+        connection.__class__ = cls
+        self = cast(MqttWebSocketConnection, connection)
+        self._first = WEBSOCKET_BINARY
+        self.start(acceptor)
+
+    def consume(self, data: bytes) -> None:
+        """Handle the packets that waited. Then handle `data`, or buffer it if input is paused again."""
+        if self.phase is OPEN and self._unread is not None and self._lacking <= 0:
+            self._feed(b"")
+            if self.phase is OPEN and not self.flowing:
+                self.hold_rest(data)
+                return
+        WebSocketConnection.consume(self, data)
+
+    def route(self, body: bytes) -> None:
+        self._feed(body)
+
+    def onMessage(self, payload: bytes, isBinary: bool) -> None:  # noqa: N802, N803 - Autobahn's names
+        if self.phase is OPEN and isBinary:
+            self._feed(payload)
+        elif self.phase is OPEN:
+            self._refuse(Violation("MQTT uses binary WebSocket messages only"))

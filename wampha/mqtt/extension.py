@@ -1,0 +1,82 @@
+"""Add MQTT to the listeners that have it in their `protocols`."""
+
+# ruff: noqa: PLC0415 - `wampha check` imports this module, and needs no server
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from wampha.config.mqtt import MQTT
+from wampha.config.schema import Settings
+from wampha.extension import Extension
+from wampha.mqtt import consistency
+
+if TYPE_CHECKING:
+    from wampha.mqtt.gateway import Gateway
+    from wampha.routing.realms.realm import Realm
+
+_SUBPROTOCOLS: Final = ("mqtt", "mqttv3.1")
+
+
+class MqttExtension(Extension):
+    """The MQTT side of a process's listeners. Only a restart changes their `mqtt` sections."""
+
+    COUNTERS: ClassVar = {
+        "mqtt_connections_refused": "MQTT connections that were refused before or with CONNACK",
+        "mqtt_requests_refused": "MQTT publications, subscriptions and wills that were refused",
+        "mqtt_messages_dropped": "messages that MQTT subscribers lost: a full queue, a failed encoder, or their size",
+        "mqtt_events_unnamed": "events that MQTT subscribers did not get, because their topic has no MQTT name",
+        "mqtt_sessions_moved": "kept MQTT sessions that moved here from another node or worker",
+    }
+
+    _gateways: tuple[Gateway, ...] | list[Gateway] = ()
+
+    check = staticmethod(consistency.check)
+
+    def prepare(self, settings: Settings) -> Callable[[], None]:
+        return (lambda: None) if self._gateways else partial(self._build, settings)
+
+    def _build(self, settings: Settings) -> None:
+        from wampha.mqtt.admission import Acceptor, HandOvers
+        from wampha.mqtt.connection import MqttWebSocketConnection, TcpFactory
+        from wampha.mqtt.gateway import Gateway
+        from wampha.mqtt.moves import Moves
+
+        host, gateways = self.host, list[Gateway]()
+        self._gateways, self._moves = gateways, Moves(host)
+        hand_over = HandOvers(host, self._moves, gateways).start
+        only_realm = settings.realms[0].name if len(settings.realms) == 1 else None
+        for section, listener in zip(settings.listeners, host.listeners.configured, strict=True):
+            if MQTT not in section.protocols:
+                continue
+            service = listener.path_services.get(MQTT, listener.service)
+            auth = service.listener_auth
+            gateways.append(
+                Gateway(host, section.mqtt, endpoint=section.endpoint, listener_auth=auth, hand_over=hand_over)
+            )
+            acceptor = Acceptor(gateways[-1], self._moves, section.mqtt.realm or only_realm)
+            take_over = partial(MqttWebSocketConnection.take_over, acceptor)
+            listener.serve_other(TcpFactory(service, acceptor), dict.fromkeys(_SUBPROTOCOLS, take_over))
+        host.router.for_each_realm(_show_options)
+
+    def on_fenced(self) -> None:
+        self._moves.reset()
+
+    def status(self) -> dict[str, Any]:
+        gateways = self._gateways
+        counts = {
+            "online": sum(each.online for each in gateways),
+            "offline": sum(each.offline for each in gateways),
+            "queued_bytes": sum(each.budget.size for each in gateways),
+        }
+        return {"mqtt": counts}
+
+    def summary(self) -> str | None:
+        return "{online} connected, {offline} offline, {queued_bytes} bytes queued".format_map(self.status()["mqtt"])
+
+
+def _show_options(realm: Realm) -> None:
+    """Let subscribers see if an event was acknowledged or retained, which gives its QoS and its RETAIN flag."""
+    realm.broker.shows_options = True

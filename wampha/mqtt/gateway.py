@@ -1,0 +1,58 @@
+"""The state that the MQTT sessions of one listener share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
+
+from wampha.auth.listener_methods import ListenerAuth
+from wampha.config.mqtt import MqttSettings
+from wampha.extension import Host
+from wampha.mqtt.queue_budget import QueueBudget
+from wampha.mqtt.translator import Translator
+from wampha.mqtt.wamp_side import WampSide
+from wampha.routing.realms.realm import Realm
+
+if TYPE_CHECKING:
+    from wampha.mqtt.session import MqttSession
+
+_PROBLEM_S: Final = 300.0
+_FULL: Final = (
+    "has too many MQTT sessions that wait for their clients, and ends further ones; raise mqtt.kept_sessions_max"
+)
+
+
+class Gateway:
+    def __init__(
+        self,
+        host: Host,
+        settings: MqttSettings,
+        *,
+        endpoint: str,
+        listener_auth: ListenerAuth,
+        hand_over: Callable[[MqttSession, Callable[[], None]], bool],
+    ) -> None:
+        self._translators: Final[WeakValueDictionary[Realm, Translator]] = WeakValueDictionary()  # while in use
+        self.host: Final = host
+        self.settings: Final = settings
+        self.endpoint: Final = endpoint
+        self.listener_auth: Final = listener_auth
+        self.hand_over: Final = hand_over
+        self.budget: Final = QueueBudget(settings.queues_bytes_max)
+        self.online = 0
+        self.offline = 0
+
+    def translator(self, realm: Realm) -> Translator:
+        found = self._translators.get(realm)
+        if found is None:
+            found = self._translators[realm] = Translator(self.host, self.settings, realm)
+        return found
+
+    def may_keep(self, wamp: WampSide) -> bool:
+        """Return True if one more session may wait for its client. Otherwise, report that."""
+        if self.offline < self.settings.kept_sessions_max:
+            return True
+        self.host.counters.problems.report("mqtt_sessions_full", _FULL, for_s=_PROBLEM_S)
+        self.host.audit.record("mqtt_refused", {**wamp.fields(), "request": "keep", "cause": f"This node {_FULL}."})
+        return False

@@ -1,0 +1,258 @@
+"""Ask a client id's holder, on any node, to close its connection and to send its state (protocol rules 171-174).
+
+The holder only answers. It keeps everything until the log replaces it, so a failed move loses nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
+
+import attrs
+import msgspec
+from twisted.internet import defer
+
+from wampha.errors import Unavailable, WamphaError
+from wampha.extension import Host
+from wampha.limits import KIB
+from wampha.mqtt.message import Copy, Message
+from wampha.mqtt.session import MqttSession, State
+from wampha.mqtt.waiting import Waiting, run
+from wampha.mqtt.wire.packets import Filter, Reason, Refused
+from wampha.routing.cluster_queries import QueryResult, Question
+from wampha.routing.resume.handing_over import FlushBarrier
+from wampha.state.commands import Owner
+from wampha.state.session_table import SessionRow
+
+_ASKING_MAX: Final = 200  # pending questions; other parts of the node need the rest of `limits.gathers_max`
+_INPUT_S: Final = 0.2  # time for the old connection's unhandled input
+_SETTLE_S: Final = 1.0  # time for the holder's claim or publications to finish
+_CLEAN_WAIT_S: Final = 0.5  # a client that wants no state waits no longer for the holder's node
+_PIECE_BYTES: Final = 256 * KIB
+_PIECE_STEPS: Final = 1000
+_LENGTH_BYTES: Final = 4
+_NO_RETAINED: Final = 2  # Retain Handling
+
+
+class MoveFailed(WamphaError):
+    """The holder has changed or did not answer. A new attempt may succeed."""
+
+
+class KeptState(msgspec.Struct, frozen=True, array_like=True):
+    """A kept session, without its queued messages."""
+
+    filters: list[Filter]
+    received: list[int]  # see `Publisher`
+    released: list[int]  # see `Outgoing`
+    has_will: bool  # a delayed one, which a returning client cancels
+
+
+class Release(Question, frozen=True, tag="MqttRelease"):
+    session: int
+
+
+class Released(msgspec.Struct, frozen=True, array_like=True):
+    state: KeptState | None = None
+    is_busy: bool = False
+
+
+class Fetch(Question, frozen=True, tag="MqttFetch"):
+    """Asks for the next piece of a session's queue. `taker` is the id of the new session."""
+
+    session: int
+    taker: int
+    is_first: bool
+
+
+class Piece(msgspec.Struct, frozen=True, array_like=True):
+    """A part of a stream of `QueuedCopy`, each after its length."""
+
+    data: bytes
+    is_last: bool
+
+
+class QueuedCopy(msgspec.Struct, frozen=True, array_like=True):
+    uri: str
+    topic: bytes
+    publication: int
+    payload: bytes
+    properties: bytes
+    left_s: float | None  # until it expires
+    qos: int
+    retain: bool
+    identifiers: tuple[int, ...]
+    id: int
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(QueuedCopy).decode
+
+
+@attrs.define(eq=False, repr=False)
+class _Export:
+    taker: int
+    copies: Iterator[Copy | None]
+    unsent: bytearray = attrs.Factory(bytearray)
+
+
+class Moves:
+    """Both sides of the questions, for all listeners of a process."""
+
+    def __init__(self, host: Host) -> None:
+        self.waiting: Final = Waiting(host.clock)
+        self._host: Final = host
+        self._queries: Final = host.router.cluster_queries
+        self._barrier: Final = FlushBarrier(ledger=host.ledger, cluster_queries=self._queries, clock=host.clock)
+        self.reset()
+        self._queries.answer_later(Release, lambda *args: run(self._on_release(*args)), answers=Released)
+        self._queries.answer_later(Fetch, lambda *args: run(self._on_fetch(*args)), answers=Piece | None)
+
+    def reset(self) -> None:
+        """Forget the pending questions. Called when the node is fenced, since they get no answer then."""
+        self._slots = defer.DeferredSemaphore(_ASKING_MAX)
+        self._awaiting: list[Callable[[], None]] | None = None  # they wait for the next barrier; None if none runs
+
+    async def ask(self, owner: Owner, question: Question, extra_s: float = 0.0) -> QueryResult:
+        """Ask one node. The result is empty if that node is dead."""
+        async with self._slots:
+            while owner in self._host.ledger.tables.up:
+                try:
+                    ask = partial(self._queries.ask, question, nodes=(owner,), extra_s=extra_s)
+                    result: QueryResult = await self.waiting.callback(ask)
+                except Unavailable:
+                    await self.waiting.sleep()
+                else:
+                    return result
+        return QueryResult({}, ())
+
+    # ---- the new session's side
+
+    async def release(self, holder: SessionRow, *, clean: bool) -> KeptState | None:
+        """Have the holder close its connection. Return its state if it is kept and wanted. Raises MoveFailed."""
+        asked = defer.Deferred.fromCoroutine(self.ask(holder.owner, Release(holder.id)))
+        if clean:
+            await self.waiting.callback(partial(self._when_answered_or_late, asked))
+            return None
+        result = await asked
+        answer: Released = result.answers.get(holder.owner, Released())
+        if answer.is_busy or (result.missing and not result.unable):
+            raise MoveFailed
+        return answer.state
+
+    def _when_answered_or_late(self, asked: defer.Deferred[Any], done: Callable[[], None]) -> None:
+        timer = self._host.clock.call_later(_CLEAN_WAIT_S, done)
+        asked.addCallback(lambda _: timer.cancel()).addCallback(lambda _: done())
+
+    async def fetch(self, holder: SessionRow, taker: int) -> list[Copy]:
+        """Return the holder's queued messages, including all that were published before this call."""
+        copies, data, is_first = list[Copy](), bytearray(), True
+        while True:
+            result = await self.ask(holder.owner, Fetch(holder.id, taker, is_first))
+            piece: Piece | None = result.answers.get(holder.owner)
+            if piece is None:
+                raise MoveFailed
+            data += piece.data
+            is_first = False
+            while data and len(data) >= (end := _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES])):
+                copies.append(_copy_of(_decode(data[_LENGTH_BYTES:end]), self._host.clock.now()))
+                del data[:end]
+            if piece.is_last:
+                return copies
+
+    async def arrival(self, holder: SessionRow) -> None:
+        """Wait until this node has got all events that were sent so far, unless the holder is on this node too."""
+        if holder.owner != self._host.ledger.owner:
+            await self.waiting.callback(self._after_barrier)
+
+    def _after_barrier(self, callback: Callable[[], None]) -> None:
+        """Call `callback` after a barrier that starts now or later. Concurrent moves share one."""
+        if self._awaiting is None:
+            self._start_barrier([callback])
+        else:
+            self._awaiting.append(callback)
+
+    def _start_barrier(self, callbacks: list[Callable[[], None]]) -> None:
+        awaiting = self._awaiting = []
+        self._barrier.wait(lambda: self._awaiting is awaiting, partial(self._on_barrier, callbacks))
+
+    def _on_barrier(self, callbacks: list[Callable[[], None]]) -> None:
+        for callback in callbacks:
+            callback()
+        later, self._awaiting = self._awaiting, None
+        if later:
+            self._start_barrier(later)
+
+    # ---- the holder's side
+
+    def _session(self, session_id: int) -> MqttSession | None:
+        found = self._host.router.session_manager.sessions.get(session_id)
+        return found.client if found is not None and isinstance(found.client, MqttSession) else None
+
+    async def _on_release(self, release: Release, answer: Callable[[Released], None]) -> None:
+        """Close the connection, and answer once its messages, will or DISCONNECT are in the log."""
+        session, manager = self._session(release.session), self._host.router.session_manager
+        if session is not None:
+            wamp = manager.sessions[release.session]
+            if not await self.waiting.until(lambda: session.state is not State.OPENING, _SETTLE_S):
+                answer(Released(is_busy=True))
+                return
+            await self.waiting.until(lambda: not session.has_input(), _INPUT_S)
+            session.close(Refused("another connection uses the client id", Reason.SESSION_TAKEN_OVER))
+            await self.waiting.callback(lambda done: done())  # the session publishes its will or leaves
+            if not await self.waiting.until(lambda: wamp.pipeline is None or not wamp.open, _SETTLE_S):
+                answer(Released(is_busy=True))
+                return
+        await self.waiting.callback(partial(manager.session_registry.session_updates.after, soon=True))
+        answer(Released(_state_of(session) if session is not None and session.state is State.OFFLINE else None))
+
+    async def _on_fetch(self, fetch: Fetch, answer: Callable[[Piece | None], None]) -> None:
+        session = self._session(fetch.session)
+        if fetch.is_first and session is not None and fetch.taker not in self._host.router.session_manager.sessions:
+            await self.waiting.callback(self._after_barrier)  # for the events that were sent only to this node
+        if session is None or session.state is not State.OFFLINE:
+            answer(None)
+            return
+        if fetch.is_first:
+            session.export = _Export(fetch.taker, session.outgoing.copies())
+        export = session.export
+        answer(await self._next_piece(session, export) if export and export.taker == fetch.taker else None)
+
+    async def _next_piece(self, session: MqttSession, export: _Export) -> Piece | None:
+        size = min(_PIECE_BYTES, self._host.limits.gather_answer_bytes_max // 2)
+        is_exhausted = False
+        for _ in range(_PIECE_STEPS):
+            if session.state is not State.OFFLINE:
+                return None
+            if len(export.unsent) >= size or (is_exhausted := (copy := next(export.copies, False)) is False):
+                break
+            if isinstance(copy, Copy) and copy.qos:
+                if copy.message.waiting is not None:
+                    await self.waiting.callback(copy.message.waiting.append)
+                export.unsent += _written(copy, self._host.clock.now())
+        data = bytes(export.unsent[:size])
+        del export.unsent[:size]
+        return Piece(data, is_exhausted)
+
+
+def _state_of(session: MqttSession) -> KeptState:
+    filters = [msgspec.structs.replace(each, retain_handling=_NO_RETAINED) for each in session.subscriber.filters()]
+    return KeptState(filters, [*session.publisher.received], [*session.outgoing.released], session.will is not None)
+
+
+def _written(copy: Copy, now: float) -> bytes:
+    message = copy.message
+    if message.payload is None:
+        return b""
+    left_s = None if message.expires_at is None else message.expires_at - now
+    content = (message.uri, message.topic, message.publication, message.payload, message.properties)
+    data = _encode(QueuedCopy(*content, left_s, copy.qos, copy.retain, copy.identifiers, copy.id))
+    return len(data).to_bytes(_LENGTH_BYTES) + data
+
+
+def _copy_of(queued: QueuedCopy, now: float) -> Copy:
+    message = Message(queued.uri, queued.topic, queued.publication, queued.payload, queued.qos)
+    message.properties = queued.properties
+    message.size = len(queued.payload) + len(queued.properties) + 2 * len(queued.uri)
+    message.expires_at = None if queued.left_s is None else now + queued.left_s
+    return Copy(message, queued.qos, queued.retain, queued.identifiers, queued.id)

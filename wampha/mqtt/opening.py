@@ -1,0 +1,210 @@
+"""Open a session: log in, take over the client id and any kept state, register the will (protocol rules 170-174)."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from wampha.errors import InvalidArgument, NotAuthorized, WampError
+from wampha.messages.model import Challenge
+from wampha.mqtt.client import answer_to_challenge
+from wampha.mqtt.moves import KeptState, MoveFailed, Moves
+from wampha.mqtt.session import MqttSession, State
+from wampha.mqtt.wamp_side import reason_of
+from wampha.mqtt.wire.packets import FAILURE, NO_PROPERTIES, V5, Properties, Publish, Reason, Refused
+from wampha.state.session_table import SessionRow
+from wampha.state.session_updates import Testament
+
+_Result = TypeVar("_Result")
+_LEAVING_S: Final = 0.2  # the table may show a session of another user this long after its end
+_TEMPORARY: Final = (Reason.UNSPECIFIED, Reason.QUOTA_EXCEEDED)
+
+
+class _Ended(Exception):
+    """The session has ended while it was opening."""
+
+
+class Opening:
+    """The steps from CONNECT to CONNACK. For a session that another node hands over, they have no connection."""
+
+    def __init__(self, session: MqttSession, moves: Moves) -> None:
+        self._session: Final = session
+        self._moves: Final = moves
+        self._host: Final = session.gateway.host
+        self._keys: Final = self._host.router.session_keys
+        self._waiting: Final = moves.waiting
+
+    async def run(
+        self,
+        hello: Any,
+        *,
+        password: bytes = b"",
+        will: Publish | None,
+        clean: bool = False,
+        only: int = 0,
+        properties: Properties = NO_PROPERTIES,
+    ) -> None:
+        """Open the session, or end it with a reason.
+
+        With `only`, it must continue the session with that id. `properties` are for CONNACK.
+        """
+        session, timer = self._session, None
+        try:
+            await self._log_in(hello, password)
+            late = Refused("the cluster did not decide on the client id in time", Reason.SERVER_UNAVAILABLE)
+            timer = self._host.clock.call_later(self._host.limits.decide_timeout_s, session.end, late)
+            testament = None if will is None else await self._testament(will)
+            session.will = None if testament is None else will
+            present = await self._take(testament, clean=clean, only=only)
+            session.opened(present=present, properties=properties)
+        except Refused as refused:
+            session.end(refused)
+        except _Ended:
+            pass
+        except Exception:
+            session.failed()
+            raise
+        finally:
+            if timer is not None:
+                timer.cancel()
+
+    async def _wait(self, awaited: Awaitable[_Result]) -> _Result:
+        result = await awaited
+        self._check_open()
+        return result
+
+    def _check_open(self) -> None:
+        if self._session.state is State.ENDED or (self._session.queue and not self._session.wamp.session.open):
+            raise _Ended
+
+    def _retrying(self, attempt: Callable[[], _Result]) -> Awaitable[_Result]:
+        def checked() -> _Result:
+            self._check_open()
+            return attempt()
+
+        return self._waiting.retrying(checked)
+
+    async def _log_in(self, hello: Any, password: bytes) -> None:
+        def send(message: Any, on_answer: Callable[[Any], None]) -> None:
+            self._session.on_login = on_answer
+            self._session.handler.receive(message)
+
+        answer = await self._wait(self._waiting.callback(partial(send, hello)))
+        if isinstance(answer, Challenge):
+            await self._wait(self._waiting.callback(partial(send, answer_to_challenge(password))))
+
+    async def _testament(self, will: Publish) -> Testament | None:
+        """Convert the will. Before MQTT 5.0, a client connects without a will that it could never publish."""
+        wamp, connection = self._session.wamp, self._session.connection
+        try:
+            try:
+                return await self._retrying(partial(self._build_testament, will))
+            except WampError as error:
+                raise Refused(str(error), reason_of(error.uri, invalid_uri=Reason.TOPIC_INVALID)) from None
+        except Refused as refused:
+            wamp.report("will", will.topic.decode(), refused)
+            if connection is not None and (connection.channel.version == V5 or refused.reason in _TEMPORARY):
+                raise
+            return None
+        finally:
+            wamp.forget_decoded()
+
+    def _build_testament(self, will: Publish) -> Testament:
+        wamp = self._session.wamp
+        topic = wamp.translator.topic(will.topic)
+        decoded = wamp.decoded(topic, will)
+        options = wamp.translator.options(will, decoded)
+        shown = {f"_{name}": True for name in ("acknowledge", "retain") if name in options}
+        return self._host.router.testaments.build(wamp.session, topic.uri, decoded.payload, {**options, **shown})
+
+    # ---- the client id
+
+    async def _take(self, testament: Testament | None, *, clean: bool, only: int) -> bool:
+        """Become the holder of the client id. Return True if the session continues the previous holder's."""
+        await self._wait(self._waiting.until(self._may_take, _LEAVING_S))
+        while True:
+            holder = self._holder()
+            if only and (holder is None or holder.id != only):
+                raise Refused("the session has ended or moved meanwhile", Reason.SERVER_UNAVAILABLE)
+            try:
+                state = None if holder is None else await self._wait(self._moves.release(holder, clean=clean))
+                if holder is not None and state is not None and not await self._copy(holder, state):
+                    state = None
+                if only and state is None:
+                    raise Refused("the session cannot continue here", Reason.SERVER_UNAVAILABLE)
+                expected = None if clean else self._expected(holder, state)
+                await self._claim(testament, expected, silent=state is not None and state.has_will)
+            except MoveFailed:  # the holder has changed, or did not answer
+                await self._wait(self._waiting.sleep())
+                await self._reset()
+            else:
+                if state is not None and holder is not None and holder.owner != self._host.ledger.owner:
+                    self._host.counters.add("mqtt_sessions_moved")
+                return state is not None
+
+    def _may_take(self) -> bool:
+        self._check_open()
+        try:
+            self._holder()
+        except Refused:
+            return False
+        return True
+
+    def _holder(self) -> SessionRow | None:
+        session = self._session.wamp.session
+        try:
+            self._keys.check(session, self._session.client_id)
+        except WampError as error:
+            is_final = isinstance(error, NotAuthorized | InvalidArgument)
+            raise Refused(str(error), Reason.CLIENT_ID_INVALID if is_final else Reason.SERVER_UNAVAILABLE) from None
+        return self._keys.holder(session.realm, self._session.client_id)
+
+    def _expected(self, holder: SessionRow | None, state: KeptState | None) -> int:
+        """Return the id that must still hold the client id when the log decides; 0 for none."""
+        is_gone = state is None and self._holder() is None
+        return 0 if holder is None or is_gone else holder.id
+
+    async def _claim(self, testament: Testament | None, expected: int | None, *, silent: bool) -> None:
+        session, wamp = self._session, self._session.wamp.session
+        claim = partial(
+            self._keys.claim, wamp, session.client_id, testament=testament, expected=expected, silent=silent
+        )
+        session.is_claiming = True
+        error = await self._wait(self._waiting.callback(claim))
+        holder = self._keys.holder(wamp.realm, session.client_id)
+        if error is not None and (holder is None or holder.id != wamp.id):
+            session.is_claiming = False
+            raise MoveFailed
+
+    # ---- the previous holder's state
+
+    async def _copy(self, holder: SessionRow, state: KeptState) -> bool:
+        """Copy a kept session without losing or repeating a message. Return False if it is no longer permitted."""
+        session, moves = self._session, self._moves
+        if state.filters:
+            await self._wait(moves.arrival(holder))  # of the events that the client got at the old node
+            answered = self._waiting.callback(partial(session.subscriber.subscribe, state.filters))
+            await self._retrying(session.subscriber.send_requests)
+            failures = {each for each in await self._wait(answered) if each >= FAILURE}
+            if failures.intersection(_TEMPORARY):
+                raise Refused("the session's subscriptions cannot be restored now", Reason.SERVER_UNAVAILABLE)
+            if failures:
+                await self._reset()
+                return False
+        copies = await self._wait(moves.fetch(holder, session.wamp.session.id))
+        if copies:
+            await self._wait(moves.arrival(holder))  # of the events that both sessions get
+        session.outgoing.prepend(copies, state.released)
+        session.outgoing.recall(session.wamp.may_receive)
+        session.publisher.restore(state.received)
+        return True
+
+    async def _reset(self) -> None:
+        session = self._session
+        if session.connection is None and session.on_settled is None:
+            raise Refused("the client has left", Reason.UNSPECIFIED)
+        session.subscriber.unsubscribe([each.text for each in session.subscriber.filters()])
+        await self._retrying(session.subscriber.send_requests)
+        session.outgoing.clear()
+        session.publisher.restore(())

@@ -1,0 +1,193 @@
+"""Convert MQTT payloads to WAMP arguments, and back (`listeners[].mqtt.payloads`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import cbor2
+import msgspec
+
+from wampha.auth.steps import CallProcedure, ProcedureResult
+from wampha.config.mqtt import PayloadMapping
+from wampha.errors import ProtocolViolation
+from wampha.limits import Limits
+from wampha.messages import validation
+from wampha.messages.loading import load_untrusted, reason_of
+from wampha.messages.model import NO_OPTIONS, Options, Publish, Uncarried
+from wampha.messages.options import BINARY, RECEIVER_LISTS
+from wampha.messages.payload import NOTHING, Payload
+from wampha.messages.values import JSON, MSGPACK, Family, Untranscodable, dump
+from wampha.mqtt.wire.packets import Reason, Refused
+from wampha.routing.replies import PUBLISH
+from wampha.transport.output.frames import Serializer
+
+_BRACKETS: Final = (b"{", b"[")
+_PASSTHROUGH: Final = {BINARY: "mqtt"}
+_pack: Final = msgspec.msgpack.Encoder().encode
+_check_json: Final = msgspec.json.Decoder(msgspec.Raw).decode
+_split_json: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+Parsers = Mapping[Family, Callable[[bytes], Any]]  # the node's parsers for WAMP messages, which check every payload
+Call = Callable[[CallProcedure, Callable[[ProcedureResult], None]], None]
+
+
+class Decoded(NamedTuple):
+    payload: Payload
+    options: Options = NO_OPTIONS  # for PUBLISH
+    original: bytes | None = None  # set if `encode` would not return the publisher's bytes
+
+
+def parsers_of(serializers: Sequence[Serializer]) -> Parsers:
+    return {Family[each.SERIALIZER_ID.upper()]: each.parse for each in serializers}
+
+
+def _invalid(cause: str) -> Refused:
+    return Refused(f"the payload does not fit this topic's entry in mqtt.payloads: {cause}", Reason.PAYLOAD_INVALID)
+
+
+class Value:
+    """The payload is one argument: JSON if it is an object or a list, else a string if it is UTF-8, else binary."""
+
+    def __init__(self, parsers: Parsers) -> None:
+        self._parsers: Final = parsers
+
+    def decode(self, data: bytes) -> Decoded:
+        """Convert an MQTT payload. Raises Refused."""
+        if data.startswith(_BRACKETS) and (payload := self._json(data)) is not None:
+            return Decoded(payload)
+        value: str | bytes
+        try:
+            value = data if data.startswith(b"\0") else data.decode()  # in WAMP's JSON, a leading NUL marks binary
+        except UnicodeDecodeError:
+            value = data
+        return Decoded(Payload(MSGPACK, 1, _pack((value,))))
+
+    def _json(self, data: bytes) -> Payload | None:
+        try:
+            _check_json(data)
+            parsed = self._parsers[JSON](b'[16,1,{},"",[%b]]' % data)
+        except (ValueError, RecursionError, ProtocolViolation):
+            return None
+        return parsed.payload if type(parsed) is Publish and parsed.payload.family is JSON else None
+
+    def encode(self, payload: Payload) -> bytes:
+        """Convert an event's arguments. Raises Untranscodable."""
+        is_json = payload.family is JSON and payload.count == 1 and payload.data[1:2] in _BRACKETS
+        if is_json and len(_split_json(payload.data)) == 1:
+            return payload.data[1:-1]
+        args, kwargs = _arguments(payload)
+        if kwargs or len(args) > 1:
+            return dump(JSON, {"args": args, "kwargs": kwargs} if args and kwargs else args or kwargs)
+        value = args[0] if args else b""
+        return (
+            value.encode(errors="replace")
+            if type(value) is str
+            else value
+            if type(value) is bytes
+            else dump(JSON, value)
+        )
+
+
+def _arguments(payload: Payload) -> tuple[list[Any], dict[str, Any]]:
+    args, kwargs, *_ = (*(payload.readable(takes_binary=False).elements() or [[]]), {})
+    return args, kwargs
+
+
+class Passthrough(Value):
+    """The payload is one binary value in place of the arguments, as in Autobahn's payload transparency."""
+
+    def decode(self, data: bytes) -> Decoded:
+        return Decoded(Payload(MSGPACK, 1, _pack(data)), _PASSTHROUGH)
+
+
+class Native(Value):
+    """The payload is an object with `args`, `kwargs`, and optionally the `exclude*` and `eligible*` lists."""
+
+    def __init__(self, parsers: Parsers, family: Family, limits: Limits) -> None:
+        super().__init__(parsers)
+        self._family: Final = family
+        self._limits: Final = limits
+
+    def decode(self, data: bytes) -> Decoded:
+        if not data:  # it deletes a retained message
+            return Decoded(NOTHING, NO_OPTIONS, data)
+        family, limits = self._family, self._limits
+        if validation.exceeds(family, data, limits.message_elements_max):
+            raise _invalid(f"it has more than {limits.message_elements_max} elements")
+        try:
+            decoded = _from_object(load_untrusted(family, data, depth_max=limits.nesting_depth_max + 1), self._parsers)
+        except (ValueError, TypeError, RecursionError, Untranscodable, cbor2.CBORError) as error:
+            raise _invalid(f"it is not valid {family.name}: {reason_of(error)}") from None
+        # Subscribers must not see the lists of receivers.
+        is_kept = not decoded.options and 2 * len(data) < limits.message_bytes_max
+        return decoded._replace(original=data) if is_kept and self.encode(decoded.payload) != data else decoded
+
+    def encode(self, payload: Payload) -> bytes:
+        return dump(
+            self._family,
+            {name: each for name, each in zip(("args", "kwargs"), _arguments(payload), strict=True) if each},
+        )
+
+
+def _from_object(value: Any, parsers: Parsers) -> Decoded:
+    """Build a publication from an object with `args` and `kwargs`, with the checks of a WAMP client's PUBLISH."""
+    if type(value) is not dict:
+        raise _invalid("it is not an object with `args` and `kwargs`")
+    options = {name: value[name] for name in sorted(RECEIVER_LISTS) if name in value}
+    arguments = [value.get("args"), value["kwargs"]] if value.get("kwargs") else [value.get("args")]
+    try:
+        parsed = parsers[MSGPACK](dump(MSGPACK, [PUBLISH, 1, options, "", *arguments]))
+    except (ProtocolViolation, Untranscodable) as error:
+        raise _invalid(str(error)) from None
+    if isinstance(parsed, Uncarried):
+        raise _invalid(str(parsed.error))
+    return Decoded(parsed.payload, parsed.options)
+
+
+class Dynamic:
+    """The user's procedures convert the payload. Each method calls `done` once, possibly before it returns."""
+
+    def __init__(self, parsers: Parsers, settings: PayloadMapping, realm: str, call: Call) -> None:
+        self._parsers: Final = parsers
+        self._realm: Final = settings.realm or realm
+        self._decoder: Final = str(settings.decoder)
+        self._encoder: Final = str(settings.encoder)
+        self._call: Final = call
+
+    def decode(self, uri: str, topic: str, data: bytes, done: Callable[[Decoded | Refused], None]) -> None:
+        def answered(result: ProcedureResult) -> None:
+            outcome: Decoded | Refused
+            try:
+                outcome = _from_object(_returned(self._decoder, result), self._parsers)
+            except Refused as refused:
+                outcome = refused
+            done(outcome)
+
+        self._call(CallProcedure(self._realm, self._decoder, (uri, topic, data)), answered)
+
+    def encode(self, uri: str, topic: str, payload: Payload, done: Callable[[bytes | Refused], None]) -> None:
+        """Call the encoder. Raises Untranscodable."""
+
+        def answered(result: ProcedureResult) -> None:
+            try:
+                value = _returned(self._encoder, result)
+            except Refused as refused:
+                done(refused)
+                return
+            value = value.encode(errors="replace") if type(value) is str else value
+            done(value if type(value) is bytes else _invalid(f"{self._encoder} returned neither binary nor a string"))
+
+        args, kwargs = _arguments(payload)
+        self._call(CallProcedure(self._realm, self._encoder, (topic, uri, args, kwargs)), answered)
+
+
+def _returned(procedure: str, result: ProcedureResult) -> Any:
+    if result.error is None:
+        return result.value
+    cause = f"{procedure} failed with {result.error}{f': {result.text}' if result.text else ''}"
+    is_absent = result.error.startswith("wamp.error.") and result.error not in _OF_THE_CALLEE
+    raise Refused(cause, Reason.UNSPECIFIED) if is_absent else _invalid(cause)
+
+
+_OF_THE_CALLEE: Final = ("wamp.error.runtime_error", "wamp.error.invalid_argument")

@@ -1,0 +1,189 @@
+"""Publish a client's messages, and acknowledge them in order (3.3 to 3.7, 4.3, 4.6)."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import attrs
+
+from wampha.errors import RetryLater
+from wampha.messages import model
+from wampha.mqtt.channel import Channel
+from wampha.mqtt.payloads import Decoded
+from wampha.mqtt.wamp_side import WampSide, refusal_of
+from wampha.mqtt.wire.packets import (
+    EXACTLY_ONCE,
+    PACKET_ID_MAX,
+    PUBACK,
+    PUBCOMP,
+    PUBREC,
+    V5,
+    Publish,
+    Reason,
+    Refused,
+    Violation,
+)
+from wampha.mqtt.wire.writing import ack
+from wampha.routing.ports import Cancellable
+
+_EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
+_TEMPORARY: Final = (Reason.UNSPECIFIED, Reason.QUOTA_EXCEEDED)
+
+
+@attrs.define(eq=False, repr=False, weakref_slot=False)
+class _Receipt:
+    """A PUBACK, PUBREC or PUBCOMP that waits for the router or for earlier ones."""
+
+    kind: int
+    id: int
+    reason: int | None = None  # None until the router has answered
+    topic: bytes = b""
+
+
+class Publisher:
+    """The publishing side of a session. Of all its state, only `received` outlives the connection."""
+
+    def __init__(self, wamp: WampSide, close: Callable[[Refused], None]) -> None:
+        """`close` ends the connection."""
+        self._pending: Final[dict[int, _Receipt]] = {}  # by WAMP request id
+        self._aliases: Final[dict[int, bytes]] = {}  # topic alias -> topic
+        self.received: set[int] = set()  # the packet identifiers of QoS 2 messages that await PUBREL
+        self._confirmed: Final[set[int]] = set()  # those that have got PUBREC on this connection
+        self._receipts: Final[deque[_Receipt]] = deque()  # in the order of the packets
+        self._wamp: Final = wamp
+        self._close: Final = close
+        self._excess_timer: Cancellable | None = None
+        self.channel: Channel | None = None
+        self.origin = 0  # the mark for its messages, once it has asked for No Local
+
+    @property
+    def is_waiting(self) -> bool:
+        return bool(self._pending)
+
+    def restore(self, received: Iterable[int]) -> None:
+        self.received = set(received)
+
+    def detach(self) -> None:
+        self.channel = None
+        self._receipts.clear()
+        self._stop_timer()
+
+    def publish(self, packet: Publish) -> None:
+        """Handle a PUBLISH. Raises Violation, or RetryLater if it must come again."""
+        raw = self._unaliased(packet) if "topic_alias" in packet.properties else packet.topic
+        if len(self._receipts) >= PACKET_ID_MAX:
+            raise Violation("the client reuses unacknowledged packet identifiers", Reason.RECEIVE_MAXIMUM_EXCEEDED)
+        receipt = (
+            _Receipt(PUBREC if packet.qos == EXACTLY_ONCE else PUBACK, packet.id, None, raw) if packet.qos else None
+        )
+        if receipt is not None and receipt.kind == PUBREC and packet.id in self.received:
+            receipt.reason = Reason.SUCCESS
+        else:
+            try:
+                self._request(raw, packet, receipt)
+            except Violation:
+                raise
+            except Refused as refused:
+                self._refuse(raw, receipt, refused)
+            self._wamp.forget_decoded()
+        if receipt is not None:
+            self._receipts.append(receipt)
+            self._send_receipts()
+
+    def _request(self, raw: bytes, packet: Publish, receipt: _Receipt | None) -> None:
+        wamp = self._wamp
+        topic = wamp.translator.topic(raw)
+        decoded: Decoded = wamp.decoded(topic, packet)
+        request = wamp.request_id()
+        if receipt is not None:
+            self._pending[request] = receipt
+            if receipt.kind == PUBREC:
+                self.received.add(packet.id)
+        try:
+            options = wamp.translator.options(packet, decoded, self.origin)
+            wamp.request(model.Publish(request, options, topic.uri, decoded.payload))
+        except RetryLater:
+            if self._pending.pop(request, None) is not None and packet.qos == EXACTLY_ONCE:
+                self.received.discard(packet.id)
+            raise
+
+    def _unaliased(self, packet: Publish) -> bytes:
+        alias = packet.properties["topic_alias"]
+        if not 0 < alias <= self._wamp.settings.topic_aliases_max:
+            raise Violation(f"the topic alias {alias} is outside the announced range", Reason.TOPIC_ALIAS_INVALID)
+        if packet.topic:
+            self._aliases[alias] = packet.topic
+        elif alias not in self._aliases:
+            raise Violation(f"the topic alias {alias} has no topic", Reason.PROTOCOL_ERROR)
+        return self._aliases[alias]
+
+    def on_answer(self, answer: model.Published | model.Error) -> None:
+        receipt = self._pending.pop(answer.request, None)
+        if receipt is None:
+            return
+        if isinstance(answer, model.Error):
+            self._refuse(receipt.topic, receipt, refusal_of(answer, invalid_uri=Reason.TOPIC_INVALID))
+        else:
+            receipt.reason = Reason.SUCCESS
+        self._send_receipts()
+
+    def _refuse(self, topic: bytes, receipt: _Receipt | None, refused: Refused) -> None:
+        """Report a message that was not published. Before MQTT 5.0, only a close can make the client repeat it."""
+        self._wamp.report("PUBLISH", topic.decode(errors="replace"), refused)
+        if receipt is None:
+            return
+        if receipt.kind == PUBREC:
+            self.received.discard(receipt.id)
+        if self.channel is not None and self.channel.version != V5 and refused.reason in _TEMPORARY:
+            self._close(refused)
+        else:
+            receipt.reason = refused.reason
+
+    def release(self, packet_id: int) -> None:
+        """Handle a PUBREL."""
+        is_known = packet_id in self.received
+        receipt = _Receipt(PUBCOMP, packet_id, Reason.SUCCESS if is_known else Reason.PACKET_ID_NOT_FOUND)
+        self.received.discard(packet_id)
+        if is_known and packet_id not in self._confirmed:  # its PUBREC may be unsent
+            self._receipts.append(receipt)
+        else:
+            self._receipts.appendleft(receipt)
+            if is_known:
+                self._confirmed.remove(packet_id)
+                self._stop_timer()
+        self._send_receipts()
+
+    def _send_receipts(self) -> None:
+        channel, receipts = self.channel, self._receipts
+        while channel is not None and receipts and (reason := receipts[0].reason) is not None:
+            receipt = receipts[0]
+            if receipt.kind == PUBREC and receipt.id in self.received and receipt.id not in self._confirmed:
+                if channel.version == V5 and len(self._confirmed) >= self._wamp.settings.in_flight_max:
+                    self._await_release()
+                    return
+                self._confirmed.add(receipt.id)
+            receipts.popleft()
+            channel.write(ack(channel.version, receipt.kind, receipt.id, reason))
+
+    def _await_release(self) -> None:
+        """Delay PUBREC for a client above its Receive Maximum, and close only if it stays there (3.3.4).
+
+        Some libraries, such as MQTT.js, ignore that limit, but release their messages in time.
+        """
+        if self._excess_timer is None:
+            self._excess_timer = self._wamp.host.clock.call_later(_EXCESS_S, self._on_excess)
+
+    def _on_excess(self) -> None:
+        self._excess_timer = None
+        if self.channel is not None and self.channel.outbox.has_input():
+            self._await_release()
+        else:
+            message = "the client has more unreleased messages with QoS 2 than mqtt.in_flight_max"
+            self._close(Violation(message, Reason.RECEIVE_MAXIMUM_EXCEEDED))
+
+    def _stop_timer(self) -> None:
+        if self._excess_timer is not None:
+            self._excess_timer.cancel()
+            self._excess_timer = None

@@ -1,0 +1,40 @@
+"""The retained messages for a new subscription. They are translated one by one, when the client can take them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from wampha.mqtt.message import Copy
+from wampha.state.stored_event import StoredEvent
+
+_BATCH_BYTES: Final = 500
+_REFERENCE_BYTES: Final = 8
+
+
+class RetainedBatch:
+    """A queue entry that refers to events in the replicated table."""
+
+    __slots__ = ("_copy_of", "_found", "_taken", "qos", "size")
+
+    id: Final = 0  # like a `Copy` that was never sent
+
+    def __init__(self, found: Sequence[StoredEvent], qos: int, copy_of: Callable[[StoredEvent], Copy | None]) -> None:
+        """`copy_of` returns None for an event that the subscriber must not get. `qos` is the subscription's."""
+        self.qos: Final = qos
+        self.size: Final = _BATCH_BYTES + _REFERENCE_BYTES * len(found)
+        self._found: Final = found
+        self._copy_of: Final = copy_of
+        self._taken = 0
+
+    @property
+    def is_done(self) -> bool:
+        return self._taken == len(self._found)
+
+    def take(self) -> Copy | None:
+        self._taken += 1
+        return self._copy_of(self._found[self._taken - 1])
+
+    def rest(self) -> Iterator[Copy | None]:
+        """Iterate over the remaining messages without taking them."""
+        return map(self._copy_of, self._found[self._taken :])

@@ -1,0 +1,368 @@
+"""An MQTT session, from CONNECT until it ends (3.1, 3.2, 3.14, 4.1).
+
+    OPENING -- CONNACK --> ONLINE -- the connection of a kept session ends --> OFFLINE
+    any state -- no keeping, expiry, a new session with its client id, or the router's decision --> ENDED
+
+A session has one connection in its life. A client that returns gets a new session, which copies the old one's state and
+then replaces it (`opening.py`).
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final
+
+from wampha.auth.listener_methods import ListenerAuth
+from wampha.errors import RetryLater
+from wampha.messages import model
+from wampha.messages.headers import Unwanted
+from wampha.mqtt.client import FEATURES, Handler, RouterClient
+from wampha.mqtt.connection import MqttConnection
+from wampha.mqtt.outgoing import Outgoing
+from wampha.mqtt.publisher import Publisher
+from wampha.mqtt.subscriber import Subscriber
+from wampha.mqtt.wamp_side import WampSide
+from wampha.mqtt.wire import writing
+from wampha.mqtt.wire.packets import (
+    PUBREL,
+    Ack,
+    Connect,
+    Disconnect,
+    Packet,
+    Ping,
+    Properties,
+    Publish,
+    Reason,
+    Refused,
+    Subscribe,
+    Unsubscribe,
+    Violation,
+)
+from wampha.routing.ports import Cancellable
+from wampha.routing.pubsub.retention import RetainedFound
+from wampha.routing.replies import PUBLISH
+from wampha.routing.rules.slow_policy import SlowPolicy
+from wampha.routing.sessions.end_reasons import NOT_RESUMED, Ending, EndReason
+
+if TYPE_CHECKING:
+    from wampha.mqtt.gateway import Gateway
+
+_DROPS_LOGGED_S: Final = 60.0  # at most one line per session in this time
+_LEFT: Final = Ending(EndReason.LEFT)
+# Some reason codes exist only for CONNACK or only for DISCONNECT.
+_IN_CONNACK: Final = dict.fromkeys(
+    (
+        *(Reason.SHUTTING_DOWN, Reason.KEEP_ALIVE_TIMEOUT, Reason.SESSION_TAKEN_OVER),
+        *(Reason.ADMINISTRATIVE_ACTION, Reason.MAXIMUM_CONNECT_TIME, Reason.UNSPECIFIED),
+    ),
+    Reason.SERVER_UNAVAILABLE,
+)
+_IN_DISCONNECT: Final = {Reason.SERVER_UNAVAILABLE: Reason.SERVER_BUSY, Reason.BAD_CREDENTIALS: Reason.NOT_AUTHORIZED}
+
+
+class State(enum.Enum):
+    OPENING = 0
+    ONLINE = 1
+    OFFLINE = 2
+    ENDED = 3
+
+
+_ONLINE: Final = State.ONLINE
+
+
+class MqttSession(RouterClient):
+    """A client's subscriptions, queued messages and will. The parts exist from WELCOME on."""
+
+    wamp: WampSide
+    outgoing: Outgoing
+    publisher: Publisher
+    subscriber: Subscriber
+
+    def __init__(self, gateway: Gateway, client_id: str, listener_auth: ListenerAuth) -> None:
+        self.gateway: Final = gateway
+        self.client_id: Final = client_id
+        self.handler: Final = Handler(gateway.host.router.session_manager, self, listener_auth)
+        self.state = State.OPENING
+        self.expiry_s = 0.0  # how long it is kept without a connection
+        self.expires_at = 0.0  # while OFFLINE
+        self.will: Publish | None = None  # until it is published or discarded
+        self.will_delay_s = 0.0
+        self.will_due_at = 0.0  # while OFFLINE
+        self.is_claiming = False  # the log may already name it as the holder of its client id
+        self.on_login: Callable[[Any], None] | None = None  # gets CHALLENGE and WELCOME
+        self.on_settled: Callable[[bool], None] | None = None  # gets True when it goes offline, or False if it ends
+        self.export: Any = None  # the progress of a new session that copies its queue (`moves.py`)
+        self._clock: Final = gateway.host.clock
+        self._timers: tuple[Cancellable, ...] = ()
+        self._begun: Packet | None = None  # a SUBSCRIBE or UNSUBSCRIBE whose WAMP requests are partly sent
+        self._drops_logged_at = -_DROPS_LOGGED_S
+
+    def __repr__(self) -> str:
+        return f"<MqttSession {self.client_id!r} {self.state.name}>"
+
+    # ---- opening
+
+    def attach(self, connection: MqttConnection) -> None:
+        self.connection, self.peer, connection.session = connection, connection.outbox.peer, self
+
+    def _welcomed(self, welcome: model.Welcome) -> None:
+        session, gateway = self.handler.session, self.gateway
+        assert session is not None, "WELCOME opens the session"
+        session.features, self.handler.login = FEATURES, None
+        self.group = translator = gateway.translator(gateway.host.router.session_manager.realm_of(session))
+        self.wamp = WampSide(
+            host=gateway.host,
+            settings=gateway.settings,
+            translator=translator,
+            session=session,
+            request=self.handler.receive,
+            client_id=self.client_id,
+        )
+        self.outgoing = Outgoing(self, gateway.host, gateway.budget)
+        self.publisher = Publisher(self.wamp, self.close)
+        self.queue = self.subscriber = Subscriber(self.wamp, self.outgoing, self._origin())
+        self._pass_to_login(welcome)
+
+    def _pass_to_login(self, message: Any) -> None:
+        if self.on_login is not None:
+            self.on_login(message)
+
+    def _origin(self) -> int:
+        return int.from_bytes(blake2b(self.client_id.encode(), digest_size=6).digest()) + 1
+
+    def opened(self, *, present: bool, properties: Properties) -> None:
+        """Send CONNACK, or go offline at once if there is no connection."""
+        self.on_login, self.is_claiming = None, False
+        self._enter(State.ONLINE)
+        if any(each.no_local for each in self.subscriber.filters()):
+            self.publisher.origin = self._origin()
+        if self.connection is None:
+            self._go_offline(_LEFT)
+            return
+        self.publisher.channel = channel = self.connection.channel
+        if channel.write(writing.connack(channel.version, Reason.SUCCESS, present=present, properties=properties)):
+            self.outgoing.attach(channel)
+            self.gateway.host.outbox.unblock(self)
+        else:
+            self.close(Refused("CONNACK exceeds the client's Maximum Packet Size", Reason.PACKET_TOO_LARGE))
+
+    def _enter(self, state: State) -> None:
+        former, self.state = self.state, state
+        self.gateway.online += (state is State.ONLINE) - (former is State.ONLINE)
+        self.gateway.offline += (state is State.OFFLINE) - (former is State.OFFLINE)
+        if state is not State.ONLINE and self.on_settled is not None:
+            on_settled, self.on_settled = self.on_settled, None
+            on_settled(state is State.OFFLINE)
+
+    # ---- packets from the client
+
+    def receive(self, packet: Packet) -> None:
+        if self.state is not _ONLINE:
+            raise RetryLater(self)
+        if type(packet) is Publish:
+            self.publisher.publish(packet)
+        else:
+            _PACKET_HANDLERS[type(packet)](self, packet)
+
+    def _on_ack(self, packet: Ack) -> None:
+        if packet.kind == PUBREL:
+            self.publisher.release(packet.id)
+        else:
+            self.outgoing.acknowledge(packet)
+
+    def _on_subscribe(self, packet: Subscribe) -> None:
+        if self._begun is not packet:
+            self._begun = packet
+            if any(each.no_local for each in packet.filters):
+                self.publisher.origin = self._origin()
+            self.subscriber.subscribe(packet.filters, partial(self._answer, writing.suback, packet.id))
+        self.subscriber.send_requests()
+        self._begun = None
+
+    def _on_unsubscribe(self, packet: Unsubscribe) -> None:
+        if self.subscriber.is_waiting:  # it may name a filter whose subscription has no id yet
+            raise RetryLater(self.subscriber)
+        if self._begun is not packet:
+            self._begun = packet
+            self._answer(writing.unsuback, packet.id, self.subscriber.unsubscribe(packet.filters))
+        self.subscriber.send_requests()
+        self._begun = None
+
+    def _answer(
+        self, build: Callable[[int, int, Sequence[int]], bytes], packet_id: int, reasons: Sequence[int]
+    ) -> None:
+        if self.connection is not None:
+            self.connection.channel.write(build(self.connection.channel.version, packet_id, reasons))
+
+    def _on_ping(self, _: Ping) -> None:
+        assert self.connection is not None, "the session is online"
+        self.connection.channel.write(writing.PONG)
+
+    def _on_connect(self, _: Connect) -> None:
+        raise Violation("a second CONNECT", Reason.PROTOCOL_ERROR)
+
+    def _on_disconnect(self, packet: Disconnect) -> None:
+        expiry_s = packet.properties.get("session_expiry")
+        if expiry_s and not self.expiry_s and self.gateway.settings.session_expiry_max_s:
+            raise Violation("DISCONNECT sets a session expiry, but CONNECT had none", Reason.PROTOCOL_ERROR)
+        if expiry_s is not None:
+            self.expiry_s = min(expiry_s, self.gateway.settings.session_expiry_max_s)
+        if packet.reason == Reason.SUCCESS:
+            self.discard_will()
+        self._disconnect(None)
+        self.lost(_LEFT)
+
+    def discard_will(self) -> None:
+        if self.will is not None:
+            self.will = None
+            self.gateway.host.router.testaments.discard(self.wamp.session)
+
+    def on_drained(self) -> None:
+        if self.state is _ONLINE:
+            self.outgoing.send_soon()
+
+    # ---- messages from the router
+
+    def send(self, message: Any) -> None:
+        handle = _MESSAGE_HANDLERS.get(type(message))
+        if handle is not None and self.state is not State.ENDED:
+            handle(self, message)
+
+    def _on_error(self, error: model.Error) -> None:
+        (self.publisher if error.request_type == PUBLISH else self.subscriber).on_answer(error)
+
+    def _on_revoked(self, _: model.SubscriptionRevoked) -> None:
+        """End the session, since MQTT cannot report the loss of one subscription."""
+        self.end(Refused("the router has revoked a subscription", Reason.NOT_AUTHORIZED))
+
+    def _on_abort(self, abort: model.Abort) -> None:
+        self.end(Refused(str(abort.details.get("message", abort.reason)), Reason.UNSPECIFIED))
+
+    def recall(self, unwanted: Unwanted) -> int:
+        return 0 if self.queue is None else self.outgoing.recall(self.wamp.may_receive)
+
+    # ---- the queue's owner
+
+    def slow_policy(self) -> SlowPolicy:
+        return self.handler.slow_policy()
+
+    def report_dropped(self, count: int, cause: str) -> None:
+        self.gateway.host.counters.add("mqtt_messages_dropped", count)
+        if count and self._clock.now() >= self._drops_logged_at + _DROPS_LOGGED_S:
+            self._drops_logged_at = self._clock.now()
+            self.gateway.host.audit.record("mqtt_undelivered", {**self.wamp.fields(), "count": count, "cause": cause})
+
+    def overflowed(self) -> None:
+        self.gateway.host.counters.add("clients_cut_slow")
+        self.end(Refused("too many messages with QoS 1 or 2 wait for the client", Reason.QUOTA_EXCEEDED))
+
+    # ---- closing
+
+    def close(self, refused: Refused) -> None:
+        """Close the connection with a reason. A kept session stays."""
+        if self.state is State.OPENING and not self.is_claiming:
+            self.end(refused)
+        elif self.connection is not None:
+            self._disconnect(refused)
+            self.lost(_ending(refused))
+
+    def _disconnect(self, refused: Refused | None) -> None:
+        connection, self.connection = self.connection, None
+        if connection is None:
+            return
+        connection.session, channel = None, connection.channel
+        if refused is not None and self.state is State.OPENING:
+            self.gateway.host.counters.add("mqtt_connections_refused")
+            channel.write(writing.connack(channel.version, _IN_CONNACK.get(refused.reason, refused.reason)))
+        elif refused is not None:
+            channel.write(writing.disconnect(channel.version, _IN_DISCONNECT.get(refused.reason, refused.reason)))
+        connection.finish()
+
+    def lost(self, ending: Ending) -> None:
+        """React to the end of the connection."""
+        self.connection = None
+        if self.state is _ONLINE:
+            self._go_offline(ending)
+        elif self.state is State.OPENING and not self.is_claiming:
+            self._end(ending)
+
+    def _go_offline(self, ending: Ending) -> None:
+        if not (self.expiry_s and self.gateway.may_keep(self.wamp)):
+            self._end(ending)
+            return
+        self._enter(State.OFFLINE)
+        self.outgoing.detach()
+        self.publisher.detach()
+        self.gateway.host.audit.record("detached", {**self.wamp.fields(), **ending.audit_fields()})
+        now = self._clock.now()
+        self.expires_at, self.will_due_at = now + self.expiry_s, now + self.will_delay_s
+        self._timers = (self._clock.call_later(self.expiry_s, self._end, NOT_RESUMED),)
+        if self.will is not None and self.will_delay_s:
+            self._timers += (self._clock.call_later(self.will_delay_s, self._publish_will),)
+        elif self.will is not None:
+            self.will = None
+            self._clock.call_soon(self._publish_will)  # the router may be calling us
+
+    def _publish_will(self) -> None:
+        self.will = None
+        if self.wamp.session.open:
+            self.gateway.host.router.testaments.publish(self.wamp.session)
+
+    def hand_over(self, done: Callable[[], None]) -> bool:
+        if self.state is _ONLINE and self.expiry_s:
+            self.close(Refused("this node is being drained or stopped", Reason.SHUTTING_DOWN))
+        return self.state is State.OFFLINE and self.gateway.hand_over(self, done)
+
+    def end(self, refused: Refused) -> None:
+        if self.state is State.OPENING and self.queue is not None:  # a refused client leaves no will
+            self.discard_will()
+        self._disconnect(refused)
+        self._end(_ending(refused))
+
+    def _end(self, ending: Ending) -> None:
+        """End the WAMP session, which publishes the will unless it was discarded."""
+        if self.state is State.ENDED:
+            return
+        self._enter(State.ENDED)
+        for timer in self._timers:
+            timer.cancel()
+        self.on_login = self.group = None
+        if self.queue is not None:
+            self.publisher.detach()
+        self._clock.call_soon(partial(self._leave, ending))  # the router may be iterating over its sessions
+
+    def _leave(self, ending: Ending) -> None:
+        if self.queue is not None:
+            self.outgoing.clear()
+        self.handler.lost(ending)
+        # Break the reference cycles, so that the memory is freed at once.
+        for name in ("handler", "wamp", "outgoing", "publisher", "subscriber", "queue", "export"):
+            vars(self).pop(name, None)
+
+
+def _ending(refused: Refused) -> Ending:
+    cause = EndReason.VIOLATION if isinstance(refused, Violation) else EndReason.CUT
+    return Ending(cause, f"{refused.reason:#04x}", str(refused))
+
+
+_PACKET_HANDLERS: Final[Mapping[type, Callable[[MqttSession, Any], None]]] = {
+    Ack: MqttSession._on_ack,
+    Subscribe: MqttSession._on_subscribe,
+    Unsubscribe: MqttSession._on_unsubscribe,
+    Ping: MqttSession._on_ping,
+    Connect: MqttSession._on_connect,
+    Disconnect: MqttSession._on_disconnect,
+}
+_MESSAGE_HANDLERS: Final[Mapping[type, Callable[[MqttSession, Any], None]]] = {
+    model.Published: lambda session, answer: session.publisher.on_answer(answer),
+    model.Subscribed: lambda session, answer: session.subscriber.on_answer(answer),
+    RetainedFound: lambda session, retained: session.subscriber.on_retained(retained.events),
+    model.Error: MqttSession._on_error,
+    model.SubscriptionRevoked: MqttSession._on_revoked,
+    model.Challenge: MqttSession._pass_to_login,
+    model.Welcome: MqttSession._welcomed,
+    model.Abort: MqttSession._on_abort,
+}

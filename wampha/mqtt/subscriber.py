@@ -1,0 +1,215 @@
+"""Map a session's topic filters to WAMP subscriptions, and select the messages that match them (3.8, 3.10)."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+import attrs
+
+from wampha.errors import RetryLater
+from wampha.messages.model import NO_OPTIONS, Error, Subscribe, Subscribed, Unsubscribe
+from wampha.mqtt.message import Copy, Message
+from wampha.mqtt.outgoing import Outgoing
+from wampha.mqtt.retained import RetainedBatch
+from wampha.mqtt.topics import Patterns
+from wampha.mqtt.wamp_side import WampSide, refusal_of
+from wampha.mqtt.wire.packets import FAILURE, Filter, Reason, Refused
+from wampha.names.uri import EXACT, MATCHES
+from wampha.state.stored_event import StoredEvent
+
+_PORTION: Final = 200  # WAMP requests per event-loop iteration
+_SHARING_MAX: Final = 256  # a session's filters on one WAMP subscription; each event is compared with all of them
+_ALWAYS, _IF_NEW = 0, 1  # Retain Handling
+# (match, send retained messages) -> SUBSCRIBE.Options
+_OPTIONS: Final = {
+    (match, retained): {**({} if match == EXACT else {"match": match}), **({"get_retained": True} if retained else {})}
+    for match in MATCHES
+    for retained in (False, True)
+}
+
+
+class _Active(NamedTuple):
+    filter: Filter
+    patterns: Patterns
+
+
+@attrs.define(eq=False, repr=False)
+class _Request:
+    """The filters of one SUBSCRIBE."""
+
+    reasons: list[int]  # the granted QoS or the failure, for each filter
+    done: Callable[[Sequence[int]], None]
+    unanswered: int = 0  # WAMP requests
+    holds: bool = False  # the session's messages wait for its SUBACK
+
+
+class _Part(NamedTuple):
+    """A pending WAMP SUBSCRIBE."""
+
+    request: _Request
+    place: int  # of its filter in the request
+    active: _Active
+    is_decisive: bool
+
+
+class Subscriber:
+    """A session's subscriptions. It is also the session's `queue` for `Delivery`, which calls `append`."""
+
+    def __init__(self, wamp: WampSide, outgoing: Outgoing, origin: int) -> None:
+        """`origin` is the mark of the client's own messages."""
+        self._routes: Final[dict[str, list[int]]] = {}  # filter -> the ids of its WAMP subscriptions
+        self._by_route: Final[dict[int, dict[str, _Active]]] = {}  # id -> its filters; empty until it is unsubscribed
+        self._pending: Final[dict[int, _Part]] = {}  # by request id
+        self._asked: Final[dict[str, None]] = {}  # the filters of the requests since none was pending
+        self._unused: Final[set[int]] = set()  # the ids that may have no filters
+        self._unsent: Final[deque[Subscribe | Unsubscribe]] = deque()
+        self._wamp: Final = wamp
+        self._outgoing: Final = outgoing
+        self._origin: Final = origin
+        self._granted: _Active | None = None  # by the last SUBSCRIBED, which its retained events follow
+        self._last_publication = 0
+
+    def filters(self) -> list[Filter]:
+        return [self._by_route[routes[0]][text].filter for text, routes in self._routes.items()]
+
+    @property
+    def is_waiting(self) -> bool:
+        return bool(self._pending)
+
+    # ---- events
+
+    def append(self, message: Message) -> None:
+        """Queue one copy of a message if it matches any filter, with the highest QoS of those (3.3.4)."""
+        if message.publication == self._last_publication:  # through another subscription
+            return
+        self._last_publication = message.publication
+        qos, as_published, identifiers = -1, False, ()  # type: int, bool, tuple[int, ...]
+        for route in message.routes:
+            actives = self._by_route.get(route)
+            for each, patterns in actives.values() if actives else ():
+                if (each.no_local and message.origin == self._origin) or not patterns.accepts(message.uri):
+                    continue
+                qos, as_published = max(qos, each.qos), as_published or each.retain_as_published
+                if each.identifier:
+                    identifiers += (each.identifier,)
+        if qos >= 0:
+            self._outgoing.add(message, min(qos, message.qos), as_published and message.retain, identifiers)
+
+    def on_retained(self, found: Sequence[StoredEvent]) -> None:
+        if found and self._granted is not None:
+            self._outgoing.append(RetainedBatch(found, self._granted.filter.qos, partial(self._copy, self._granted)))
+
+    def _copy(self, active: _Active, stored: StoredEvent) -> Copy | None:
+        uri, wanted = stored.event.topic, active.filter
+        if not (active.patterns.accepts(uri) and self._wamp.may_receive(uri)):
+            return None
+        message = self._wamp.translator.retained(stored)
+        return Copy(message, min(wanted.qos, message.qos), True, (wanted.identifier,) if wanted.identifier else ())
+
+    # ---- requests
+
+    def subscribe(self, filters: Sequence[Filter], done: Callable[[Sequence[int]], None]) -> None:
+        """Prepare the WAMP requests for `send_requests`. `done` gets each filter's QoS or failure."""
+        request = _Request([each.qos for each in filters], done)
+        for place, each in enumerate(filters):
+            try:
+                self._check(each)
+            except Refused as refused:
+                self._refuse(request, place, each, refused)
+            else:
+                self._prepare(request, place, each)
+        if not request.unanswered:
+            done(request.reasons)
+
+    def _check(self, wanted: Filter) -> None:
+        if wanted.text.startswith("$share/"):
+            raise Refused("shared subscriptions are not supported", Reason.SHARED_UNSUPPORTED)
+        filters_max = self._wamp.session.bounds.subscriptions
+        if len(self._routes) + len(self._pending) >= filters_max and wanted.text not in self._routes:
+            raise Refused(f"the session has reached its limit of {filters_max} subscriptions", Reason.QUOTA_EXCEEDED)
+
+    def _prepare(self, request: _Request, place: int, wanted: Filter) -> None:
+        is_new = wanted.text not in self._routes and wanted.text not in self._asked
+        retained = wanted.retain_handling == _ALWAYS or (wanted.retain_handling == _IF_NEW and is_new)
+        active = _Active(wanted, self._wamp.translator.naming.patterns_of(wanted.text))
+        self._asked[wanted.text] = None
+        for part in active.patterns.parts:
+            request_id = self._wamp.request_id()
+            request.unanswered += 1
+            self._pending[request_id] = _Part(request, place, active, part is active.patterns.parts[-1])
+            self._unsent.append(Subscribe(request_id, _OPTIONS[part[0], retained] or NO_OPTIONS, part[1]))
+
+    def unsubscribe(self, texts: Sequence[str]) -> list[int]:
+        """Remove these filters, and return a reason code for each. No SUBSCRIBE may be pending."""
+        reasons: list[int] = [Reason.SUCCESS if self._remove(each) else Reason.NO_SUBSCRIPTION for each in texts]
+        while self._unused:
+            route = self._unused.pop()
+            if not self._by_route[route]:
+                del self._by_route[route]
+                self._unsent.append(Unsubscribe(self._wamp.request_id(), route))
+        return reasons
+
+    def _remove(self, text: str) -> bool:
+        routes = self._routes.pop(text, ())
+        for route in routes:
+            del self._by_route[route][text]
+        self._unused.update(routes)
+        return bool(routes)
+
+    def send_requests(self) -> None:
+        """Pass the prepared requests to the router. If this raises RetryLater, call it again later."""
+        for _ in range(_PORTION):
+            if not self._unsent:
+                return
+            self._wamp.request(self._unsent[0])
+            self._unsent.popleft()
+        self._wamp.host.clock.call_later(0, self._wamp.host.outbox.unblock, self)
+        raise RetryLater(self)
+
+    def on_answer(self, answer: Subscribed | Error) -> None:
+        part, self._granted = self._pending.pop(answer.request, None), None
+        if part is None:
+            return
+        request = part.request
+        try:
+            if isinstance(answer, Error):
+                raise refusal_of(answer, invalid_uri=Reason.FILTER_INVALID)
+            self._activate(part, answer.subscription)
+        except Refused as refused:
+            if part.is_decisive:
+                self._refuse(request, part.place, part.active.filter, refused)
+                self._remove(part.active.filter.text)
+        request.unanswered -= 1
+        if not request.unanswered:
+            self._finish(request)
+
+    def _activate(self, part: _Part, route: int) -> None:
+        actives, text = self._by_route.setdefault(route, {}), part.active.filter.text
+        if part.request.reasons[part.place] >= FAILURE:  # its other part has failed
+            self._unused.add(route)
+            return
+        if text not in actives:
+            if len(actives) >= _SHARING_MAX:
+                message = f"more than {_SHARING_MAX} filters with + and # have the same beginning"
+                raise Refused(message, Reason.QUOTA_EXCEEDED)
+            self._routes.setdefault(text, []).append(route)
+        actives[text] = self._granted = part.active
+        if not part.request.holds:
+            part.request.holds = True
+            self._outgoing.holds += 1
+
+    def _refuse(self, request: _Request, place: int, wanted: Filter, refused: Refused) -> None:
+        request.reasons[place] = refused.reason
+        self._wamp.report("SUBSCRIBE", wanted.text, refused)
+
+    def _finish(self, request: _Request) -> None:
+        request.done(request.reasons)
+        if request.holds:
+            self._outgoing.holds -= 1
+            self._outgoing.send()
+        if not self._pending:
+            self._asked.clear()
+            self._wamp.host.outbox.unblock(self)

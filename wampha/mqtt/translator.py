@@ -1,0 +1,219 @@
+"""Translate between MQTT's messages and WAMP's publications, for one listener and realm."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, Final, NamedTuple, TypeVar
+
+from wampha.config.mqtt import MqttSettings, PayloadMapping
+from wampha.errors import InvalidUri
+from wampha.extension import Host
+from wampha.messages.model import NO_OPTIONS, Event, Options
+from wampha.messages.payload import NOTHING, Payload
+from wampha.messages.values import Family, Untranscodable
+from wampha.mqtt.message import DETAIL, FORWARDED, NO_EXTRAS, Extras, Message, extras_of
+from wampha.mqtt.payloads import Decoded, Dynamic, Native, Passthrough, Value, parsers_of
+from wampha.mqtt.topics import Naming
+from wampha.mqtt.wire.packets import EXACTLY_ONCE, Publish, Reason, Refused
+from wampha.mqtt.wire.strings import STRING_BYTES_MAX, binary, topic_name
+from wampha.names.patterns import PatternIndex
+from wampha.names.uri import check_not_reserved
+from wampha.routing.pubsub.retention import details_of, payload_of
+from wampha.routing.realms.realm import Realm
+from wampha.state.stored_event import StoredEvent
+
+_Found = TypeVar("_Found")
+_CACHED_MAX: Final = 20_000  # topics per direction; a full cache is cleared
+_OWN_TOPICS: Final = ("$SYS/", "$share/")
+# (QoS above 0, retain) -> PUBLISH.Options
+_OPTIONS: Final = {
+    (acknowledge, retain): {
+        "exclude_me": False,
+        **({"acknowledge": True} if acknowledge else {}),
+        **({"retain": True} if retain else {}),
+    }
+    for acknowledge in (False, True)
+    for retain in (False, True)
+}
+
+
+class Topic(NamedTuple):
+    """A topic's two names, and the conversion of its payloads."""
+
+    uri: str
+    name: str
+    written: bytes  # `name` as in a packet
+    mapping: Value | Dynamic
+
+
+class Translator:
+    """The `group` of MQTT sessions: `Delivery` calls `frame` once per event, and passes the result to each session."""
+
+    serializer: Final = SimpleNamespace(SERIALIZER_ID="MQTT")  # for the log
+
+    def __init__(self, host: Host, settings: MqttSettings, realm: Realm) -> None:
+        self._published: Final[dict[bytes, Topic]] = {}  # by the bytes in a client's PUBLISH
+        self._delivered: Final[dict[str, Topic | None]] = {}  # by URI; None if it has no MQTT name
+        self.realm: Final = realm
+        self.naming: Final = Naming(settings.dots == "separator")
+        self._host: Final = host
+        self._parsers: Final = parsers_of(host.listeners.serializers)
+        self._default: Final = Value(self._parsers)
+        self._mappings: Final[PatternIndex[Value | Dynamic]] = PatternIndex()
+        for each in settings.payloads:
+            self._mappings.add(each.match, each.uri, self._mapping(each))
+        self._last = Message("", b"", 0)  # an event comes once for each subscription that matches it
+
+    def _mapping(self, settings: PayloadMapping) -> Value | Dynamic:
+        if settings.type == "dynamic":
+            return Dynamic(self._parsers, settings, self.realm.name, self._host.router.call_internally)
+        if settings.type == "native":
+            return Native(self._parsers, Family[settings.serializer.upper()], self._host.limits)
+        return Passthrough(self._parsers) if settings.type == "passthrough" else self._default
+
+    def _topic(self, uri: str, name: str) -> Topic:
+        return Topic(uri, name, binary(name.encode()), self._mappings.first(uri) or self._default)
+
+    # ---- from MQTT to WAMP
+
+    def topic(self, raw: bytes) -> Topic:
+        """Look up the topic of a PUBLISH. Raise Violation if MQTT forbids it, and Refused if it has no WAMP name."""
+        topic = self._published.get(raw)
+        if topic is None:
+            name = topic_name(raw)
+            if name.startswith(_OWN_TOPICS):
+                raise Refused("clients cannot publish below $SYS or $share", Reason.NOT_AUTHORIZED)
+            uri = self.naming.uri_of(name)
+            try:
+                self.realm.uris.check(uri)
+                check_not_reserved(uri)
+            except InvalidUri as error:
+                raise Refused(f"the topic has no WAMP name: {error}", Reason.TOPIC_INVALID) from None
+            topic = _remembered(self._published, raw, self._topic(uri, name))
+        return topic
+
+    @staticmethod
+    def decode(topic: Topic, packet: Publish, done: Callable[[Decoded | Refused], None]) -> None:
+        """Convert a payload, and pass the result to `done`. Only a decoder of the user may answer later."""
+        mapping = topic.mapping
+        outcome: Decoded | Refused
+        if not isinstance(mapping, Dynamic):
+            try:
+                outcome = mapping.decode(packet.payload)
+            except Refused as refused:
+                outcome = refused
+            done(outcome)
+        elif packet.retain and not packet.payload:
+            done(Decoded(NOTHING, NO_OPTIONS, b""))
+        else:
+            mapping.decode(topic.uri, topic.name, packet.payload, done)
+
+    @staticmethod
+    def options(packet: Publish, decoded: Decoded, origin: int = 0) -> Options:
+        """Return the PUBLISH.Options for a message."""
+        options: Options = _OPTIONS[packet.qos > 0, packet.retain]
+        extras: dict[str, Any] = {name: value for name, value in packet.properties.items() if name in FORWARDED}
+        if packet.qos == EXACTLY_ONCE:
+            extras["qos"] = EXACTLY_ONCE
+        if origin:
+            extras["origin"] = origin
+        if decoded.original is not None:
+            extras["payload"] = decoded.original
+        if extras:
+            options = {**options, DETAIL: extras}
+        if packet.retain and not packet.payload:
+            options = {**options, "_clear": True}
+        return {**options, **decoded.options} if decoded.options else options
+
+    # ---- from WAMP to MQTT
+
+    def frame(self, event: Event) -> Message:
+        """Translate a live event. The result has no `routes` if MQTT clients cannot get it."""
+        if event.publication != self._last.publication:
+            uri = event.details.get("topic") or self.realm.subscriptions.by_id[event.subscription].key.uri
+            self._last = message = self._message(uri, event.publication, event.details, event.payload)
+            if message.payload is not None or message.waiting is not None:
+                routes = self._host.ledger.tables.routes[self.realm.name].match(uri)
+                message.routes = tuple(route.id for route in routes)
+        return self._last
+
+    def retained(self, stored: StoredEvent) -> Message:
+        """Translate a retained event. The time since its publication counts towards its expiry."""
+        event = stored.event
+        message = self._message(event.topic, event.publication, details_of(event), payload_of(event))
+        if message.expires_at is not None:
+            message.expires_at -= max(0, self._host.clock.wall_ms() - event.time_ms) / 1000
+        return message
+
+    def _message(self, uri: str, publication: int, details: Options, payload: Payload) -> Message:
+        topic = self._delivered.get(uri) or self._named(uri)
+        if topic is None:
+            return Message(uri, b"", publication)
+        message, extras = Message(uri, topic.written, publication), NO_EXTRAS
+        if details:
+            if DETAIL in details:
+                extras, message.properties = extras_of(details[DETAIL])
+            message.qos = int(details.get("_acknowledge") is True) if extras.qos is None else extras.qos
+            message.retain, message.origin = details.get("_retain") is True, extras.origin
+            if extras.message_expiry is not None:
+                message.expires_at = self._host.clock.now() + extras.message_expiry
+        message.size = len(payload.data) + len(message.properties) + 2 * len(uri)
+        try:
+            self._encode(message, topic, payload, extras)
+        except (Untranscodable, ValueError) as error:
+            message.waiting = None
+            self._report_lost(uri, str(error))
+        return message
+
+    def _named(self, uri: str) -> Topic | None:
+        name = self.naming.topic_of(uri)
+        if name is not None and len(name.encode()) <= STRING_BYTES_MAX:
+            return _remembered(self._delivered, uri, self._topic(uri, name))
+        self._host.counters.add("mqtt_events_unnamed")
+        if uri not in self._delivered:
+            cause = "The topic has no MQTT name. Avoid /, + and % in its components."
+            self._host.audit.record("mqtt_undelivered", {"realm": self.realm.name, "topic": uri, "cause": cause})
+        _remembered(self._delivered, uri, None)
+        return None
+
+    def _encode(self, message: Message, topic: Topic, payload: Payload, extras: Extras) -> None:
+        mapping = topic.mapping
+        if extras.payload is not None and _is_source(extras.payload, payload, mapping):
+            message.payload = extras.payload
+        elif isinstance(mapping, Dynamic):
+            message.waiting = []
+            mapping.encode(topic.uri, topic.name, payload, partial(self._encoded, message))
+        else:
+            message.payload = mapping.encode(payload)
+
+    def _encoded(self, message: Message, outcome: bytes | Refused) -> None:
+        waiting, message.waiting = message.waiting or (), None
+        if isinstance(outcome, Refused):
+            self._report_lost(message.uri, str(outcome))
+        else:
+            message.payload = outcome
+        for callback in waiting:
+            callback()
+
+    def _report_lost(self, uri: str, cause: str) -> None:
+        self._host.counters.add("mqtt_messages_dropped")
+        self._host.audit.record("mqtt_undelivered", {"realm": self.realm.name, "topic": uri, "cause": cause})
+
+
+def _is_source(data: bytes, payload: Payload, mapping: Value | Dynamic) -> bool:
+    """Return True if `payload` is made from `data`. A publisher could forge the bytes to evade a payload check."""
+    if not isinstance(mapping, Native):
+        return not data and not payload.count
+    try:
+        return mapping.decode(data).payload == payload
+    except Refused:
+        return False
+
+
+def _remembered(cache: dict[Any, Any], key: object, topic: _Found) -> _Found:
+    if len(cache) >= _CACHED_MAX:
+        cache.clear()
+    cache[key] = topic
+    return topic

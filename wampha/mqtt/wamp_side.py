@@ -1,0 +1,104 @@
+"""The WAMP session behind an MQTT session, as the parts that publish and subscribe use it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import count
+from typing import Any, Final
+
+from wampha.config.mqtt import MqttSettings
+from wampha.errors import (
+    AuthorizationFailed,
+    InvalidArgument,
+    InvalidUri,
+    NotAuthorized,
+    PayloadSizeExceeded,
+    RetryLater,
+    Unavailable,
+)
+from wampha.extension import Host
+from wampha.messages.model import Error
+from wampha.mqtt.payloads import Decoded
+from wampha.mqtt.translator import Topic, Translator
+from wampha.mqtt.wire.packets import Publish, Reason, Refused
+from wampha.routing.sessions.session import Session, audit_fields
+
+_REASONS: Final[Mapping[str, Reason]] = {
+    NotAuthorized.uri: Reason.NOT_AUTHORIZED,
+    AuthorizationFailed.uri: Reason.UNSPECIFIED,  # the authorizer gave no answer
+    Unavailable.uri: Reason.QUOTA_EXCEEDED,
+    InvalidArgument.uri: Reason.PAYLOAD_INVALID,
+    PayloadSizeExceeded.uri: Reason.IMPLEMENTATION_LIMIT,
+}
+
+
+def reason_of(error: str, *, invalid_uri: Reason) -> Reason:
+    """Return the reason code for a WAMP error."""
+    return invalid_uri if error == InvalidUri.uri else _REASONS.get(error, Reason.UNSPECIFIED)
+
+
+def refusal_of(error: Error, *, invalid_uri: Reason) -> Refused:
+    message = " ".join(map(str, error.payload.args())) or error.error
+    return Refused(message, reason_of(error.error, invalid_uri=invalid_uri))
+
+
+class WampSide:
+    """An open WAMP session, with the translator of its realm."""
+
+    __slots__ = ("_client_id", "_decoding", "host", "request", "request_id", "session", "settings", "translator")
+
+    def __init__(
+        self,
+        *,
+        host: Host,
+        settings: MqttSettings,
+        translator: Translator,
+        session: Session,
+        request: Callable[[Any], None],
+        client_id: str,
+    ) -> None:
+        """`request` passes a message to the router. It raises RetryLater, without any effect, if that must wait."""
+        self.host: Final = host
+        self.settings: Final = settings
+        self.translator: Final = translator
+        self.session: Final = session
+        self.request: Final = request
+        self.request_id: Final = count(1).__next__
+        self._client_id: Final = client_id
+        self._decoding: tuple[Publish, list[Decoded | Refused]] | None = None  # a packet, and its outcome once known
+
+    def may_receive(self, uri: str) -> bool:
+        return self.session.permissions.may_receive(uri)
+
+    def decoded(self, topic: Topic, packet: Publish) -> Decoded:
+        """Convert a packet's payload. Raises Refused, or RetryLater while the user's decoder works on it.
+
+        A repeated call for the same packet returns the same object, which the router's payload checks rely on.
+        """
+        if self._decoding is None or self._decoding[0] is not packet:
+            self._decoding = (packet, [])
+            self.translator.decode(topic, packet, partial(self._on_decoded, self._decoding[1]))
+        outcome = self._decoding[1]
+        if not outcome:
+            raise RetryLater(self)
+        if isinstance(outcome[0], Refused):
+            raise outcome[0]
+        return outcome[0]
+
+    def forget_decoded(self) -> None:
+        self._decoding = None
+
+    def _on_decoded(self, outcomes: list[Decoded | Refused], outcome: Decoded | Refused) -> None:
+        outcomes.append(outcome)
+        self.host.outbox.unblock(self)
+
+    def fields(self) -> dict[str, object]:
+        """Return the fields that identify the session in an audit record."""
+        return {**audit_fields(self.session), "client_id": self._client_id}
+
+    def report(self, request: str, topic: str, refused: Refused) -> None:
+        """Count and log a refused PUBLISH, SUBSCRIBE or will."""
+        self.host.counters.add("mqtt_requests_refused")
+        fields = {"request": request, "topic": topic, "reason": f"{refused.reason:#04x}", "cause": str(refused)}
+        self.host.audit.record("mqtt_refused", {**self.fields(), **fields})

@@ -1,0 +1,204 @@
+"""Parse the packets of clients. A packet that a client may not send raises Violation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final
+
+from wampha.mqtt.wire.packets import (
+    CONNECT,
+    DISCONNECT,
+    EXACTLY_ONCE,
+    FLAGS,
+    NO_PROPERTIES,
+    PINGREQ,
+    PUBACK,
+    PUBCOMP,
+    PUBLISH,
+    PUBREC,
+    PUBREL,
+    SUBSCRIBE,
+    UNSUBSCRIBE,
+    V3,
+    V4,
+    V5,
+    Ack,
+    Connect,
+    Disconnect,
+    Filter,
+    Packet,
+    Ping,
+    Properties,
+    Publish,
+    Reason,
+    Subscribe,
+    Unsubscribe,
+    Violation,
+)
+from wampha.mqtt.wire.properties import WILL, read_properties
+from wampha.mqtt.wire.strings import check_filter, read_binary, read_text, topic_name
+
+FILTERS_MAX: Final = 10_000  # per packet; parsing them takes about 15 ms
+_PROTOCOLS: Final = {b"\0\4MQTT": (V4, V5), b"\0\6MQIsdp": (V3,)}
+_RESERVED, _CLEAN, _HAS_WILL, _WILL_QOS, _WILL_RETAIN, _HAS_PASSWORD, _HAS_USERNAME = 1, 2, 4, 0x18, 0x20, 0x40, 0x80
+_DUPLICATE: Final = 8
+_RETAIN_HANDLING_MAX: Final = 2
+_OF_RECEIPTS: Final = frozenset((0, 0x10, 0x80, 0x83, 0x87, 0x90, 0x91, 0x97, 0x99))
+# The reason codes that a client may send
+_REASONS: Final = {
+    PUBACK: _OF_RECEIPTS,
+    PUBREC: _OF_RECEIPTS,
+    PUBREL: frozenset((0, 0x92)),
+    PUBCOMP: frozenset((0, 0x92)),
+    DISCONNECT: frozenset((0, 4, 0x80, 0x81, 0x82, 0x83, 0x90, *range(0x93, 0x9A))),
+}
+
+
+def read_packet(head: int, data: bytes, version: int) -> Packet:
+    """Parse a packet from its first byte and the bytes after its length. `version` is what `version_of` returned."""
+    kind = head >> 4
+    try:
+        if kind == PUBLISH:
+            return _publish(head, data, version)
+        read = _READERS.get(kind)
+        if read is None:
+            raise Violation(f"a client cannot send a packet of type {kind}", Reason.PROTOCOL_ERROR)
+        flags = head & (15 & ~_DUPLICATE if version == V3 else 15)  # MQTT 3.1 marks any repeated packet
+        if flags != FLAGS.get(kind, 0):
+            raise Violation(f"a packet of type {kind} has invalid flags")
+        return read(data, version)
+    except IndexError:
+        raise Violation(f"a packet of type {kind} ends too early") from None
+
+
+def version_of(connect: bytes) -> int:
+    """Return the protocol level of a CONNECT. Raise Violation if it is not one of MQTT 3.1, 3.1.1 and 5.0."""
+    for name, versions in _PROTOCOLS.items():
+        if connect.startswith(name) and len(connect) > len(name):
+            if (version := connect[len(name)]) in versions:
+                return version
+            message = f"the protocol level {version} is not supported; use MQTT 3.1, 3.1.1 or 5.0"
+            raise Violation(message, Reason.UNSUPPORTED_VERSION)
+    raise Violation("the protocol name in CONNECT is not MQTT")
+
+
+def _properties(data: bytes, at: int, packet: int, version: int) -> tuple[Properties, int]:
+    return read_properties(data, at, packet) if version == V5 else (NO_PROPERTIES, at)
+
+
+def _packet_id(data: bytes, at: int = 0) -> int:
+    if packet_id := data[at] << 8 | data[at + 1]:
+        return packet_id
+    raise Violation("a packet identifier is 0", Reason.PROTOCOL_ERROR)
+
+
+def _check_end(data: bytes, at: int) -> None:
+    if at != len(data):
+        raise Violation("a packet has bytes after its last field")
+
+
+def _connect(data: bytes, version: int) -> Connect:
+    at = data[1] + 3  # after the protocol's name and level
+    flags, keep_alive_s = data[at], data[at + 1] << 8 | data[at + 2]
+    will_flags = flags & (_WILL_QOS | _WILL_RETAIN)
+    lacks_username = version < V5 and flags & _HAS_PASSWORD and not flags & _HAS_USERNAME
+    if flags & _RESERVED or flags & _WILL_QOS == _WILL_QOS or (will_flags and not flags & _HAS_WILL) or lacks_username:
+        raise Violation(f"the flags of CONNECT are invalid: {flags:#04x}")
+    properties, at = _properties(data, at + 3, CONNECT, version)
+    if "authentication_data" in properties and "authentication_method" not in properties:
+        raise Violation("CONNECT has authentication data without a method", Reason.PROTOCOL_ERROR)
+    client_id, at = read_text(data, at)
+    will, at = _will(data, at, flags, version) if flags & _HAS_WILL else (None, at)
+    username, at = read_text(data, at) if flags & _HAS_USERNAME else (None, at)
+    password, at = read_binary(data, at) if flags & _HAS_PASSWORD else (None, at)
+    _check_end(data, at)
+    return Connect(version, client_id, bool(flags & _CLEAN), keep_alive_s, username, password, will, properties)
+
+
+def _will(data: bytes, at: int, flags: int, version: int) -> tuple[Publish, int]:
+    properties, at = _properties(data, at, WILL, version)
+    topic, at = read_binary(data, at)
+    payload, at = read_binary(data, at)
+    topic_name(topic)
+    return Publish(topic, payload, (flags & _WILL_QOS) >> 3, bool(flags & _WILL_RETAIN), 0, properties), at
+
+
+def _publish(head: int, data: bytes, version: int) -> Publish:
+    qos, packet_id, properties = head >> 1 & 3, 0, NO_PROPERTIES
+    topic, at = read_binary(data, 0)
+    if qos > EXACTLY_ONCE or (head & _DUPLICATE and not qos):
+        raise Violation("PUBLISH has invalid flags")
+    if qos:
+        packet_id, at = _packet_id(data, at), at + 2
+    if version == V5:
+        properties, at = read_properties(data, at, PUBLISH)
+    return Publish(topic, data[at:], qos, head & 1 == 1, packet_id, properties)
+
+
+def _reason(kind: int, data: bytes, at: int, version: int) -> tuple[int, Properties]:
+    """Read the optional reason code and properties at the end of a packet."""
+    reason, properties = 0, NO_PROPERTIES
+    if version == V5 and at < len(data):
+        reason, at = data[at], at + 1
+        if reason not in _REASONS[kind]:
+            raise Violation(f"a packet of type {kind} cannot have the reason {reason:#04x}", Reason.PROTOCOL_ERROR)
+        if at < len(data):
+            properties, at = read_properties(data, at, kind)
+    _check_end(data, at)
+    return reason, properties
+
+
+def _ack(kind: int, data: bytes, version: int) -> Ack:
+    return Ack(kind, _packet_id(data), _reason(kind, data, 2, version)[0])
+
+
+def _disconnect(data: bytes, version: int) -> Disconnect:
+    return Disconnect(*_reason(DISCONNECT, data, 0, version))
+
+
+def _ping(data: bytes, _: int) -> Ping:
+    _check_end(data, 0)
+    return Ping()
+
+
+def _subscribe(data: bytes, version: int) -> Subscribe:
+    packet_id, filters = _packet_id(data), list[Filter]()
+    properties, at = _properties(data, 2, SUBSCRIBE, version)
+    identifier = properties.get("subscription_id", 0)
+    while at < len(data) or not filters:
+        text, at = _filter(data, at, len(filters))
+        options, at = data[at], at + 1
+        qos, handling = options & 3, options >> 4 & 3
+        if options & (0xC0 if version == V5 else 0xFC) or qos > EXACTLY_ONCE or handling > _RETAIN_HANDLING_MAX:
+            raise Violation(f"the options of the filter {text!r} are invalid: {options:#04x}")
+        if options & 4 and text.startswith("$share/"):
+            raise Violation("a shared subscription cannot have No Local", Reason.PROTOCOL_ERROR)
+        filters.append(Filter(text, qos, bool(options & 4), bool(options & 8), handling, identifier))
+    return Subscribe(packet_id, filters)
+
+
+def _unsubscribe(data: bytes, version: int) -> Unsubscribe:
+    packet_id, filters = _packet_id(data), list[str]()
+    _, at = _properties(data, 2, UNSUBSCRIBE, version)
+    while at < len(data) or not filters:
+        text, at = _filter(data, at, len(filters))
+        filters.append(text)
+    return Unsubscribe(packet_id, filters)
+
+
+def _filter(data: bytes, at: int, earlier: int) -> tuple[str, int]:
+    if earlier == FILTERS_MAX:
+        raise Violation(f"a packet has more than {FILTERS_MAX} topic filters", Reason.QUOTA_EXCEEDED)
+    text, at = read_text(data, at)
+    return check_filter(text), at
+
+
+_READERS: Final[Mapping[int, Callable[[bytes, int], Packet]]] = {
+    CONNECT: _connect,
+    **{kind: partial(_ack, kind) for kind in (PUBACK, PUBREC, PUBREL, PUBCOMP)},
+    SUBSCRIBE: _subscribe,
+    UNSUBSCRIBE: _unsubscribe,
+    PINGREQ: _ping,
+    DISCONNECT: _disconnect,
+}

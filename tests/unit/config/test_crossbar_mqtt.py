@@ -38,7 +38,7 @@ def test_a_plain_transport_admits_anonymous_clients_and_passes_payloads_through(
         {
             "endpoint": "tcp:1883",
             "protocols": ["mqtt"],
-            "mqtt": {"realm": "realm1", "dots": "separator", "packet_bytes_max": 2**24 - 1, "payloads": [REST]},
+            "mqtt": {"realm": "realm1", "dots": "separator", "packet_bytes_max": 2_097_155, "payloads": [REST]},
             "auth": {"anonymous": {"role": "anonymous"}, "reasons": "crossbar"},
         },
         [],

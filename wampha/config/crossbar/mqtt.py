@@ -13,11 +13,11 @@ from wampha.config.crossbar.authentication import Known
 from wampha.config.crossbar.part import Part
 from wampha.config.mqtt import METHODS, MQTT, PayloadMapping
 from wampha.config.section import check_uri
-from wampha.limits import Limits
 from wampha.names.uri import PREFIX
 
 _ANONYMOUS: Final = "anonymous"
-_LIKE_CROSSBAR: Final = {"dots": "separator", "packet_bytes_max": Limits().message_bytes_max}  # it has no size limit
+_PACKET_BYTES_MAX: Final = 1 + 3 + (2**21 - 1)  # Crossbar reads at most three bytes of a packet's length
+_LIKE_CROSSBAR: Final = {"dots": "separator", "packet_bytes_max": _PACKET_BYTES_MAX}
 _PASSTHROUGH: Final = {"type": "passthrough"}
 _UNCONVERTED: Final = "payloads pass through unconverted"
 _NOT_IN_A_KEY: Final = frozenset("/+#")  # Crossbar replaces or refuses them before it looks up a topic

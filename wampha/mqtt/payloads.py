@@ -124,10 +124,8 @@ class Native(Value):
         return decoded._replace(original=data) if is_kept and self.encode(decoded.payload) != data else decoded
 
     def encode(self, payload: Payload) -> bytes:
-        return dump(
-            self._family,
-            {name: each for name, each in zip(("args", "kwargs"), _arguments(payload), strict=True) if each},
-        )
+        args, kwargs = _arguments(payload)
+        return dump(self._family, {"args": args, "kwargs": kwargs} if kwargs else {"args": args} if args else {})
 
 
 def _from_object(value: Any, parsers: Parsers) -> Decoded:
@@ -179,7 +177,8 @@ class Dynamic:
             done(value if type(value) is bytes else _invalid(f"{self._encoder} returned neither binary nor a string"))
 
         args, kwargs = _arguments(payload)
-        self._call(CallProcedure(self._realm, self._encoder, (topic, uri, args, kwargs)), answered)
+        present = (args, kwargs) if kwargs else (args or None, None)  # as in Crossbar
+        self._call(CallProcedure(self._realm, self._encoder, (topic, uri, *present)), answered)
 
 
 def _returned(procedure: str, result: ProcedureResult) -> Any:

@@ -13,6 +13,7 @@ from wampha.mqtt.wire.strings import is_allowed
 from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
 
 _ESCAPED: Final = re.compile(r"[\s.%]")
+_ESCAPED_FOR_CROSSBAR: Final = re.compile(r"\s|%(?=[0-9A-Fa-f]{2})|^%\Z")  # other percent signs stay, as they do there
 _ANY: Final = ""  # a `+` among a filter's components, as in WAMP's wildcards
 
 
@@ -35,8 +36,8 @@ class Patterns(NamedTuple):
         )
 
 
-def component(level: str) -> str:
-    return _ESCAPED.sub(lambda found: "".join(f"%{byte:02X}" for byte in found[0].encode()), level) or "%"
+def component(level: str, escaped: re.Pattern[str] = _ESCAPED) -> str:
+    return escaped.sub(lambda found: "".join(f"%{byte:02X}" for byte in found[0].encode()), level) or "%"
 
 
 class Naming(NamedTuple):
@@ -47,8 +48,11 @@ class Naming(NamedTuple):
     def _levels(self, text: str) -> list[str]:
         return (text.replace(".", "/") if self.dots_separate else text).split("/")
 
+    def _component(self, level: str) -> str:
+        return component(level, _ESCAPED_FOR_CROSSBAR if self.dots_separate else _ESCAPED)
+
     def uri_of(self, topic: str) -> str:
-        return ".".join(map(component, self._levels(topic)))
+        return ".".join(map(self._component, self._levels(topic)))
 
     def topic_of(self, uri: str) -> str | None:
         """Return the MQTT topic that has this URI, or None if there is none."""
@@ -60,7 +64,7 @@ class Naming(NamedTuple):
         """Return the subscriptions for a valid topic filter."""
         levels = self._levels(text)
         is_open = levels[-1] == "#"
-        wanted = tuple(_ANY if each == "+" else component(each) for each in levels[: -1 if is_open else None])
+        wanted = tuple(_ANY if each == "+" else self._component(each) for each in levels[: -1 if is_open else None])
         uri = ".".join(wanted)
         if not is_open:
             return Patterns(((WILDCARD if _ANY in wanted else EXACT, uri),), wanted if wanted[0] == _ANY else None)

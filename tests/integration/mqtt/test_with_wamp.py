@@ -92,7 +92,7 @@ def test_the_users_procedures_convert_payloads(nodes):
         other.subscribe("coded/#")
         device.publish("coded/x", b"\1\2")
         assert codec.answer_invocation([{"args": [258]}])[4] == ["coded.x", "coded/x", b"\1\2"]
-        assert codec.answer_invocation([b"258"])[4] == ["coded/x", "coded.x", [258], {}]
+        assert codec.answer_invocation([b"258"])[4] == ["coded/x", "coded.x", [258], None]
         assert other.message() == Message("coded/x", b"258")
 
 

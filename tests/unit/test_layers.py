@@ -16,7 +16,7 @@ from wampha.config.extensions import EXTENSIONS
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "wampha"
-EXTENSION_PACKAGES = {entry.path.split(".")[1] for entry in EXTENSIONS.values()} | {"mqtt"}
+EXTENSION_PACKAGES = {entry.path.split(".")[1] for entry in EXTENSIONS.values()}
 
 # Each layer imports only from those above it. `ledger` and `cluster` are peers and do not import each other.
 LAYERS: tuple[tuple[str, ...], ...] = (

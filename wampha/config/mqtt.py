@@ -31,7 +31,8 @@ class PayloadMapping(UriEntry):
     )
     encoder: Uri | None = Field(
         None,
-        description="for dynamic: a procedure that gets (MQTT topic, WAMP topic, args, kwargs) and returns the payload",
+        description="for dynamic: a procedure that gets (MQTT topic, WAMP topic, args, kwargs) and returns the "
+        "payload; args and kwargs are null if the event lacks them",
     )
     realm: RealmName | None = Field(None, description="for dynamic: the procedures' realm; default: the client's realm")
 
@@ -55,13 +56,13 @@ class MqttSettings(Section):
     )
     auth: Auth | None = Field(
         None,
-        description="authentication methods for MQTT over TCP, instead of the listener's: tls, ticket or anonymous. "
-        "MQTT over WebSocket uses those of its path",
+        description="authentication methods for MQTT clients (tls, ticket, anonymous), instead of those of the "
+        "listener and its paths",
     )
     dots: Literal["literal", "separator"] = Field(
         "literal",
         description="meaning of a dot in an MQTT topic. literal: it is part of its level, and WAMP sees %2E; "
-        "separator: it equals a slash, as in Crossbar",
+        "separator: it equals a slash, as in Crossbar, and % is escaped only where it would be ambiguous",
     )
     payloads: tuple[PayloadMapping, ...] = Field(
         (), max_length=1000, description="payload conversions by topic; other topics use the type value"

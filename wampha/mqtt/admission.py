@@ -44,7 +44,8 @@ class Acceptor:
             raise Refused("the client id is empty; that needs MQTT 3.1.1 and a clean session", Reason.CLIENT_ID_INVALID)
         gateway, settings = self._gateway, self._gateway.settings
         client_id = connect.client_id or f"auto-{gateway.host.random_source.bytes(_ASSIGNED_BYTES).hex()}"
-        session = MqttSession(gateway, client_id, connection.service.listener_auth)
+        auth = gateway.listener_auth if settings.auth else connection.service.listener_auth
+        session = MqttSession(gateway, client_id, auth)
         session.attach(connection)
         limit_s = settings.session_expiry_max_s
         wanted_s = connect.properties.get("session_expiry", 0 if connect.clean or connect.version == V5 else limit_s)

@@ -47,8 +47,8 @@ def _errors(listener: ListenerSettings, settings: Settings) -> _Problems:
 def _auths(listener: ListenerSettings) -> Iterator[Auth]:
     """Yield the authentication settings for MQTT over TCP, and for MQTT at each WebSocket path."""
     yield listener.mqtt.auth or listener.auth
-    named = [path.auth or listener.auth for path in listener.paths if isinstance(path, WebSocketPath)]
-    yield from named or ([listener.auth] if listener.websocket_paths else [])
+    if not listener.mqtt.auth:
+        yield from (path.auth for path in listener.paths if isinstance(path, WebSocketPath) and path.auth)
 
 
 def _methods(auth: Auth) -> list[Method]:

@@ -34,8 +34,8 @@ class AccessSettings(NamedTuple):
 def access_settings(listener: ListenerSettings) -> dict[str | None, AccessSettings]:
     """Return the listener's authentication, origin and limit settings under None, and each WAMP path's by path.
 
-    A WAMP path is an HTTP path for WebSocket or long-poll. It inherits the values that it does not set. If MQTT over
-    TCP has its own `auth`, its settings are under the key "mqtt".
+    A WAMP path is an HTTP path for WebSocket or long-poll. It inherits the values that it does not set. If MQTT has
+    its own `auth`, its settings are under the key "mqtt".
     """
     own = AccessSettings(listener.auth, listener.origins, (listener.limits,), listener.compression, listener.get_status)
     paths = [section for section in listener.paths if isinstance(section, WebSocketPath | LongPollPath)]

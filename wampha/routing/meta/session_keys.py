@@ -19,10 +19,11 @@ from wampha.errors import InvalidArgument, NotAuthorized, Unavailable, WampError
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.meta.sessions import undecided
 from wampha.routing.meta.testaments import check_members, count_added
-from wampha.routing.order.confirmations import AtIndex, Confirmations, LogWaits
+from wampha.routing.order.confirmations import AtIndex, Callback, Confirmations, LogWaits
 from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.broker import Broker
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.sessions.readindex import ReadIndex
@@ -34,12 +35,16 @@ from wampha.state.session_updates import DETACHED, Claim, Testament
 CLAIM: Final = "wampha.session.claim"
 KEY_BYTES_MAX: Final = 2048
 _FINISHED_MAX: Final = 200  # claims that are answered per event-loop iteration; their clients may have sent much
+_POLL_S: Final = 0.005  # between checks for the last stored events of ended sessions
 
 Done = Callable[[WampError | None], None]
 
 
 class StoredDelivered(AtIndex, frozen=True, tag="StoredDelivered"):
-    """Asks a node to answer once it has delivered the stored events and testaments of the log up to `index`."""
+    """Asks a node to answer once it has delivered the stored events and testaments of the log up to `index`.
+
+    The node also waits a limited time until the last events of its ended sessions are stored.
+    """
 
 
 class _Request(NamedTuple):
@@ -55,6 +60,7 @@ class SessionKeys:
         self,
         ports: Ports,
         *,
+        realms: Mapping[str, Realm],
         sessions: Mapping[int, Session],
         session_updates: SessionUpdates,
         read_index: ReadIndex,
@@ -65,10 +71,12 @@ class SessionKeys:
     ) -> None:
         self._granted: list[_Request] = []  # they wait for the next round of confirmations
         self._confirmed: Final[deque[_Request]] = deque()  # they wait for their answer
+        self._realms: Final = realms
         self._sessions: Final = sessions
         self._session_updates: Final = session_updates
         self._read_index: Final = read_index
         self._log_waits: Final = log_waits
+        self._log_delivery: Final = log_delivery
         self._link_order: Final = link_order
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
@@ -79,7 +87,7 @@ class SessionKeys:
             cluster_queries=cluster_queries,
             log_waits=log_waits,
             question=StoredDelivered,
-            confirm=log_delivery.when_delivered,
+            confirm=self._asked,
         )
         self._is_confirming = False
 
@@ -195,3 +203,22 @@ class SessionKeys:
             self._clock.call_later(0, self._finish_when_serving)
         for request in requests:
             request.done(self._refusal(request))
+
+    # ---- confirming
+
+    def _asked(self, index: int, answer: Callback) -> None:
+        self._log_delivery.when_delivered(index, partial(self._on_delivered, answer))
+
+    def _on_delivered(self, answer: Callback) -> None:
+        """Answer after the stored events of ended sessions, which would overwrite those of a key's new holder."""
+        busy = (realm.broker for realm in self._realms.values() if not realm.broker.idle)
+        ended = [(broker, session) for broker in busy for session in broker.ended_publishers()]
+        self._await_stored(ended, self._clock.now() + self._limits.order_wait_s, answer)
+
+    def _await_stored(self, ended: list[tuple[Broker, Session]], deadline: float, answer: Callback) -> None:
+        while ended and not ended[-1][0].holds_up(ended[-1][1]):
+            ended.pop()
+        if ended and self._clock.now() < deadline and self._ledger.serving():
+            self._clock.call_later(_POLL_S, self._await_stored, ended, deadline, answer)
+        else:
+            answer()

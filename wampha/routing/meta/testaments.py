@@ -92,7 +92,8 @@ class TestamentApi:
 
     def discard(self, session: Session) -> None:
         """Remove the session's testaments of scope `detached`. This takes effect before the session's end."""
-        if session.testaments.pop(DETACHED, None):
+        stored = self._ledger.tables.session_table.testaments(session.id)  # a migration brings no counts along
+        if session.testaments.pop(DETACHED, None) or stored.detached:
             self._session_updates.report_now(Flush(session.id, DETACHED), lambda _: None)
 
     def publish(self, session: Session) -> None:

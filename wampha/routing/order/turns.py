@@ -19,7 +19,7 @@ from wampha.routing.order.event_fence import MARK_TIMEOUT_S
 from wampha.routing.ports import Ports
 from wampha.state.changes import EventsStored
 from wampha.state.commands import Owner
-from wampha.state.stored_event import position_at
+from wampha.state.stored_event import PLACES, position_at
 
 _WAIT_MAX_S: Final = 6.0  # by then, a broken link has resumed or lost its messages
 
@@ -45,8 +45,9 @@ class Turns:
         if self._ledger.tables.up.get(self._ledger.owner, math.inf) < entry.index:  # otherwise no marker comes
             self.waiting.extend((position_at(entry.index, place), entry.owner) for place in sorted(entry.early))
             if entry.report:
-                self.waiting.append((position_at(entry.index, 0), entry.owner))
-                self._reports[position_at(entry.index, 0)] = entry.report
+                first = position_at(entry.index, min(entry.events[0][1].place, PLACES - 1))
+                self.waiting.append((first, entry.owner))
+                self._reports[first] = entry.report
 
     def on_reported(self, source: Owner, number: int) -> None:
         """Record that all events have arrived that the node `source` sent before its report `number`."""

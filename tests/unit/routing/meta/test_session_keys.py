@@ -165,6 +165,21 @@ def test_nothing_overtakes_a_testament_that_still_waits_at_some_node(retain: boo
     assert (outcome, texts(watcher)) == ([None], ["last", "offline", "online"])
 
 
+def test_the_holders_last_retained_event_cannot_overwrite_that_of_its_successor(devices: Devices) -> None:
+    devices.watch("c")
+    first, second = devices.device("a", "k"), devices["a"].join()
+    says(first, "plain")
+    says(first, "old", retain=True)  # it waits for node c to confirm the plain event
+    devices["a"].local_node.unlinked.add("c")
+    second.ask(CLAIM, "k")
+    says(second, "new", retain=True)
+    devices.hold("c")
+    devices.run(0.5)
+    devices.held.clear()
+    devices.run()
+    assert was_replaced(first) and devices.retained() == ["new"]
+
+
 def test_a_key_follows_a_session_that_migrates() -> None:
     devices = Devices(resumption=RULES)
     peer = devices["a"].join(resumable=True)

@@ -11,7 +11,7 @@ from tests.simulation.clock import VirtualClock
 from wampha.ledger.member import Proposals
 from wampha.ledger.membership import MembershipProposals
 from wampha.metrics import Counters
-from wampha.state.commands import Command, Down, Leave, Outcome, Owner, Up
+from wampha.state.commands import KEYS_SINCE, Command, Down, Leave, Outcome, Owner, SetTime, Up
 from wampha.state.tables import Tables
 
 ME = Owner("a", 1)
@@ -126,6 +126,12 @@ class TestMembership:
         assert command == Down(other, 4)
         outcome(Outcome.DEAD)  # another `Down` was applied first
         assert not self.refused
+
+    def test_the_time_precedes_a_death_once_the_log_may_have_retained_testaments(self) -> None:
+        self.membership._ledger.tables.newest = KEYS_SINCE
+        self.clock.wall_ms = lambda: 1234
+        self.membership.propose_down([ME], 4)
+        assert [command for command, _ in self.proposed] == [SetTime(1234), Down(ME, 4)]
 
     def test_leave_is_proposed_until_it_is_applied(self) -> None:
         done: list[bool] = []

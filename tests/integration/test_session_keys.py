@@ -1,0 +1,163 @@
+"""Session keys and retained testaments with real processes: races, deaths, restarts, and the last release."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from tests.integration.rolling_restart import use_code
+from tests.support.nodes import ALL_RIGHTS, REALM, SECRET, START_S, Cluster, NodeProcess, eventually
+from tests.support.ports import free_ports
+from tests.support.releases import COMMITS, unpacked
+from tests.support.wampclient import CALL, EVENT, GOODBYE, PUBLISH, AnsweredError, Session
+
+CLAIM: Final = "wampha.session.claim"
+STATUS: Final = "dev.status"
+ROLE: Final = {**ALL_RIGHTS, "permissions": [*ALL_RIGHTS["permissions"], {"uri": CLAIM, "allow": {"call": True}}]}
+
+
+def configure(nodes: Iterable[NodeProcess], *, retains: bool = True) -> None:
+    for node in nodes:
+        node.settings["realms"] = [
+            {"name": REALM, "roles": [ROLE], **({"retained_testaments": True} if retains else {})}
+        ]
+        node.settings["node"]["drain"] = {"spread_s": 0, "answer_s": 0}
+        node.settings["node"]["data_dir"] = str(node.log_path.with_suffix(".data"))
+
+
+def sole_voter(name: str) -> dict[str, Any]:
+    (port,) = free_ports(1)
+    address = f"127.0.0.1:{port}"
+    voters = [{"name": name, "address": address}]
+    listen = f"tcp:{port}:interface=127.0.0.1"
+    return {"name": "test", "listen": listen, "advertise": address, "secret": SECRET, "voters": voters}
+
+
+def bequeath(session: Session) -> None:
+    session.call("wamp.session.add_testament", [STATUS, ["offline"], {}, {"retain": True}])
+
+
+def go_online(session: Session) -> Session:
+    """Claim the key and publish the status, without waiting in between."""
+    claim, publish = session.pipeline(
+        [CALL, {}, CLAIM, ["dev"]], [PUBLISH, {"retain": True, "acknowledge": True}, STATUS, ["online"]]
+    )
+    session.answer(claim, START_S)
+    session.answer(publish, START_S)
+    return session
+
+
+def received(watcher: Session) -> list[str]:
+    """Return the statuses that the watcher has got, up to a stored event of its own."""
+    watcher.publish("dev.end", ["end"], retain=True, _clear=True, exclude_me=False)
+    return list(iter(lambda: watcher.next(EVENT)[4][0], "end"))
+
+
+def retained(node: NodeProcess) -> list[Any]:
+    with node.session() as session:
+        session.subscribe(STATUS, get_retained=True)
+        session.synchronize()
+        return [message[4][0] for message in session.inbox]
+
+
+def test_one_session_keeps_a_key_through_races_a_pause_and_a_death(fresh_cluster: Callable[[], Cluster]) -> None:
+    cluster = fresh_cluster()
+    configure(cluster)
+    cluster.start()
+    leader = cluster.leader()
+    paused, killed = (node for node in cluster if node is not leader)
+    with ExitStack() as stack:
+        rivals = [stack.enter_context(node.session()) for node in (paused, killed)]
+        for rival, request in [(each, each.start(CALL, {}, CLAIM, ["race"])) for each in rivals]:
+            with suppress(AnsweredError):
+                rival.answer(request)
+        watcher = stack.enter_context(leader.session())
+        (loser,) = [each for each in rivals if each.id not in watcher.call("wamp.session.list")[0][0]]
+        assert loser.next(GOODBYE)[2] == "wampha.close.replaced"
+
+        watcher.subscribe("dev.", match="prefix")
+        first = go_online(stack.enter_context(paused.session()))
+        bequeath(first)
+        paused.pause()
+        try:
+            second = go_online(stack.enter_context(killed.session()))
+        finally:
+            paused.resume()
+        bequeath(second)
+        assert received(watcher) == ["online", "offline", "online"]
+        paused.wait_until_serving()
+
+        killed.kill()
+        third = go_online(stack.enter_context(paused.session()))
+        eventually(lambda: len(leader.status()["members"]) == 2, START_S, "the death is declared")
+        assert (received(watcher), retained(paused)) == (["offline", "online"], ["online"])
+
+        bequeath(third)
+        killed.launch()
+        eventually(lambda: killed.status()["ready"], START_S, "the restarted voter has its vote")
+        paused.kill()
+        assert watcher.next(EVENT, START_S)[4] == ["offline"] and received(watcher) == []
+    cluster.tear_down()
+    assert retained(cluster.start()["a"]) == ["offline"]
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_a_node_that_stops_keeps_the_testaments_of_its_clients(
+    fresh_node: Callable[..., NodeProcess], workers: int
+) -> None:
+    node = fresh_node()
+    configure([node])
+    if workers > 1:  # with several workers, only a cluster's voter can have `data_dir`
+        node.settings["node"]["workers"] = workers
+        node.settings["cluster"] = sole_voter(node.name)
+    node.launch().wait_until_serving()
+    with ExitStack() as stack:
+        for number in range(8):
+            testament = [f"dev.{number}", ["offline"], {}, {"retain": True}]
+            stack.enter_context(node.session()).call("wamp.session.add_testament", testament)
+        node.stop()
+    node.launch().wait_until_serving()
+    with node.session() as session:
+        session.subscribe("dev.", match="prefix", get_retained=True)
+        assert [session.next(EVENT)[4] for _ in range(8)] == [["offline"]] * 8
+
+
+def test_a_rollback_needs_a_full_stop_only_after_the_first_use(
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path
+) -> None:
+    cluster, code = fresh_cluster(), unpacked(COMMITS["0.7.0"], tmp_path / "release")
+    new, old = cluster["a"], cluster["c"]
+    configure(cluster, retains=False)
+    use_code([old], code)
+    cluster.start()
+    with old.session() as watcher, new.session() as device:
+        watcher.subscribe("dev.", match="prefix")
+        with pytest.raises(AnsweredError, match=r"older release: c\. Upgrade all nodes"):
+            device.call(CLAIM, ["dev"])
+        device.publish(STATUS, ["online"], retain=True)
+        device.publish(STATUS, ["cleared"], retain=True, _clear=True)
+        bequeath(device)
+        device.leave()
+        assert [watcher.next(EVENT)[4][0] for _ in range(3)] == ["online", "cleared", "offline"]
+    assert retained(old) == retained(new) == []
+
+    configure([new, old])
+    use_code([old], None)
+    for node in (old, new):
+        node.stop()
+        node.launch().wait_until_serving()
+    with new.session() as device:
+        bequeath(go_online(device))
+    eventually(lambda: retained(old) == ["offline"], START_S, "the testament")
+
+    configure(cluster, retains=False)
+    use_code(cluster, code)
+    old.stop()
+    old.expect_log("version 4")
+    old.launch().wait_for_log("version 4; this release reads 3")
+    cluster.tear_down()
+    assert retained(cluster.start()["b"]) == ["offline"]

@@ -274,7 +274,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
             *_of(TESTAMENTS, "a_testament_survives_the_death_of_its_home_node"),
             *_of(WIRE_SESSIONS, "a_killed_node_s_sessions_leave_once_with_their_testaments"),
         ),
-        remark="see [testaments](meta-api.md#testaments)",
+        remark="see [testaments](meta-api.md#testaments); a realm can allow `retain`",
     ),
     Feature(
         "event_history",

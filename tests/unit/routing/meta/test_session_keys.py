@@ -171,8 +171,7 @@ def test_the_holders_last_retained_event_cannot_overwrite_that_of_its_successor(
     says(first, "plain")
     says(first, "old", retain=True)  # it waits for node c to confirm the plain event
     devices["a"].local_node.unlinked.add("c")
-    second.ask(CLAIM, "k")
-    says(second, "new", retain=True)
+    devices["a"].router.session_keys.claim(session_of(second), "k", lambda _: says(second, "new", retain=True))
     devices.hold("c")
     devices.run(0.5)
     devices.held.clear()

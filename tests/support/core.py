@@ -273,6 +273,7 @@ class RecorderClient:
     """A client that records the messages sent to it."""
 
     peer = ClientAddress("tcp4:192.0.2.1:50000", "192.0.2.1", "websocket", "json")
+    name_spelling = None
 
     def __init__(self) -> None:
         self.sent: list[Any] = []

@@ -12,6 +12,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import AUTHENTICATION_FAILED, Certificate
 from wampha.errors import TokenExpired
 from wampha.mqtt.connection import MqttConnection
+from wampha.mqtt.topics import name_in_uris
 from wampha.mqtt.wire.packets import Connect, Reason, Refused
 from wampha.routing.clients.client_handler import ClientHandler
 from wampha.routing.clients.session_manager import SessionManager
@@ -59,6 +60,7 @@ class RouterClient(Unconnected):
     group: Any = None  # the `Translator`, once the session is open
     queue: Any = None  # the `Subscriber`
     connection: MqttConnection | None = None
+    name_spelling = staticmethod(name_in_uris)
 
     def end(self, refused: Refused) -> None:
         """End the session, and give the client the reason."""

@@ -96,6 +96,13 @@ class Client(Protocol):
         """Return True if the client has closed its connection, even if the transport has not reported that yet."""
 
     @property
+    def name_spelling(self) -> Callable[[str], str] | None:
+        """Return a replacement for `uri_component`, if the client's protocol cannot express that function's results.
+
+        Its result must be a valid component that gives the name again when `%XX` is decoded. So no users share one.
+        """
+
+    @property
     def peer(self) -> ClientAddress: ...
 
 

@@ -201,3 +201,24 @@ def test_presence_needs_its_own_action_on_the_topic(file: Path, question: str) -
     assert (status, lines[0]) == (1, "no: guest may not see the presence of com.open.x in realm shop")
     file.write_text(FILE.replace("publish: true,", "presence: true,"))
     assert may(file, "guest", *question.split(), "-r", "shop")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("question", "status", "answer"),
+    [
+        ("subscribe user/aa:bb/# --authid aa:bb", 0, "yes: guest may subscribe to user.aa:bb.* in realm shop"),
+        ("publish user/{authid}/1.5 --authid a.b", 0, "yes: guest may publish to user.a%2Eb.1%2E5 in realm shop"),
+        ("subscribe user/+/state --authid aa:bb", 1, "no: guest may not subscribe to user.*.state in realm shop"),
+        ("publish user/aa%3Abb/x --authid aa:bb", 1, "no: guest may not publish to user.aa%253Abb.x in realm shop"),
+        ("publish user/+", 2, "contains a wildcard"),
+        ("call a/b", 2, "--mqtt works only for publish and subscribe"),
+    ],
+)
+def test_with_mqtt_the_uri_is_a_topic_or_filter(file: Path, question: str, status: int, answer: str) -> None:
+    own = '{uri: "user.{authid}.*", allow: {publish: true, subscribe: true}}'
+    file.write_text(
+        f"realms: [{{name: shop, roles: [{{name: guest, permissions: [{own}]}}]}}]\n{FILE[FILE.index('listeners') :]}"
+    )
+    code, lines = may(file, "guest", *question.split(), "--mqtt")
+    assert code == status
+    assert answer in lines[0]

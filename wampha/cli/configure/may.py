@@ -15,12 +15,16 @@ from wampha.config.crossbar.file import is_node_file
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.error_messages import did_you_mean
 from wampha.config.load import examine
+from wampha.config.mqtt import MQTT
 from wampha.config.rules import permission_of, role_rules, rules_of
 from wampha.config.schema import Realm, Role, Settings
 from wampha.config.section import parse_stars, with_stars
 from wampha.config.yaml_document import Document, PathInFile, read
 from wampha.errors import ConfigError, InvalidUri, NotAuthorized
 from wampha.limits import Limits
+from wampha.mqtt.topics import Naming, name_in_uris
+from wampha.mqtt.wire.packets import Violation
+from wampha.mqtt.wire.strings import check_filter, check_topic
 from wampha.names.authids import PLACEHOLDER, has_placeholder, uri_component
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT, MATCHES, OPEN_PROCEDURES, PRESENCE_LIST, UriRules, is_reserved
@@ -70,8 +74,17 @@ class _RoleEntry:
 @click.option("-r", "--realm", help="the realm, needed if several have the role; it may come from a realm template")
 @click.option("--match", type=click.Choice(MATCHES), help="how to match URI; default: * works as in permissions")
 @click.option("--authid", help="the user's verified name, for permissions with {authid}; URI may contain {authid} too")
+@click.option("--mqtt", is_flag=True, help="answer for an MQTT client: URI is an MQTT topic or topic filter")
 def may(
-    *, role: str, action: str, uri: str, path: Path, realm: str | None, match: str | None, authid: str | None
+    *,
+    role: str,
+    action: str,
+    uri: str,
+    path: Path,
+    realm: str | None,
+    match: str | None,
+    authid: str | None,
+    mqtt: bool,
 ) -> None:
     """Check if ROLE may perform an action on URI, and show the permission that decides.
 
@@ -85,19 +98,24 @@ def may(
         wampha may guest call com.example.add -c config.yaml
         wampha may guest subscribe 'com.example.*' -c config.yaml --realm realm1
         wampha may guest subscribe 'user.{authid}.inbox' --authid ann@example.com -c config.yaml
+        wampha may guest subscribe 'user/aa:bb/#' --authid aa:bb --mqtt -c config.yaml
         wampha may anonymous call com.example.add -c .crossbar/config.json
     """
     settings, document = _load(path)
     entry = _find_role(settings, role, realm)
-    if authid:
-        uri = uri.replace(PLACEHOLDER, uri_component(authid))
-    match, pattern = (match, uri) if match else parse_stars(uri)
+    name = (name_in_uris if mqtt else uri_component)(authid) if authid else ""
+    if mqtt:
+        match, pattern = _from_mqtt(settings, action, uri.replace(PLACEHOLDER, authid or PLACEHOLDER), match)
+        uri = with_stars(match, pattern)
+    else:
+        uri = uri.replace(PLACEHOLDER, name or PLACEHOLDER)
+        match, pattern = (match, uri) if match else parse_stars(uri)
     _check_uri(entry.realm, match, pattern)
     if action == SUBSCRIBE and match == EXACT and is_feed(pattern):
         action, pattern = permission_for(match, pattern)
         uri = pattern
     reserved = _reserved(settings, entry, realm, match, pattern) if action == "register" else None
-    allowed, reasons = _decide(entry, document, action, match, pattern, authid=authid)
+    allowed, reasons = _decide(entry, document, action, match, pattern, name=name)
     if allowed is None and not reserved:
         raise CommandFailed(Exit.USAGE, f"in {entry.name} the authorizer {entry.role.authorizer} decides for {role}")
     if reserved and allowed is not False:
@@ -105,7 +123,7 @@ def may(
         reasons = [f"{reserved} is an authenticator or authorizer: clients need a permission that names it"]
     answer = "yes: {} may" if allowed else "no: {} may not"
     click.echo(f"{answer.format(role)} {VERBS.get(action, action)} {uri} in {entry.name}")
-    for reason in (*reasons, *_describe_name(entry.role, authid)):
+    for reason in (*reasons, *_describe_name(entry.role, name)):
         click.echo(f"  {reason}")
     if not allowed:
         raise SystemExit(int(Exit.FAILED))
@@ -120,12 +138,24 @@ def _load(path: Path) -> tuple[Settings, Document | None]:
         raise CommandFailed(Exit.USAGE, "\n".join(map(str, error.problems))) from None
 
 
-def _describe_name(role: Role, authid: str | None) -> Sequence[str]:
+def _from_mqtt(settings: Settings, action: str, text: str, match: str | None) -> tuple[str, str]:
+    """Return the WAMP pattern whose permission decides on a topic or filter, at the first listener with MQTT."""
+    if match or action not in ("publish", SUBSCRIBE):
+        raise CommandFailed(Exit.USAGE, "--mqtt works only for publish and subscribe, and without --match")
+    try:
+        (check_filter if action == SUBSCRIBE else check_topic)(text)
+    except Violation as error:
+        raise CommandFailed(Exit.USAGE, str(error)) from None
+    dots = next((each.mqtt.dots for each in settings.listeners if MQTT in each.protocols), None)
+    return Naming(dots == "separator").patterns_of(text).parts[-1]
+
+
+def _describe_name(role: Role, name: str) -> Sequence[str]:
     if not any(has_placeholder(each.uri) for each in role.permissions):
         return ()
-    if not authid:
+    if not name:
         return ("this answer is for a session without a verified name; give a name with --authid",)
-    return (f"{PLACEHOLDER} is {uri_component(authid)}",)
+    return (f"{PLACEHOLDER} is {name}",)
 
 
 def _find_role(settings: Settings, role: str, realm: str | None) -> _RoleEntry:
@@ -193,9 +223,12 @@ def _check_uri(realm: Realm, match: str, pattern: str) -> None:
 
 
 def _decide(
-    entry: _RoleEntry, document: Document | None, action: str, match: str, pattern: str, *, authid: str | None
+    entry: _RoleEntry, document: Document | None, action: str, match: str, pattern: str, *, name: str
 ) -> tuple[bool | None, Sequence[str]]:
-    """Return (allowed, lines that explain why) for an action. `allowed` is None if the role's authorizer decides."""
+    """Return (allowed, lines that explain why) for an action. `allowed` is None if the role's authorizer decides.
+
+    `name` is the user's name as a component of a URI, or empty.
+    """
     if action in ("register", "publish") and is_reserved(pattern):
         return False, ["URIs that start with wamp. or wampha. are reserved for the router"]
     if action == "call" and match == EXACT and pattern in OPEN_PROCEDURES:
@@ -205,7 +238,7 @@ def _decide(
     fixed = role_rules(entry.role, filtered=False).fixed
     if fixed is None:
         return None, ()
-    permissions = fixed.for_name(authid or "")
+    permissions = fixed.for_name(name, spell=str)
     filtered = action == "subscribe" and entry.realm.pattern_subscriptions == "filtered"
     if REST in permissions.judge(action, match, pattern, mostly=filtered)[1]:
         return None, ()

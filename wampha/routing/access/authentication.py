@@ -131,10 +131,11 @@ class Authentication:
         if role is None:
             raise SessionRefused("wamp.error.no_such_role", f"Realm {realm.name!r} has no role {grant.authrole!r}.")
         if isinstance(role, Permissions):
-            return role.for_name(grant.authid) if grant.verified else role
+            return role.for_name(grant.authid, client.name_spelling) if grant.verified else role
+        fixed = role.fixed
         return Authorization(
             authorizer=role,
-            fixed=role.fixed.for_name(grant.authid) if role.fixed and grant.verified else role.fixed,
+            fixed=fixed.for_name(grant.authid, client.name_spelling) if fixed and grant.verified else fixed,
             realm=realm.name,
             session=session,
             grant=grant,

@@ -297,6 +297,8 @@ class SessionOutbox:
     def has_left(self) -> bool:
         return self._client is not None and self._client.has_left()
 
+    name_spelling = None
+
     @property
     def peer(self) -> ClientAddress:
         return ClientAddress("detached") if self._client is None else self._client.peer

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import copy
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from wampha.names.authids import PLACEHOLDER, has_placeholder, uri_component
@@ -112,8 +112,10 @@ class NamedPermissions(Permissions):
         self._everywhere.clear()
         self._depth = max([self._depth, *(len(rule.components) for rule in self._rules if rule.match == WILDCARD)])
 
-    def for_name(self, authid: str) -> Permissions:
-        return self._as(uri_component(authid)) if authid else self  # an empty component would be a wildcard
+    def for_name(self, authid: str, spell: Callable[[str], str] | None = None) -> Permissions:
+        if not authid:  # an empty component would be a wildcard
+            return self
+        return self._as((spell or uri_component)(authid))
 
     def _as(self, name: str) -> NamedPermissions:
         named = copy.copy(self)

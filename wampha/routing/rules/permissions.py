@@ -9,7 +9,7 @@ pattern if it may do so for every URI that the pattern matches; `filtered` relax
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -121,8 +121,11 @@ class Permissions:
     def fixed(self) -> Permissions:
         return self
 
-    def for_name(self, authid: str) -> Permissions:
-        """Return the permissions of a session of this role whose name the router has verified or assigned."""
+    def for_name(self, authid: str, spell: Callable[[str], str] | None = None) -> Permissions:
+        """Return the permissions of a session of this role whose name the router has verified or assigned.
+
+        `spell` replaces `uri_component`; see `Client.name_spelling`.
+        """
         return self
 
     def variants(self, match: str, pattern: str) -> Sequence[Permissions]:

@@ -15,6 +15,7 @@ class Unconnected(Client):
     """A `routing.ports.Client` without a connection: never slow, and always alive. Subclasses implement `send`."""
 
     peer = ClientAddress("the router itself")
+    name_spelling: Any = None
 
     @property
     def slow(self) -> bool:

@@ -102,6 +102,8 @@ class ClientOutbox:
 
     # ---- routing.ports.Client
 
+    name_spelling = None
+
     def send(self, message: Any) -> None:
         """Queue one message. Drop it silently if the connection is closing. This never raises."""
         if self.group is None:

@@ -378,6 +378,9 @@ class RecorderOutbox:
         self.pauses += 1
         return self._go_on
 
+    def reached(self, receivers: int) -> None:
+        pass
+
     def _go_on(self) -> None:
         self.pauses -= 1
 

@@ -4,21 +4,28 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Final, Protocol
 
 from wampha.extension import Host
 from wampha.limits import KIB
 from wampha.mqtt.channel import Channel
 from wampha.mqtt.message import Copy, Message
-from wampha.mqtt.queue_budget import QueueBudget
+from wampha.mqtt.queue_budget import QueueBudget, size_of
 from wampha.mqtt.retained import RetainedBatch
 from wampha.mqtt.wire.packets import EXACTLY_ONCE, FAILURE, PACKET_ID_MAX, PUBACK, PUBCOMP, PUBREL, Ack, Reason
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.rules.slow_policy import SlowPolicy
+from wampha.routing.slices import Job
 
-_PORTION_BYTES: Final = 256 * KIB  # per event-loop iteration
+_AT_ONCE_BYTES: Final = 32 * KIB  # more waits for its turn among the node's long jobs
+_PORTION_BYTES: Final = 256 * KIB  # per turn: about 4 ms
 _STEP_BYTES: Final = 1 * KIB  # the least that one queue entry counts towards a portion
 _SHRUNK: Final = 7 / 8  # a full queue shrinks to this share of its limit, so that it is rarely searched
+_RECEIVERS: Final = 4  # a queued message counts as this many receivers, so that its publisher pauses sooner
+_FULL: Final = "The client is offline or does not keep up, and its queue is full; raise {}."
+
+_Entry = Copy | RetainedBatch
 
 
 class Owner(Protocol):
@@ -30,6 +37,8 @@ class Owner(Protocol):
 
     def overflowed(self) -> None:
         """End the session, because it would lose messages with QoS 1 or 2."""
+
+    def failed(self) -> None: ...
 
 
 class Outgoing:
@@ -43,7 +52,7 @@ class Outgoing:
     def __init__(self, owner: Owner, host: Host, budget: QueueBudget) -> None:
         self._in_flight: dict[int, Copy] = {}  # by packet identifier: sent, and not acknowledged yet
         self.released: dict[int, None] = {}  # the packet identifiers that await PUBCOMP, oldest first
-        self._queue: deque[Copy | RetainedBatch] = deque()
+        self._queue: Final[deque[_Entry]] = deque()
         self._owner: Final = owner
         self._host: Final = host
         self._budget: Final = budget
@@ -54,6 +63,10 @@ class Outgoing:
         self.size = 0  # bytes, queued and in flight
 
     # ---- the connection
+
+    @property
+    def is_online(self) -> bool:
+        return self._channel is not None
 
     def attach(self, channel: Channel) -> None:
         """Send to a new connection, first the unacknowledged packets."""
@@ -66,12 +79,14 @@ class Outgoing:
         self._channel = None
         self._queue.extendleft(reversed(self._in_flight.values()))
         self._in_flight = {}
-        self._keep(lambda entry: entry.qos > 0)
+        self._remove(lambda entry: not entry.qos)
 
-    def clear(self) -> None:
+    def clear(self) -> int:
+        """Detach, and drop all messages. Return their number."""
+        count = self._remove(lambda _: True)
         self.detach()
-        self._keep(lambda _: False)
         self.released = {}
+        return count + self._remove(lambda _: True)
 
     # ---- queueing
 
@@ -85,90 +100,117 @@ class Outgoing:
                 return
         self.append(Copy(message, qos, retain, identifiers))
 
-    def append(self, entry: Copy | RetainedBatch) -> None:
+    def append(self, entry: _Entry) -> None:
+        """Queue an entry. One entry may exceed the limit, so that a client that keeps up gets messages of any size."""
+        bytes_max = self._host.limits.client_queue_bytes_max
+        is_full = self.size > bytes_max
         self._queue.append(entry)
         self._budget.add(self, entry)
-        self.send()
-        if self.size > (bytes_max := self._host.limits.client_queue_bytes_max):
+        self._host.outbox.reached(_RECEIVERS)
+        if is_full:
             self.shrink(int(bytes_max * _SHRUNK), "limits.client_queue_bytes_max")
+        if self._channel is not None:
+            self.send()
         self._budget.enforce()
 
     def shrink(self, size: int, limit: str) -> None:
-        """Reduce the queue to `size` bytes. Drop expired messages and QoS 0 first, then follow the realm's policy."""
-        now, count, policy = self._host.clock.now(), len(self._queue), self._owner.slow_policy()
-        self._keep(lambda entry: not (type(entry) is Copy and _has_expired(entry, now)))
-        self._drop(size, lambda entry: not entry.qos, oldest=policy is SlowPolicy.DROP_OLDEST)
+        """Reduce the queue to `size` bytes. Drop expired messages and QoS 0 first, then follow the realm's policy.
+
+        Retained messages go after live ones, because they free little memory.
+        """
+        now, policy = self._host.clock.now(), self._owner.slow_policy()
+        self._remove(lambda entry: type(entry) is Copy and _has_expired(entry, now))
+        drop = partial(self._remove, size=size, newest_first=policy is not SlowPolicy.DROP_OLDEST)
+        count = drop(lambda entry: not entry.qos and type(entry) is Copy) + drop(lambda entry: not entry.qos)
         if policy is not SlowPolicy.DISCONNECT:
-            self._drop(size, lambda entry: not entry.id, oldest=policy is SlowPolicy.DROP_OLDEST)
-        if self.size > size:
-            count += len(self._in_flight)
-            self.clear()
+            count += drop(lambda entry: not entry.id and type(entry) is Copy) + drop(lambda entry: not entry.id)
+        if is_lost := self.size > size:
+            count += self.clear()
+        self._owner.report_dropped(count, _FULL.format(limit))
+        if is_lost:
             self._owner.overflowed()
-        cause = f"The client is offline or does not keep up, and its queue has reached {limit}."
-        self._owner.report_dropped(count - len(self._queue), cause)
+        else:
+            self.send_soon()  # the first message may be another one now
 
-    def _drop(self, size: int, may_drop: Callable[[Copy | RetainedBatch], bool], *, oldest: bool) -> None:
-        if not oldest:
-            self._queue.reverse()
-        self._keep(lambda entry: self.size <= size or not may_drop(entry))
-        if not oldest:
-            self._queue.reverse()
-
-    def _keep(self, is_wanted: Callable[[Copy | RetainedBatch], bool]) -> None:
-        kept: deque[Copy | RetainedBatch] = deque()
-        for entry in self._queue:
-            if is_wanted(entry):
-                kept.append(entry)
-            else:
+    def _remove(self, is_unwanted: Callable[[_Entry], bool], *, size: int = 0, newest_first: bool = False) -> int:
+        """Remove unwanted entries until at most `size` bytes remain. Return the number of their messages."""
+        queue, kept, count = self._queue, list[_Entry](), 0
+        take, put_back = (queue.pop, queue.extend) if newest_first else (queue.popleft, queue.extendleft)
+        while queue and self.size > size:
+            if is_unwanted(entry := take()):
+                count += 1 if isinstance(entry, Copy) else entry.left
                 self._budget.remove(self, entry)
-        self._queue = kept
+            else:
+                kept.append(entry)
+        put_back(reversed(kept))
+        return count
 
     def recall(self, may_receive: Callable[[str], bool]) -> int:
         """Remove the unsent messages whose URI the session may no longer receive. Return their number."""
-        count = len(self._queue)
-        self._keep(lambda entry: type(entry) is not Copy or bool(entry.id) or may_receive(entry.message.uri))
-        return count - len(self._queue)
+        self.send_soon()
+        return self._remove(lambda entry: type(entry) is Copy and not entry.id and not may_receive(entry.message.uri))
 
     # ---- moving to another session
 
     def copies(self) -> Iterator[Copy | None]:
         """Iterate over the messages that the offline session has now. None stands for a step without a result."""
-        entries = [entry if isinstance(entry, Copy) else entry.rest() for entry in self._queue]
-        return (copy for entry in entries for copy in ((entry,) if isinstance(entry, Copy) else entry))
+        return self._expanded([*self._queue], int(self._host.limits.client_queue_bytes_max * _SHRUNK) - self.size)
+
+    def _expanded(self, entries: list[_Entry], room: int) -> Iterator[Copy | None]:
+        """Yield the copies, and as many of the batches' messages as fit into `room` bytes."""
+        for entry in entries:
+            if isinstance(entry, Copy):
+                yield entry
+                continue
+            left, rest = entry.left, entry.rest()
+            while left and room > 0:
+                left -= 1
+                yield (copy := next(rest))
+                room -= 0 if copy is None else size_of(copy)
+            self._owner.report_dropped(left, _FULL.format("limits.client_queue_bytes_max"))
 
     def prepend(self, copies: list[Copy], released: Iterable[int]) -> None:
         """Put the messages of the client's previous session first. Drop those that this session has got as well."""
         known = {copy.message.publication for copy in copies}
-        self._keep(lambda entry: type(entry) is not Copy or entry.message.publication not in known)
+        self._remove(lambda entry: type(entry) is Copy and entry.message.publication in known)
         self._queue.extendleft(reversed(copies))
         for copy in copies:
             self._budget.add(self, copy)
         self.released = dict.fromkeys(released)
+        # A client may acknowledge a repeated message twice, so its identifier must not be the next one.
+        self._last_id = max((*self.released, *(copy.id for copy in copies)), default=0)
 
     # ---- sending
 
     def send_soon(self) -> None:
-        if not self._is_due and self._queue:
+        """Send after the output so far is written, which shows if the client is slow."""
+        if not self._is_due and self._queue and self._channel is not None:
             self._is_due = True
-            self._host.clock.call_later(0, self._resume)
+            self._host.clock.call_later(0, self._await_turn)
 
-    def _resume(self) -> None:
+    def _await_turn(self) -> None:
+        self._host.router.slices.run(Outgoing, Job(self._turn(), failed=self._owner.failed))
+
+    def _turn(self) -> Iterator[None]:
         self._is_due = False
-        self.send()
+        self.send(_PORTION_BYTES)
+        yield from ()
 
-    def send(self) -> None:
+    def send(self, room: int = _AT_ONCE_BYTES) -> None:
         """Send queued messages in order, until the client must first read or acknowledge some."""
-        channel, queue, room = self._channel, self._queue, _PORTION_BYTES
+        channel, queue = self._channel, self._queue
         while queue and channel is not None and not (self._is_due or self.holds or channel.is_slow):
             entry = queue[0]
             if room <= 0:
                 self.send_soon()
             elif isinstance(entry, RetainedBatch):
+                if self._in_flight and 2 * self.size > self._host.limits.client_queue_bytes_max:
+                    return  # the client's Receive Maximum may be far more than the queue holds
                 room -= _STEP_BYTES
                 self._expand(entry)
             elif entry.message.waiting is not None:
                 self._is_due = True
-                entry.message.waiting.append(self._resume)
+                entry.message.waiting.append(self._await_turn)
             elif entry.qos and len(self._in_flight) + len(self.released) >= channel.in_flight_max:
                 return
             else:
@@ -178,11 +220,12 @@ class Outgoing:
 
     def _expand(self, batch: RetainedBatch) -> None:
         """Put a batch's next message in front of it."""
-        if batch.is_done:
+        if not batch.left:
             self._budget.remove(self, self._queue.popleft())
         elif (copy := batch.take()) is not None:
             self._queue.appendleft(copy)
             self._budget.add(self, copy)
+            self._budget.enforce()
 
     def _write(self, channel: Channel, copy: Copy) -> None:
         now, is_repeat = self._host.clock.now(), bool(copy.id)

@@ -2,18 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from operator import attrgetter
 from typing import Final, Protocol
 
+from wampha.limits import MIB
 from wampha.mqtt.message import Copy
 from wampha.mqtt.retained import RetainedBatch
 
 _COPY_BYTES: Final = 100
 _MESSAGE_BYTES: Final = 300  # without its topic, properties and payload
-_SHRUNK: Final = 0.9  # share of the limit that remains after shrinking, so that the queues are rarely sorted
+_IDENTIFIER_BYTES: Final = 8
+_FREED_BYTES: Final = 2 * MIB  # at once, so that the queues are rarely sorted: about 30 ms
+_SPARED_BYTES: Final = 1 * MIB
+
+
+def size_of(copy: Copy) -> int:
+    """Return the bytes that a message adds to its queue."""
+    return _COPY_BYTES + _IDENTIFIER_BYTES * len(copy.identifiers) + _MESSAGE_BYTES + copy.message.size
 
 
 class Queue(Protocol):
     size: int
+
+    @property
+    def is_online(self) -> bool: ...
 
     def shrink(self, size: int, limit: str) -> None: ...
 
@@ -40,7 +53,7 @@ class QueueBudget:
             own, shared = entry.size, 0
         else:
             message = entry.message
-            own, shared = _COPY_BYTES, _MESSAGE_BYTES + message.size
+            own, shared = _COPY_BYTES + _IDENTIFIER_BYTES * len(entry.identifiers), _MESSAGE_BYTES + message.size
             if not (message.holders and message.holders + sign):  # the first holder comes, or the last one goes
                 self.size += sign * shared
             message.holders += sign
@@ -51,11 +64,21 @@ class QueueBudget:
         """If the total exceeds the limit, halve the longest queues until there is room again."""
         if self.size <= self._bytes_max:
             return
-        target = self._bytes_max * _SHRUNK
+        target = self._bytes_max - min(self._bytes_max // 10, _FREED_BYTES)
         while self.size > target:
-            queues = sorted(self._queues, key=lambda queue: queue.size, reverse=True)
+            queues = sorted(self._candidates(), key=attrgetter("size"), reverse=True)
             half = queues[0].size // 2
             for queue in queues:
                 if self.size <= target or queue.size <= half:
                     break
                 queue.shrink(half, "mqtt.queues_bytes_max")
+
+    def _candidates(self) -> Collection[Queue]:
+        """Return the queues to shrink. Spare the short ones of connected clients, unless those fill half of the limit.
+
+        Otherwise, a few unacknowledged messages would make the longest queue among those of many offline sessions.
+        """
+        spared = {queue for queue in self._queues if queue.is_online and queue.size <= _SPARED_BYTES}
+        if 2 * sum(queue.size for queue in spared) > self._bytes_max:
+            return self._queues
+        return [queue for queue in self._queues if queue not in spared]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from wampha.mqtt.message import Copy
@@ -28,8 +29,8 @@ class RetainedBatch:
         self._taken = 0
 
     @property
-    def is_done(self) -> bool:
-        return self._taken == len(self._found)
+    def left(self) -> int:
+        return len(self._found) - self._taken
 
     def take(self) -> Copy | None:
         self._taken += 1
@@ -37,4 +38,4 @@ class RetainedBatch:
 
     def rest(self) -> Iterator[Copy | None]:
         """Iterate over the remaining messages without taking them."""
-        return map(self._copy_of, self._found[self._taken :])
+        return map(self._copy_of, islice(self._found, self._taken, None))

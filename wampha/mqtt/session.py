@@ -257,7 +257,8 @@ class MqttSession(RouterClient):
 
     def overflowed(self) -> None:
         self.gateway.host.counters.add("clients_cut_slow")
-        self.end(Refused("too many messages with QoS 1 or 2 wait for the client", Reason.QUOTA_EXCEEDED))
+        message = "the client's queue is full of messages with QoS 1 or 2; to drop them instead, set `slow_clients`"
+        self.end(Refused(message, Reason.QUOTA_EXCEEDED))
 
     # ---- closing
 

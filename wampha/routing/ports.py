@@ -149,6 +149,9 @@ class Outbox(Protocol):
     def pause_source(self) -> Callable[[], None]:
         """Stop reading from the client or node whose message is being handled. Return a function that undoes this."""
 
+    def reached(self, receivers: int) -> None:
+        """Count work that costs as much as this many receivers of an event. Too much pauses its source for a moment."""
+
     @property
     def behind(self) -> Collection[Owner]:
         """The nodes for which this node has queued too much data. Clients that send to them must wait.

@@ -44,6 +44,7 @@ CHANGING: Final = frozenset(
         "wampha.authorizer.purge",
         "wampha.history.clear",
         "wampha.retained.clear",
+        "wampha.session.claim",
     )
 )
 _DISCLOSURES: Final = {

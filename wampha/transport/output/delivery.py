@@ -48,6 +48,7 @@ class Delivery:
         self.write_batcher: Final = WriteBatcher(reactor, cluster)
         self.backpressure: Final = Backpressure(counters)
         self.pause_source: Final = self.write_batcher.pause_source
+        self.reached: Final = self.write_batcher.reached
         self._notify: Callable[[Owner, Relayed], None] | None = None
         self.use_links(links)
         self._counters: Final = counters

@@ -459,7 +459,6 @@ class ListenerSettings(Section):
         description="the protocols that clients may use: WAMP over WebSocket, WAMP over RawSocket, and MQTT over TCP "
         "and WebSocket",
     )
-    mqtt: MqttSettings = Field(MqttSettings(), description="options for MQTT clients")
     tls: Tls | None = Field(
         None, description="TLS encryption (wss, https); without it, use TCP only on a trusted network"
     )
@@ -490,6 +489,7 @@ class ListenerSettings(Section):
         "default, such a client is rejected",
     )
     auth: Auth = Field(Auth(), description="authentication methods")
+    mqtt: MqttSettings = Field(MqttSettings(), description="options for MQTT clients")
     limits: Live[ConnectionLimits | None] = Field(
         None, description="limits and timeouts for this listener's connections; they override the node's limits"
     )

@@ -2,7 +2,8 @@
 
 The counts do not depend on machine load, but they exclude C code in libraries and the kernel. `--times` prints each
 operation's lowest CPU time over many rounds instead, and the time of the system calls that one message needs.
-`--stored` counts the work of three nodes for a stored event.
+`--stored` counts the work of three nodes for a stored event. `--mqtt` lets the node accept MQTT clients, and adds their
+operations.
 """
 
 import argparse
@@ -14,10 +15,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import cache
+from itertools import chain
 from types import FrameType
 from typing import Any
 
-from bench import stored_counts
+from bench import mqtt_operations, stored_counts
 from bench.errors import run_program
 from bench.operations import Operation, TurnedNode, operations
 from wampha.observe.status import reactor_lag
@@ -28,6 +30,7 @@ PARTS = {
     "transport": "transport",
     "system/sockets.py": "transport",
     "system/twisted_internals.py": "transport",
+    "mqtt": "MQTT",
     "messages": "parsing and encoding",
     "routing/pubsub": "broker",
     "routing/rpc": "dealer",
@@ -142,6 +145,7 @@ def run(argv: Sequence[str]) -> int:
     parser.add_argument("--times", action="store_true", help="measure CPU time instead of bytecodes")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="rounds for --times (default: %(default)s)")
     parser.add_argument("--stored", action="store_true", help="count for stored events on three nodes")
+    parser.add_argument("--mqtt", action="store_true", help="accept MQTT clients, and add their operations")
     parser.add_argument("--functions", type=int, default=0, metavar="N", help="with --stored, also list N functions")
     options = parser.parse_args(argv)
     if not options.times:  # counting slows the node down, and it would record its iterations as long ones
@@ -153,7 +157,8 @@ def run(argv: Sequence[str]) -> int:
     print(meter.heading)
     if isinstance(meter, Times):
         print(meter.row(system_calls(meter)))
-    for operation in operations(TurnedNode(meter.measure)):
+    node = TurnedNode(meter.measure, mqtt=options.mqtt)
+    for operation in chain(operations(node), mqtt_operations.operations(node) if options.mqtt else ()):
         print(meter.row(operation), flush=True)
     return 0
 

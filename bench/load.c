@@ -68,6 +68,8 @@ static struct {
     uint64_t operations_max;
     bool acknowledge;
     Broker broker;
+    unsigned mqtt_level, qos, topics;   /* MQTT: 4 or 5; for both directions; more than 0: under a wildcard filter */
+    bool object;                        /* for brokers: the payload is a JSON object */
 } option = { .websocket = true, .json = true, .realm = "realm1", .topic = "bench.topic", .cpu = -1, .receivers = 1,
              .window = 1, .payload = 16, .sessions = 2000, .handshakes = 32, .warm_sessions = 50, .warmup_s = 0.7,
              .seconds = 2.0, .drain_s = 5.0, .operations_max = UINT64_MAX };
@@ -519,6 +521,19 @@ static void skip_value(Reader *r) {
 
 /* ---- payloads: 8 hexadecimal digits of the number, 8 of its check, then a fixed pattern ---- */
 
+/* With --object, the digits and the pattern are two strings in this JSON. */
+static const char OBJECT_HEAD[] = "{\"id\":\"", OBJECT_MIDDLE[] = "\",\"value\":21.5,\"on\":true,\"name\":\"", OBJECT_TAIL[] = "\"}";
+static size_t number_at;
+
+static void make_object(void) {
+    number_at = strlen(OBJECT_HEAD);
+    if (option.payload < number_at + PAYLOAD_MIN + strlen(OBJECT_MIDDLE) + strlen(OBJECT_TAIL))
+        usage("--payload", "is too short for --object");
+    memcpy(payload, OBJECT_HEAD, number_at);
+    memcpy(payload + number_at + PAYLOAD_MIN, OBJECT_MIDDLE, strlen(OBJECT_MIDDLE));
+    memcpy(payload + option.payload - strlen(OBJECT_TAIL), OBJECT_TAIL, strlen(OBJECT_TAIL));
+}
+
 static void put_hexadecimal(char *at, uint32_t value) {
     for (int i = 7; i >= 0; i--, value >>= 4) at[i] = "0123456789abcdef"[value & 15];
 }
@@ -528,8 +543,8 @@ static uint32_t check_of(uint32_t number) { return number * 0x9e3779b1u ^ 0x5bd1
 static void number_payload(uint32_t number) {
     static uint32_t current = UINT32_MAX;
     if (number == current) return;
-    put_hexadecimal(payload, number);
-    put_hexadecimal(payload + 8, check_of(number));
+    put_hexadecimal(payload + number_at, number);
+    put_hexadecimal(payload + number_at + 8, check_of(number));
     current = number;
 }
 
@@ -571,8 +586,9 @@ static bool verify_text(Client *client, const uint8_t *text, size_t length, uint
         client->gaps <<= 1;
         return true;
     }
-    if (!text || length != option.payload || !parse_number(text, number)
-        || memcmp(text + PAYLOAD_MIN, payload + PAYLOAD_MIN, length - PAYLOAD_MIN)) {
+    size_t after = number_at + PAYLOAD_MIN;
+    if (!text || length != option.payload || !parse_number(text + number_at, number)
+        || memcmp(text + after, payload + after, length - after)) {
         fault.damaged++;
         return false;
     }
@@ -674,7 +690,8 @@ static void send_more(void) {
     Client *first = &clients[0];
     if (option.rate > 0) { send_what_is_due(first); return; }
     if (option.mode == PUBSUB || option.mode == RPC) {
-        while (sent - completed < option.window && connection_has_room(first))
+        uint64_t settled = option.qos && acknowledged < completed ? acknowledged : completed;
+        while (sent - settled < option.window && connection_has_room(first))
             send_numbered(first, option.mode == PUBSUB ? PUBLISH : CALL, sent++);
         return;
     }
@@ -1024,6 +1041,7 @@ static void prepare(void) {
     scratch = checked(calloc(1, PAYLOAD_MAX + 4096));
     payload = checked(malloc(PAYLOAD_MAX));
     for (unsigned i = 0; i < option.payload; i++) payload[i] = 'A' + (i * 7 + i / 26) % 26;
+    if (option.object) make_object();
     for (unsigned i = 0; i < client_count; i++) {
         clients[i].role = role_of(i);
         if (asking) clients[i].pending = checked(calloc(1, WINDOW_MAX));
@@ -1094,7 +1112,8 @@ static Mode parse_mode(const char *text) {
 }
 
 static void parse_transport(const char *text) {
-    option.broker = !strcmp(text, "nats") ? NATS : !strcmp(text, "mqtt") ? MQTT : NONE;
+    option.mqtt_level = !strcmp(text, "mqtt") ? 4 : !strcmp(text, "mqtt5") ? 5 : 0;
+    option.broker = !strcmp(text, "nats") ? NATS : option.mqtt_level ? MQTT : NONE;
     if (option.broker) return;
     const char *slash = strchr(text, '/');
     option.websocket = !strncmp(text, "ws/", 3);
@@ -1124,6 +1143,9 @@ static void parse_option(const char *name, const char *value) {
     else if (!strcmp(name, "--seconds")) option.seconds = parse_seconds(name, value);
     else if (!strcmp(name, "--rate")) option.rate = parse_count(name, value, 1, 10000000);
     else if (!strcmp(name, "--acknowledge")) option.acknowledge = parse_count(name, value, 0, 1);
+    else if (!strcmp(name, "--qos")) option.acknowledge = option.qos = parse_count(name, value, 0, 1);
+    else if (!strcmp(name, "--topics")) option.topics = parse_count(name, value, 0, 1000000);
+    else if (!strcmp(name, "--object")) option.object = parse_count(name, value, 0, 1);
     else if (!strcmp(name, "--drain")) option.drain_s = parse_seconds(name, value);
     else if (!strcmp(name, "--operations")) option.operations_max = parse_count(name, value, 1, 1 << 30);
     else usage("unknown option", name);

@@ -57,7 +57,7 @@ class Client:
 class TurnedNode:
     """A node that runs only when stepped. `iterate` gets a function that runs one iteration's client I/O."""
 
-    def __init__(self, iterate: Callable[[Callable[[], object]], object]) -> None:
+    def __init__(self, iterate: Callable[[Callable[[], object]], object], *, mqtt: bool = False) -> None:
         txaio.use_twisted()
         epollreactor.install()
         from twisted.internet import reactor  # noqa: PLC0415 - there is none before
@@ -67,13 +67,13 @@ class TurnedNode:
         use_boottime(reactor)
         use_fast_polling(reactor)
         with tempfile.TemporaryDirectory() as directory:
-            launch = Wampha(Path(sys.executable)).launch(Path(directory))
+            launch = Wampha(Path(sys.executable), mqtt=mqtt).launch(Path(directory))
             node = Node(settings=load(Path(directory, "wampha.yaml")), reactor=reactor)
         node.reactor_lag.watch(reactor)
         node.start()
         self._reactor: Any = reactor
         self._iterate = iterate
-        self._port = launch.port
+        self.port = launch.port
         self.turn(2)
 
     def turn(self, times: int = 1) -> None:
@@ -84,7 +84,7 @@ class TurnedNode:
 
     def join(self, number: int) -> list[Client]:
         """Return `number` clients with open sessions."""
-        clients = [Client(self._port) for _ in range(number)]
+        clients = [Client(self.port) for _ in range(number)]
         self.turn()
         for say in (lambda client: client.socket.sendall(websocket_request()), lambda client: client.send(HELLO)):
             for client in clients:
@@ -108,8 +108,8 @@ def operations(node: TurnedNode) -> Iterator[Operation]:
         other.received()
         return one.received()
 
-    def publish_at_once() -> None:
-        one.send(*[publish] * MANY)
+    def publish_at_once(message: list[Any] = publish) -> None:
+        one.send(*[message] * MANY)
         node.turn()
 
     def publish_singly() -> None:
@@ -150,3 +150,6 @@ def operations(node: TurnedNode) -> Iterator[Operation]:
     yield Operation("UNSUBSCRIBE by its last subscriber", MANY, unsubscribe, remember)
     crowd.extend(node.join(3 * AT_ONCE))  # exceed the audit log's rate limit
     yield Operation("a client that joins", AT_ONCE, lambda: crowd.extend(node.join(AT_ONCE)))
+    acknowledged = [16, 1, {"acknowledge": True}, "com.topic", TEXT]
+    publish_at_once(acknowledged)
+    yield Operation("an acknowledged event in a burst", MANY, lambda: publish_at_once(acknowledged), read)

@@ -151,10 +151,12 @@ class Wampha:
         *,
         compression: bool = False,
         monitored: bool = False,
+        mqtt: bool = False,
     ) -> None:
         """`permissions` and `compression` apply to the clients of a standalone node.
 
-        With `monitored`, each node has a monitoring port, as by default, and logs plain text.
+        With `monitored`, each node has a monitoring port, as by default, and logs plain text. With `mqtt`, its
+        listener also accepts MQTT clients.
 
         Raises BenchError if `checkout` does not contain wampha.
         """
@@ -164,6 +166,7 @@ class Wampha:
         self._python = python
         self._permissions = permissions
         self._monitored = monitored
+        self._mqtt = mqtt
         self._compression = compression
         paths = filter(None, [str(checkout), os.environ.get("PYTHONPATH")])
         self._environment = {"PYTHONPATH": os.pathsep.join(paths)}
@@ -204,6 +207,8 @@ class Wampha:
         return launches
 
     def _launch(self, directory: Path, port: int, configuration: dict[str, Any]) -> Launch:
+        if self._mqtt:
+            configuration["listeners"][0]["protocols"].append("mqtt")
         if self._monitored:
             endpoint = f"tcp:{free_ports(1)[0]}:interface=127.0.0.1"
             configuration |= {"monitoring": {"endpoint": endpoint}, "log": {"format": "text"}}

@@ -27,15 +27,20 @@ def _rows(*options: str) -> list[tuple[str, float, str]]:
 def test_every_row_has_its_figure_and_its_parts() -> None:
     rows = _rows()
     figures = [figure for _, figure, _ in rows]
-    assert len(rows) == 7
+    assert len(rows) == 8
     assert all(300 < figure < 20_000 for figure in figures)
     assert figures[0] < figures[1], "a burst shares what a single event has alone"
     assert "the replicated route" in rows[4][2]
 
 
+def test_mqtt_messages_cost_about_as_much_as_wamp_events() -> None:
+    rows = {name: figure for name, figure, _ in _rows("--mqtt")}
+    assert rows["MQTT: text in a burst"] < 4 * rows["an event in a burst"]
+
+
 def test_times_include_a_row_for_the_system_calls() -> None:
     times = {name: figure for name, figure, _ in _rows("--times", "--rounds", "2")}
-    assert len(times) == 8
+    assert len(times) == 9
     assert min(times["the system calls of an event by itself"], times["an event by itself"]) > 0
 
 

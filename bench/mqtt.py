@@ -1,0 +1,169 @@
+"""Compare the CPU time per MQTT message with Mosquitto's, in one run: `python -m bench.mqtt`.
+
+Both brokers get the same load in turns. Subscribers check every message, and the exit status is 1 if one was lost,
+duplicated, reordered or damaged.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import statistics
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from bench import load
+from bench.errors import BenchError, run_program
+from bench.process import RouterProcess
+from bench.routers import Wampha
+from bench.scenarios import references
+
+DEVICES: Final = 2000
+IN_FLIGHT: Final = 20  # both brokers' Receive Maximum
+
+
+class Case(NamedTuple):
+    name: str
+    options: Mapping[str, int]  # for load.c
+    transport: str = "mqtt"
+    nodes: int = 1  # of wampha; with 2, the subscribers are on the second
+
+
+def _variants(name: str, **options: int) -> list[Case]:
+    return [
+        Case(name, options),
+        Case(f"{name}, JSON", {**options, "object": 1}),
+        Case(f"{name}, 5.0", options, "mqtt5"),
+        Case(f"{name}, JSON, 5.0, 1,000 topics", {**options, "object": 1, "topics": 1000}, "mqtt5"),
+        Case(f"{name}, QoS 1", {**options, "qos": 1, "window": min(IN_FLIGHT, options["window"])}),
+    ]
+
+
+CASES: Final = (
+    *_variants("single", window=1),
+    *_variants("burst", window=256),
+    Case("burst, 1,000 topics", {"window": 256, "topics": 1000}),
+    Case("burst, QoS 1, 5.0", {"window": IN_FLIGHT, "qos": 1}, "mqtt5"),
+    *_variants("1,000 subscribers, single", receivers=1000, window=1),
+    *_variants("1,000 subscribers, burst", receivers=1000, window=IN_FLIGHT),
+    Case("single, 1 KiB", {"window": 1, "payload": 1024}),
+    Case("burst, 1 KiB", {"window": 256, "payload": 1024}),
+    Case("burst, 1 KiB, JSON", {"window": 256, "payload": 1024, "object": 1}),
+    Case("single, two nodes", {"window": 1}, nodes=2),
+    Case("burst, two nodes", {"window": 256}, nodes=2),
+)
+
+
+class Bench:
+    """The load generator, and the brokers that it measures. Each of the two has one core, if there are two."""
+
+    def __init__(self, directory: Path, options: argparse.Namespace) -> None:
+        self.brokers: Final = (references.Mosquitto(), *(Wampha(each, mqtt=True) for each in options.python))
+        self.has_faults = False
+        self._directory: Final = directory
+        self._options: Final = options
+        self._program: Final = load.build(directory)
+        cpus = sorted(os.sched_getaffinity(0))
+        self._broker_cpu, self._load_cpu = cpus[:2] if len(cpus) > 1 and not options.unpinned else (None, None)
+
+    def start(self, stack: ExitStack, nodes: int = 1) -> list[list[RouterProcess]]:
+        """Start each broker's processes. Mosquitto has no cluster."""
+        started = []
+        for broker in self.brokers:
+            directory = Path(tempfile.mkdtemp(dir=self._directory))
+            if nodes > 1 and isinstance(broker, Wampha):
+                launches = broker.launch_cluster(directory, nodes)
+            else:
+                launches = [broker.launch(directory)]
+            started.append([stack.enter_context(RouterProcess(each, self._broker_cpu)) for each in launches])
+        for processes in started:
+            for process in processes:
+                process.wait_until_ready()
+        return started
+
+    def _read(self, case: Case, processes: Sequence[RouterProcess], mode: str = "pubsub") -> load.Reading:
+        seconds = self._options.seconds
+        reading = load.run(
+            self._program,
+            mode=mode,
+            transport=case.transport,
+            port=processes[0].port,
+            receivers_port=processes[-1].port,
+            pids=[each.pid for each in processes],
+            cpu=self._load_cpu,
+            options={"payload": 64, "seconds": seconds, "warmup": seconds / 4, **case.options},
+        )
+        if reading.faults() or not reading.operations:
+            self.has_faults = True
+            print(f"{case.name}, {processes[0].name}: {reading.faults() or 'no messages'}", file=sys.stderr)
+        return reading
+
+    def messages(self, case: Case, started: Sequence[Sequence[RouterProcess]]) -> str:
+        rounds = [[_cpu_us(self._read(case, each)) for each in started] for _ in range(self._options.rounds)]
+        return row(case.name, rounds)
+
+    def devices(self) -> list[str]:
+        """Return the rows for new connections. They need new brokers, which have no free memory to reuse."""
+        case = Case("a device", {"sessions": DEVICES, "subscriptions": 2})
+        with ExitStack() as stack:
+            readings = [self._read(case, each, "join") for each in self.start(stack)]
+        memory = [(each.rss_end_kib[0] - each.rss_start_kib[0]) / DEVICES for each in readings]
+        return [row("a device connects", [list(map(_cpu_us, readings))]), row("an idle device, KiB", [memory])]
+
+
+def _cpu_us(reading: load.Reading) -> float:
+    return sum(reading.router_cpu_s) / max(1, reading.operations) * 1e6
+
+
+def row(name: str, rounds: Sequence[Sequence[float]]) -> str:
+    """Return a table row with the medians of the rounds, each of which has Mosquitto's figure first."""
+    theirs, *others = zip(*rounds, strict=True)
+    cells = [name, f"{statistics.median(theirs):.1f}"]
+    for ours in others:
+        ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
+        spread = f" ({min(ratios):.2f}-{max(ratios):.2f})" if len(ratios) > 1 else ""
+        cells += [f"{statistics.median(ours):.1f}", f"{statistics.median(ratios):.2f}{spread}"]
+    return f"| {' | '.join(cells)} |"
+
+
+def _parse(argv: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m bench.mqtt", description=__doc__)
+    parser.add_argument("--rounds", type=int, default=5, help="rounds of each case (default: %(default)s)")
+    parser.add_argument("--seconds", type=float, default=0.4, help="length of a round (default: %(default)s)")
+    parser.add_argument("--cases", nargs="+", default=["*"], metavar="PATTERN", help="such as 'burst*' or 'devices'")
+    parser.add_argument("--unpinned", action="store_true", help="let the system choose the cores")
+    parser.add_argument(
+        "--python", nargs="+", type=Path, default=[Path(sys.executable)], help="interpreters for wampha, a column each"
+    )
+    return parser.parse_args(argv)
+
+
+def run(argv: Sequence[str]) -> int:
+    """Print the table."""
+    options = _parse(argv)
+    if references.program("mosquitto") is None:
+        raise BenchError("mosquitto is not installed. On Debian, run: apt-get install mosquitto")
+    options.python = [each.absolute() for each in options.python]
+    wanted = [case for case in CASES if any(fnmatch(case.name, each) for each in options.cases)]
+    with tempfile.TemporaryDirectory() as directory:
+        bench = Bench(Path(directory), options)
+        print(f"| case | Mosquitto, µs |{' wampha | ratio |' * len(options.python)}")
+        print(f"|---|---|{'---|---|' * len(options.python)}")
+        for nodes in sorted({case.nodes for case in wanted}):
+            with ExitStack() as stack:
+                started = bench.start(stack, nodes)
+                for case in (case for case in wanted if case.nodes == nodes):
+                    print(bench.messages(case, started), flush=True)
+        if any(fnmatch("devices", each) for each in options.cases):
+            print(*bench.devices(), sep="\n")
+    print(f"\n{'; '.join(each.version() for each in bench.brokers)}; load average at the end {os.getloadavg()[0]:.1f}.")
+    return int(bench.has_faults)
+
+
+if __name__ == "__main__":
+    run_program(run)

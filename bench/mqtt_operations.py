@@ -11,7 +11,7 @@ from tests.support import mqtt
 TEXT = b"0123456789abcdef" * 4
 JSON = b'{"id":"0123456789abcdef","value":21.5,"on":true,"name":"Kitchen"}'
 IN_FLIGHT = 20  # the default of `mqtt.in_flight_max`
-CROWD = 50  # subscribers
+CROWD = 30  # subscribers; the node reads up to 32 new connections per event-loop iteration
 PATIENCE_S = 10.0
 
 _names = count()
@@ -31,7 +31,7 @@ def _say(node: TurnedNode, clients: list[Client], packets: list[bytes]) -> None:
 
 
 def _connect(node: TurnedNode, number: int, version: int = 4, *, will: bool = False) -> list[Client]:
-    clients = [Client(node.port) for _ in range(number)]
+    clients = node.connect(number)
     names = [f"device{next(_names)}" for _ in clients]
     wills = [mqtt.Message(f"{name}/status", b"offline", retain=True) if will else None for name in names]
     node.turn(1 + number // AT_ONCE)

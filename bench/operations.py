@@ -73,7 +73,8 @@ class TurnedNode:
         node.start()
         self._reactor: Any = reactor
         self._iterate = iterate
-        self.port = launch.port
+        self._port = launch.port
+        self._clients: list[Client] = []  # they stay, because one that left would disturb a later row
         self.turn(2)
 
     def turn(self, times: int = 1) -> None:
@@ -82,9 +83,13 @@ class TurnedNode:
             self._reactor.runUntilCurrent()
             self._iterate(lambda: self._reactor.doIteration(0))
 
+    def connect(self, number: int) -> list[Client]:
+        self._clients += [Client(self._port) for _ in range(number)]
+        return self._clients[-number:]
+
     def join(self, number: int) -> list[Client]:
         """Return `number` clients with open sessions."""
-        clients = [Client(self.port) for _ in range(number)]
+        clients = self.connect(number)
         self.turn()
         for say in (lambda client: client.socket.sendall(websocket_request()), lambda client: client.send(HELLO)):
             for client in clients:

@@ -53,16 +53,18 @@ class Channel:
 
     def write_plain(self, message: Message) -> bool:
         """Queue a message with QoS 0 and no flags as a shared frame. Return False if this client needs its own."""
-        if self._aliases_max or message.expires_at is not None or message.payload is None:
+        if self._aliases_max:
             return False
-        frames = message.frames
-        if frames is None:
-            frames = message.frames = {}
-        frame = frames.get(self.format)
+        frame = message.frames.get(self.format)
         if frame is None:
-            properties = integer(len(message.properties)) + message.properties if self.version == V5 else b""
-            frame = packet(_HEAD, message.topic + properties + message.payload)
-            frame = frames[self.format] = frame if self._framing is None else self._framing(frame)
+            if message.expires_at is not None or message.payload is None:
+                return False
+            if self.version == V5:
+                body = b"".join((message.topic, integer(len(message.properties)), message.properties, message.payload))
+            else:
+                body = message.topic + message.payload
+            frame = packet(_HEAD, body) if self._framing is None else self._framing(packet(_HEAD, body))
+            message.frames[self.format] = frame
         if len(frame) > self._bytes_max:
             return False
         self.outbox.write(frame)
@@ -76,7 +78,9 @@ class Channel:
         topic, middle = message.topic, copy.id.to_bytes(2) if copy.qos else b""
         if self.version != V5:
             return self.write(packet(head, topic + middle + message.payload))
-        properties = b"".join(write_property("subscription_id", each) for each in copy.identifiers) + message.properties
+        properties = message.properties
+        if copy.identifiers:
+            properties = b"".join(write_property("subscription_id", each) for each in copy.identifiers) + properties
         if message.expires_at is not None:
             properties += write_property("message_expiry", max(0, math.ceil(message.expires_at - now)))
         alias = known = self._aliases.get(topic, 0)

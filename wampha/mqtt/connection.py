@@ -11,7 +11,7 @@ from wampha.errors import RetryLater
 from wampha.limits import KIB
 from wampha.mqtt.channel import Channel
 from wampha.mqtt.wire import writing
-from wampha.mqtt.wire.packets import CONNECT, V4, VERSIONS, Connect, Packet, Reason, Refused, Violation
+from wampha.mqtt.wire.packets import CONNECT, PUBLISH, V4, VERSIONS, Connect, Packet, Reason, Refused, Violation
 from wampha.mqtt.wire.reading import read_packet, version_of
 from wampha.mqtt.wire.strings import read_integer
 from wampha.routing.sessions.end_reasons import Ending
@@ -25,6 +25,7 @@ from wampha.transport.websocket.protocol import WebSocketConnection
 _CONNECT_BYTES_MAX: Final = 384 * KIB  # room for its five longest fields
 _KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
 _ONE_BYTE: Final = 128
+_PLAIN: Final = PUBLISH << 4  # the first byte of a PUBLISH with QoS 0 that is not retained
 
 
 class Receiver(Protocol):
@@ -56,12 +57,17 @@ class _Version(NamedTuple):
     SERIALIZER_ID: str
 
 
+def _declines(_: bytes) -> bool:
+    return False
+
+
 class MqttConnection(ClientConnection):
     """The part of a connection that is the same for TCP and WebSocket."""
 
     FRAMING: ClassVar[Callable[[bytes], bytes] | None] = None
 
     session: Receiver | None = None
+    publish_plain: Callable[[bytes], bool] = staticmethod(_declines)  # `Publisher.publish_plain`, from CONNACK on
     channel: Channel
     keep_alive_s = 0
     _acceptor: Acceptor
@@ -122,20 +128,28 @@ class MqttConnection(ClientConnection):
                 return at
             after = body + size
             if after - at > self._bytes_max:
-                self.service.counters.add("messages_too_large")
-                message = f"a packet has {after - at} bytes, and the limit is {self._bytes_max} (mqtt.packet_bytes_max)"
-                raise Violation(message, Reason.PACKET_TOO_LARGE)
+                raise self._too_large(after - at)
             if after > end:
                 self._lacking = after - end
                 return at
-            if self._version:
-                self._deliver(read_packet(data[at], data[body:after], self._version))
-            else:
-                self._connect(data[body:after])
+            try:
+                if data[at] == _PLAIN and self.publish_plain(data[body:after]):
+                    pass
+                elif self._version:
+                    self._deliver(read_packet(data[at], data[body:after], self._version))
+                else:
+                    self._connect(data[body:after])
+            except RetryLater as later:  # from `publish_plain`
+                self._wait_with(read_packet(_PLAIN, data[body:after], self._version), later)
             at = after
         if self.flowing:
             self.service.write_batcher.end_portion(self)
         return at
+
+    def _too_large(self, size: int) -> Violation:
+        self.service.counters.add("messages_too_large")
+        message = f"a packet has {size} bytes, and the limit is {self._bytes_max} (mqtt.packet_bytes_max)"
+        return Violation(message, Reason.PACKET_TOO_LARGE)
 
     def _connect(self, body: bytes) -> None:
         self._version = version = version_of(body)
@@ -209,7 +223,7 @@ class MqttConnection(ClientConnection):
             self.session.on_drained()
 
     def ended(self) -> None:
-        session, self.session, self._unread = self.session, None, None
+        session, self.session, self._unread, self.publish_plain = self.session, None, None, _declines
         vars(self).pop("channel", None)  # it forms a cycle with the outbox
         if session is not None:
             try:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Annotated, Any, Final, Literal
 
-import attrs
 import msgspec
 
 from wampha.mqtt.wire.packets import Violation
 from wampha.mqtt.wire.properties import USER_PROPERTIES_MAX, write_properties
 from wampha.mqtt.wire.strings import check_topic, is_allowed
+from wampha.state.tables import Route
 
 DETAIL: Final = "_mqtt"  # the name of `Extras` in PUBLISH.Options and EVENT.Details
 FORWARDED: Final = frozenset(
@@ -51,8 +51,7 @@ def extras_of(detail: Any) -> tuple[Extras, bytes]:
     return NO_EXTRAS, b""
 
 
-@attrs.define(eq=False, repr=False, weakref_slot=False)
-class Message:
+class Message(msgspec.Struct, eq=False, gc=False):
     """A message in MQTT's form. All sessions that get one event share it."""
 
     uri: str
@@ -64,11 +63,11 @@ class Message:
     properties: bytes = b""
     expires_at: float | None = None  # by the node's clock
     origin: int = 0
-    routes: tuple[int, ...] = ()  # the ids of all subscriptions that match it
+    routes: tuple[Route, ...] = ()  # all subscriptions that match it
     size: int = 0  # of the payload, or of the arguments that it is made from
     waiting: list[Callable[[], None]] | None = None  # set while an encoder works on it; called afterwards
     holders: int = 0  # the queues that hold it, so that its size counts once
-    frames: dict[int, bytes] | None = None  # `Channel.format` -> the packet for QoS 0 without any options
+    frames: dict[int, bytes] = {}  # `Channel.format` -> the packet for QoS 0 without any options
 
 
 class Copy(msgspec.Struct, gc=False):

@@ -99,7 +99,7 @@ class Opening:
         wamp, connection = self._session.wamp, self._session.connection
         try:
             try:
-                return await self._retrying(partial(self._build_testament, will))
+                return await self._build_testament(will)
             except WampError as error:
                 raise Refused(str(error), reason_of(error.uri, invalid_uri=Reason.TOPIC_INVALID)) from None
         except Refused as refused:
@@ -107,16 +107,15 @@ class Opening:
             if connection is not None and (connection.channel.version == V5 or refused.reason in _TEMPORARY):
                 raise
             return None
-        finally:
-            wamp.forget_decoded()
 
-    def _build_testament(self, will: Publish) -> Testament:
+    async def _build_testament(self, will: Publish) -> Testament:
         wamp = self._session.wamp
         topic = wamp.translator.topic(will.topic)
-        decoded = wamp.decoded(topic, will)
+        decoded = await self._retrying(partial(wamp.decoded, topic, will))
         options = wamp.translator.options(will, decoded)
         shown = {f"_{name}": True for name in ("acknowledge", "retain") if name in options}
-        return self._host.router.testaments.build(wamp.session, topic.uri, decoded.payload, {**options, **shown})
+        build = self._host.router.testaments.build
+        return await self._retrying(partial(build, wamp.session, topic.uri, decoded.payload, {**options, **shown}))
 
     # ---- the client id
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import cbor2
 import msgspec
@@ -13,7 +13,7 @@ from wampha.config.mqtt import PayloadMapping
 from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
 from wampha.messages import validation
-from wampha.messages.loading import load_untrusted, reason_of
+from wampha.messages.loading import NUL_ESCAPE, load_untrusted, reason_of
 from wampha.messages.model import NO_OPTIONS, Options, Publish, Uncarried
 from wampha.messages.options import BINARY, RECEIVER_LISTS
 from wampha.messages.payload import NOTHING, Payload
@@ -23,6 +23,15 @@ from wampha.routing.replies import PUBLISH
 from wampha.transport.output.frames import Serializer
 
 _BRACKETS: Final = (b"{", b"[")
+_NOT_TEXT: Final = (*_BRACKETS, b"\0")  # first bytes that need a closer look
+_BACKSLASH: Final = ord("\\")  # searching for one byte is ten times as fast as searching for several
+_SHORT_JSON_BYTES: Final = 4000  # such a text cannot have an integer that is too long for Python
+_HEADER_ELEMENTS: Final = 10  # at most, in a PUBLISH without options
+# The first two bytes of a MessagePack list with one string or binary value -> the offset of its content
+_CONTENT_AT: Final = {
+    **{bytes((0x91, head)): 2 for head in range(0xA0, 0xC0)},
+    **{bytes((0x91, head + step)): 2 + 2**step for head in (0xC4, 0xD9) for step in range(3)},
+}
 _PASSTHROUGH: Final = {BINARY: "mqtt"}
 _pack: Final = msgspec.msgpack.Encoder().encode
 _check_json: Final = msgspec.json.Decoder(msgspec.Raw).decode
@@ -32,10 +41,13 @@ Parsers = Mapping[Family, Callable[[bytes], Any]]  # the node's parsers for WAMP
 Call = Callable[[CallProcedure, Callable[[ProcedureResult], None]], None]
 
 
-class Decoded(NamedTuple):
+class Decoded(msgspec.Struct, frozen=True, gc=False):
     payload: Payload
     options: Options = NO_OPTIONS  # for PUBLISH
     original: bytes | None = None  # set if `encode` would not return the publisher's bytes
+
+
+DELETION: Final = Decoded(NOTHING, NO_OPTIONS, b"")  # an empty payload, which deletes a retained message
 
 
 def parsers_of(serializers: Sequence[Serializer]) -> Parsers:
@@ -49,33 +61,46 @@ def _invalid(cause: str) -> Refused:
 class Value:
     """The payload is one argument: JSON if it is an object or a list, else a string if it is UTF-8, else binary."""
 
-    def __init__(self, parsers: Parsers) -> None:
+    def __init__(self, parsers: Parsers, limits: Limits) -> None:
         self._parsers: Final = parsers
+        self._limits: Final = limits
+        self._short: Final = min(_SHORT_JSON_BYTES, limits.message_elements_max - _HEADER_ELEMENTS)  # bytes
 
     def decode(self, data: bytes) -> Decoded:
         """Convert an MQTT payload. Raises Refused."""
-        if data.startswith(_BRACKETS) and (payload := self._json(data)) is not None:
-            return Decoded(payload)
-        value: str | bytes
+        return Decoded(self.arguments(data))
+
+    def arguments(self, data: bytes) -> Payload:
         try:
-            value = data if data.startswith(b"\0") else data.decode()  # in WAMP's JSON, a leading NUL marks binary
+            text = data.decode()
         except UnicodeDecodeError:
-            value = data
-        return Decoded(Payload(MSGPACK, 1, _pack((value,))))
+            return Payload(MSGPACK, 1, _pack((data,)))
+        if data[:1] not in _NOT_TEXT:
+            return Payload(MSGPACK, 1, _pack((text,)))
+        if not data[0]:  # in WAMP's JSON, a leading NUL marks binary
+            return Payload(MSGPACK, 1, _pack((data,)))
+        return self._json(data) or Payload(MSGPACK, 1, _pack((text,)))
 
     def _json(self, data: bytes) -> Payload | None:
+        """Return the payload if a WAMP client could publish this JSON. A short text needs only some of the checks."""
+        args = b"[%b]" % data
         try:
             _check_json(data)
-            parsed = self._parsers[JSON](b'[16,1,{},"",[%b]]' % data)
+            if len(data) <= self._short and not (_BACKSLASH in data and NUL_ESCAPE in data):
+                return None if validation.json_exceeds(args, self._limits.nesting_depth_max) else Payload(JSON, 1, args)
+            parsed = self._parsers[JSON](b'[16,1,{},"",%b]' % args)
         except (ValueError, RecursionError, ProtocolViolation):
             return None
         return parsed.payload if type(parsed) is Publish and parsed.payload.family is JSON else None
 
     def encode(self, payload: Payload) -> bytes:
         """Convert an event's arguments. Raises Untranscodable."""
-        is_json = payload.family is JSON and payload.count == 1 and payload.data[1:2] in _BRACKETS
-        if is_json and len(_split_json(payload.data)) == 1:
-            return payload.data[1:-1]
+        data = payload.data
+        if payload.count == 1:  # these two cases need no decoding
+            if payload.family is MSGPACK and (at := _CONTENT_AT.get(data[:2])):
+                return data[at:]
+            if payload.family is JSON and data[1:2] in _BRACKETS and len(_split_json(data)) == 1:
+                return data[1:-1]
         args, kwargs = _arguments(payload)
         if kwargs or len(args) > 1:
             return dump(JSON, {"args": args, "kwargs": kwargs} if args and kwargs else args or kwargs)
@@ -105,13 +130,12 @@ class Native(Value):
     """The payload is an object with `args`, `kwargs`, and optionally the `exclude*` and `eligible*` lists."""
 
     def __init__(self, parsers: Parsers, family: Family, limits: Limits) -> None:
-        super().__init__(parsers)
+        super().__init__(parsers, limits)
         self._family: Final = family
-        self._limits: Final = limits
 
     def decode(self, data: bytes) -> Decoded:
-        if not data:  # it deletes a retained message
-            return Decoded(NOTHING, NO_OPTIONS, data)
+        if not data:
+            return DELETION
         family, limits = self._family, self._limits
         if validation.exceeds(family, data, limits.message_elements_max):
             raise _invalid(f"it has more than {limits.message_elements_max} elements")
@@ -121,7 +145,7 @@ class Native(Value):
             raise _invalid(f"it is not valid {family.name}: {reason_of(error)}") from None
         # Subscribers must not see the lists of receivers.
         is_kept = not decoded.options and 2 * len(data) < limits.message_bytes_max
-        return decoded._replace(original=data) if is_kept and self.encode(decoded.payload) != data else decoded
+        return Decoded(decoded.payload, original=data) if is_kept and self.encode(decoded.payload) != data else decoded
 
     def encode(self, payload: Payload) -> bytes:
         args, kwargs = _arguments(payload)

@@ -6,12 +6,13 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
-import attrs
+import msgspec
 
 from wampha.errors import RetryLater
 from wampha.messages import model
 from wampha.mqtt.channel import Channel
-from wampha.mqtt.payloads import Decoded
+from wampha.mqtt.payloads import Value
+from wampha.mqtt.translator import PLAIN_OPTIONS
 from wampha.mqtt.wamp_side import WampSide, refusal_of
 from wampha.mqtt.wire.packets import (
     EXACTLY_ONCE,
@@ -29,11 +30,12 @@ from wampha.mqtt.wire.writing import ack
 from wampha.routing.ports import Cancellable
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
+_SUCCESS: Final = 0  # cheaper than the member of `Reason`
+_NO_PROPERTIES: Final = b"\0"
 _TEMPORARY: Final = (Reason.UNSPECIFIED, Reason.QUOTA_EXCEEDED)
 
 
-@attrs.define(eq=False, repr=False, weakref_slot=False)
-class _Receipt:
+class _Receipt(msgspec.Struct, gc=False):
     """A PUBACK, PUBREC or PUBCOMP that waits for the router or for earlier ones."""
 
     kind: int
@@ -45,6 +47,11 @@ class _Receipt:
 class Publisher:
     """The publishing side of a session. Of all its state, only `received` outlives the connection."""
 
+    __slots__ = (
+        *("_aliases", "_close", "_confirmed", "_excess_timer", "_pending", "_receipts", "_retried", "_topics", "_wamp"),
+        *("channel", "origin", "received"),
+    )
+
     def __init__(self, wamp: WampSide, close: Callable[[Refused], None]) -> None:
         """`close` ends the connection."""
         self._pending: Final[dict[int, _Receipt]] = {}  # by WAMP request id
@@ -53,6 +60,8 @@ class Publisher:
         self._confirmed: Final[set[int]] = set()  # those that have got PUBREC on this connection
         self._receipts: Final[deque[_Receipt]] = deque()  # in the order of the packets
         self._wamp: Final = wamp
+        self._topics: Final = wamp.translator.published
+        self._retried: model.Publish | None = None  # for the packet that comes again; a payload check knows the object
         self._close: Final = close
         self._excess_timer: Cancellable | None = None
         self.channel: Channel | None = None
@@ -70,6 +79,28 @@ class Publisher:
         self._receipts.clear()
         self._stop_timer()
 
+    def publish_plain(self, body: bytes) -> bool:
+        """Handle a PUBLISH with QoS 0 and no RETAIN flag like `publish`, but straight from its bytes.
+
+        Return False, and do nothing, unless it has no properties, and a known topic with the payload type `value`.
+        After RetryLater, the packet must come again through `publish`.
+        """
+        at = 2 + int.from_bytes(body[:2])
+        topic, channel = self._topics.get(body[2:at]), self.channel
+        if topic is None or type(topic.mapping) is not Value or channel is None or self.origin or at > len(body):
+            return False
+        if channel.version == V5:
+            if body[at : at + 1] != _NO_PROPERTIES:
+                return False
+            at += 1
+        request = model.Publish(0, PLAIN_OPTIONS, topic.uri, topic.mapping.arguments(body[at:]))
+        try:
+            self._wamp.request(request)
+        except RetryLater:
+            self._retried = request
+            raise
+        return True
+
     def publish(self, packet: Publish) -> None:
         """Handle a PUBLISH. Raises Violation, or RetryLater if it must come again."""
         raw = self._unaliased(packet) if "topic_alias" in packet.properties else packet.topic
@@ -79,34 +110,37 @@ class Publisher:
             _Receipt(PUBREC if packet.qos == EXACTLY_ONCE else PUBACK, packet.id, None, raw) if packet.qos else None
         )
         if receipt is not None and receipt.kind == PUBREC and packet.id in self.received:
-            receipt.reason = Reason.SUCCESS
+            receipt.reason = _SUCCESS
         else:
             try:
-                self._request(raw, packet, receipt)
+                self._request(self._retried or self._translated(raw, packet), receipt)
             except Violation:
                 raise
             except Refused as refused:
                 self._refuse(raw, receipt, refused)
-            self._wamp.forget_decoded()
         if receipt is not None:
             self._receipts.append(receipt)
             self._send_receipts()
 
-    def _request(self, raw: bytes, packet: Publish, receipt: _Receipt | None) -> None:
+    def _translated(self, raw: bytes, packet: Publish) -> model.Publish:
         wamp = self._wamp
-        topic = wamp.translator.topic(raw)
-        decoded: Decoded = wamp.decoded(topic, packet)
-        request = wamp.request_id()
+        topic = self._topics.get(raw) or wamp.translator.topic(raw)
+        decoded = wamp.decoded(topic, packet)
+        options = wamp.translator.options(packet, decoded, self.origin)
+        return model.Publish(wamp.request_id(), options, topic.uri, decoded.payload)
+
+    def _request(self, request: model.Publish, receipt: _Receipt | None) -> None:
+        self._retried = None
         if receipt is not None:
-            self._pending[request] = receipt
+            self._pending[request.request] = receipt
             if receipt.kind == PUBREC:
-                self.received.add(packet.id)
+                self.received.add(receipt.id)
         try:
-            options = wamp.translator.options(packet, decoded, self.origin)
-            wamp.request(model.Publish(request, options, topic.uri, decoded.payload))
+            self._wamp.request(request)
         except RetryLater:
-            if self._pending.pop(request, None) is not None and packet.qos == EXACTLY_ONCE:
-                self.received.discard(packet.id)
+            self._retried = request
+            if receipt is not None and self._pending.pop(request.request, None) and receipt.kind == PUBREC:
+                self.received.discard(receipt.id)
             raise
 
     def _unaliased(self, packet: Publish) -> bytes:
@@ -126,8 +160,9 @@ class Publisher:
         if isinstance(answer, model.Error):
             self._refuse(receipt.topic, receipt, refusal_of(answer, invalid_uri=Reason.TOPIC_INVALID))
         else:
-            receipt.reason = Reason.SUCCESS
-        self._send_receipts()
+            receipt.reason = _SUCCESS
+        if self._receipts:
+            self._send_receipts()
 
     def _refuse(self, topic: bytes, receipt: _Receipt | None, refused: Refused) -> None:
         """Report a message that was not published. Before MQTT 5.0, only a close can make the client repeat it."""

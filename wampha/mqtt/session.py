@@ -144,6 +144,7 @@ class MqttSession(RouterClient):
             return
         self.publisher.channel = channel = self.connection.channel
         if channel.write(writing.connack(channel.version, Reason.SUCCESS, present=present, properties=properties)):
+            self.connection.publish_plain = self.publisher.publish_plain
             self.outgoing.attach(channel)
             self.gateway.host.outbox.unblock(self)
         else:

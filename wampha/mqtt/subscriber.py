@@ -22,6 +22,7 @@ from wampha.state.stored_event import StoredEvent
 
 _PORTION: Final = 200  # WAMP requests per event-loop iteration
 _SHARING_MAX: Final = 256  # a session's filters on one WAMP subscription; each event is compared with all of them
+_SELECTIVE: Final = 3  # in place of a QoS: a filter has options, or matches less than its subscription
 _ALWAYS, _IF_NEW = 0, 1  # Retain Handling
 # (match, send retained messages) -> SUBSCRIBE.Options
 _OPTIONS: Final = {
@@ -34,6 +35,15 @@ _OPTIONS: Final = {
 class _Active(NamedTuple):
     filter: Filter
     patterns: Patterns
+
+    @property
+    def plan(self) -> int:
+        """Return the filter's QoS if that is all that a message of its subscriptions needs, or else `_SELECTIVE`."""
+        each = self.filter
+        is_selective = (
+            each.no_local or each.retain_as_published or each.identifier or self.patterns.components is not None
+        )
+        return _SELECTIVE if is_selective else each.qos
 
 
 @attrs.define(eq=False, repr=False)
@@ -58,10 +68,16 @@ class _Part(NamedTuple):
 class Subscriber:
     """A session's subscriptions. It is also the session's `queue` for `Delivery`, which calls `append`."""
 
+    __slots__ = (
+        *("_asked", "_by_route", "_granted", "_last_publication", "_origin", "_outgoing", "_pending", "_plans"),
+        *("_routes", "_unsent", "_unused", "_wamp"),
+    )
+
     def __init__(self, wamp: WampSide, outgoing: Outgoing, origin: int) -> None:
         """`origin` is the mark of the client's own messages."""
         self._routes: Final[dict[str, list[int]]] = {}  # filter -> the ids of its WAMP subscriptions
         self._by_route: Final[dict[int, dict[str, _Active]]] = {}  # id -> its filters; empty until it is unsubscribed
+        self._plans: Final[dict[int, int]] = {}  # id -> the `plan` of its only filter, or `_SELECTIVE` for several
         self._pending: Final[dict[int, _Part]] = {}  # by request id
         self._asked: Final[dict[str, None]] = {}  # the filters of the requests since none was pending
         self._unused: Final[set[int]] = set()  # the ids that may have no filters
@@ -86,9 +102,20 @@ class Subscriber:
         if message.publication == self._last_publication:  # through another subscription
             return
         self._last_publication = message.publication
+        qos = -1
+        for route in message.routes:
+            if (plan := self._plans.get(route.id, -1)) > qos:
+                qos = plan
+        if qos == _SELECTIVE:
+            self._select(message)
+        elif qos >= 0:
+            self._outgoing.add(message, message.qos and min(qos, message.qos), False, ())
+
+    def _select(self, message: Message) -> None:
+        """Do the work of `append` for any filters, by comparing the message with each."""
         qos, as_published, identifiers = -1, False, ()  # type: int, bool, tuple[int, ...]
         for route in message.routes:
-            actives = self._by_route.get(route)
+            actives = self._by_route.get(route.id)
             for each, patterns in actives.values() if actives else ():
                 if (each.no_local and message.origin == self._origin) or not patterns.accepts(message.uri):
                     continue
@@ -156,8 +183,15 @@ class Subscriber:
         routes = self._routes.pop(text, ())
         for route in routes:
             del self._by_route[route][text]
+            self._plan(route)
         self._unused.update(routes)
         return bool(routes)
+
+    def _plan(self, route: int) -> None:
+        if actives := self._by_route[route]:
+            self._plans[route] = _SELECTIVE if len(actives) > 1 else next(iter(actives.values())).plan
+        else:
+            del self._plans[route]
 
     def send_requests(self) -> None:
         """Pass the prepared requests to the router. If this raises RetryLater, call it again later."""
@@ -197,6 +231,7 @@ class Subscriber:
                 raise Refused(message, Reason.QUOTA_EXCEEDED)
             self._routes.setdefault(text, []).append(route)
         actives[text] = self._granted = part.active
+        self._plan(route)
         if not part.request.holds:
             part.request.holds = True
             self._outgoing.holds += 1

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
+
+import msgspec
 
 from wampha.config.mqtt import MqttSettings, PayloadMapping
 from wampha.errors import InvalidUri
 from wampha.extension import Host
-from wampha.messages.model import NO_OPTIONS, Event, Options
-from wampha.messages.payload import NOTHING, Payload
+from wampha.messages.model import Event, Options
+from wampha.messages.payload import Payload
 from wampha.messages.values import Family, Untranscodable
-from wampha.mqtt.message import DETAIL, FORWARDED, NO_EXTRAS, Extras, Message, extras_of
+from wampha.mqtt.message import DETAIL, FORWARDED, Message, extras_of
 from wampha.mqtt.payloads import Decoded, Dynamic, Native, Passthrough, Value, parsers_of
 from wampha.mqtt.topics import Naming
 from wampha.mqtt.wire.packets import EXACTLY_ONCE, Publish, Reason, Refused
@@ -37,9 +38,10 @@ _OPTIONS: Final = {
     for acknowledge in (False, True)
     for retain in (False, True)
 }
+PLAIN_OPTIONS: Final[Options] = _OPTIONS[False, False]
 
 
-class Topic(NamedTuple):
+class Topic(msgspec.Struct, frozen=True, gc=False):
     """A topic's two names, and the conversion of its payloads."""
 
     uri: str
@@ -54,13 +56,15 @@ class Translator:
     serializer: Final = SimpleNamespace(SERIALIZER_ID="MQTT")  # for the log
 
     def __init__(self, host: Host, settings: MqttSettings, realm: Realm) -> None:
-        self._published: Final[dict[bytes, Topic]] = {}  # by the bytes in a client's PUBLISH
+        self.published: Final[dict[bytes, Topic]] = {}  # by the bytes in a client's PUBLISH
         self._delivered: Final[dict[str, Topic | None]] = {}  # by URI; None if it has no MQTT name
         self.realm: Final = realm
         self.naming: Final = Naming(settings.dots == "separator")
         self._host: Final = host
+        self._subscriptions: Final = realm.subscriptions.by_id
+        self._ledger: Final = host.ledger
         self._parsers: Final = parsers_of(host.listeners.serializers)
-        self._default: Final = Value(self._parsers)
+        self._default: Final = Value(self._parsers, host.limits)
         self._mappings: Final[PatternIndex[Value | Dynamic]] = PatternIndex()
         for each in settings.payloads:
             self._mappings.add(each.match, each.uri, self._mapping(each))
@@ -71,7 +75,7 @@ class Translator:
             return Dynamic(self._parsers, settings, self.realm.name, self._host.router.call_internally)
         if settings.type == "native":
             return Native(self._parsers, Family[settings.serializer.upper()], self._host.limits)
-        return Passthrough(self._parsers) if settings.type == "passthrough" else self._default
+        return Passthrough(self._parsers, self._host.limits) if settings.type == "passthrough" else self._default
 
     def _topic(self, uri: str, name: str) -> Topic:
         return Topic(uri, name, binary(name.encode()), self._mappings.first(uri) or self._default)
@@ -80,7 +84,7 @@ class Translator:
 
     def topic(self, raw: bytes) -> Topic:
         """Look up the topic of a PUBLISH. Raise Violation if MQTT forbids it, and Refused if it has no WAMP name."""
-        topic = self._published.get(raw)
+        topic = self.published.get(raw)
         if topic is None:
             name = topic_name(raw)
             if name.startswith(_OWN_TOPICS):
@@ -91,30 +95,16 @@ class Translator:
                 check_not_reserved(uri)
             except InvalidUri as error:
                 raise Refused(f"the topic has no WAMP name: {error}", Reason.TOPIC_INVALID) from None
-            topic = _remembered(self._published, raw, self._topic(uri, name))
+            topic = _remembered(self.published, raw, self._topic(uri, name))
         return topic
-
-    @staticmethod
-    def decode(topic: Topic, packet: Publish, done: Callable[[Decoded | Refused], None]) -> None:
-        """Convert a payload, and pass the result to `done`. Only a decoder of the user may answer later."""
-        mapping = topic.mapping
-        outcome: Decoded | Refused
-        if not isinstance(mapping, Dynamic):
-            try:
-                outcome = mapping.decode(packet.payload)
-            except Refused as refused:
-                outcome = refused
-            done(outcome)
-        elif packet.retain and not packet.payload:
-            done(Decoded(NOTHING, NO_OPTIONS, b""))
-        else:
-            mapping.decode(topic.uri, topic.name, packet.payload, done)
 
     @staticmethod
     def options(packet: Publish, decoded: Decoded, origin: int = 0) -> Options:
         """Return the PUBLISH.Options for a message."""
         options: Options = _OPTIONS[packet.qos > 0, packet.retain]
-        extras: dict[str, Any] = {name: value for name, value in packet.properties.items() if name in FORWARDED}
+        extras: dict[str, Any] = {}
+        if packet.properties:
+            extras = {name: value for name, value in packet.properties.items() if name in FORWARDED}
         if packet.qos == EXACTLY_ONCE:
             extras["qos"] = EXACTLY_ONCE
         if origin:
@@ -131,13 +121,13 @@ class Translator:
 
     def frame(self, event: Event) -> Message:
         """Translate a live event. The result has no `routes` if MQTT clients cannot get it."""
-        if event.publication != self._last.publication:
-            uri = event.details.get("topic") or self.realm.subscriptions.by_id[event.subscription].key.uri
-            self._last = message = self._message(uri, event.publication, event.details, event.payload)
-            if message.payload is not None or message.waiting is not None:
-                routes = self._host.ledger.tables.routes[self.realm.name].match(uri)
-                message.routes = tuple(route.id for route in routes)
-        return self._last
+        if event.publication == self._last.publication:
+            return self._last
+        uri = event.details.get("topic") or self._subscriptions[event.subscription].key.uri
+        self._last = message = self._message(uri, event.publication, event.details, event.payload)
+        if message.payload is not None or message.waiting is not None:
+            message.routes = self._ledger.tables.routes[self.realm.name].match(uri)
+        return message
 
     def retained(self, stored: StoredEvent) -> Message:
         """Translate a retained event. The time since its publication counts towards its expiry."""
@@ -151,21 +141,37 @@ class Translator:
         topic = self._delivered.get(uri) or self._named(uri)
         if topic is None:
             return Message(uri, b"", publication)
-        message, extras = Message(uri, topic.written, publication), NO_EXTRAS
+        message = Message(uri, topic.written, publication, size=len(payload.data) + 2 * len(uri))
+        mapping = topic.mapping
         if details:
+            message.qos = 1 if details.get("_acknowledge") is True else 0
+            message.retain = details.get("_retain") is True
             if DETAIL in details:
-                extras, message.properties = extras_of(details[DETAIL])
-            message.qos = int(details.get("_acknowledge") is True) if extras.qos is None else extras.qos
-            message.retain, message.origin = details.get("_retain") is True, extras.origin
-            if extras.message_expiry is not None:
-                message.expires_at = self._host.clock.now() + extras.message_expiry
-        message.size = len(payload.data) + len(message.properties) + 2 * len(uri)
+                source = self._apply_extras(message, details[DETAIL])
+                if source is not None and _is_source(source, payload, mapping):
+                    message.payload = source
+                    return message
         try:
-            self._encode(message, topic, payload, extras)
+            if isinstance(mapping, Value):
+                message.payload = mapping.encode(payload)
+            else:
+                message.waiting = []
+                mapping.encode(topic.uri, topic.name, payload, partial(self._encoded, message))
         except (Untranscodable, ValueError) as error:
             message.waiting = None
             self._report_lost(uri, str(error))
         return message
+
+    def _apply_extras(self, message: Message, detail: Any) -> bytes | None:
+        """Give the message its QoS and properties. Return the bytes that the publisher claims to have sent, if any."""
+        extras, message.properties = extras_of(detail)
+        message.size += len(message.properties)
+        message.origin = extras.origin
+        if extras.qos is not None:
+            message.qos = extras.qos
+        if extras.message_expiry is not None:
+            message.expires_at = self._host.clock.now() + extras.message_expiry
+        return extras.payload
 
     def _named(self, uri: str) -> Topic | None:
         name = self.naming.topic_of(uri)
@@ -177,16 +183,6 @@ class Translator:
             self._host.audit.record("mqtt_undelivered", {"realm": self.realm.name, "topic": uri, "cause": cause})
         _remembered(self._delivered, uri, None)
         return None
-
-    def _encode(self, message: Message, topic: Topic, payload: Payload, extras: Extras) -> None:
-        mapping = topic.mapping
-        if extras.payload is not None and _is_source(extras.payload, payload, mapping):
-            message.payload = extras.payload
-        elif isinstance(mapping, Dynamic):
-            message.waiting = []
-            mapping.encode(topic.uri, topic.name, payload, partial(self._encoded, message))
-        else:
-            message.payload = mapping.encode(payload)
 
     def _encoded(self, message: Message, outcome: bytes | Refused) -> None:
         waiting, message.waiting = message.waiting or (), None
@@ -208,7 +204,7 @@ def _is_source(data: bytes, payload: Payload, mapping: Value | Dynamic) -> bool:
         return not data and not payload.count
     try:
         return mapping.decode(data).payload == payload
-    except Refused:
+    except (Refused, Untranscodable):
         return False
 
 

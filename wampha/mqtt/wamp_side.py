@@ -19,7 +19,7 @@ from wampha.errors import (
 )
 from wampha.extension import Host
 from wampha.messages.model import Error
-from wampha.mqtt.payloads import Decoded
+from wampha.mqtt.payloads import DELETION, Decoded, Dynamic
 from wampha.mqtt.translator import Topic, Translator
 from wampha.mqtt.wire.packets import Publish, Reason, Refused
 from wampha.routing.sessions.session import Session, audit_fields
@@ -72,22 +72,20 @@ class WampSide:
         return self.session.permissions.may_receive(uri)
 
     def decoded(self, topic: Topic, packet: Publish) -> Decoded:
-        """Convert a packet's payload. Raises Refused, or RetryLater while the user's decoder works on it.
-
-        A repeated call for the same packet returns the same object, which the router's payload checks rely on.
-        """
+        """Convert a packet's payload. Raises Refused, or RetryLater while the user's decoder works on it."""
+        if not isinstance(topic.mapping, Dynamic):
+            return topic.mapping.decode(packet.payload)
+        if packet.retain and not packet.payload:
+            return DELETION
         if self._decoding is None or self._decoding[0] is not packet:
             self._decoding = (packet, [])
-            self.translator.decode(topic, packet, partial(self._on_decoded, self._decoding[1]))
-        outcome = self._decoding[1]
-        if not outcome:
+            topic.mapping.decode(topic.uri, topic.name, packet.payload, partial(self._on_decoded, self._decoding[1]))
+        if not self._decoding[1]:
             raise RetryLater(self)
-        if isinstance(outcome[0], Refused):
-            raise outcome[0]
-        return outcome[0]
-
-    def forget_decoded(self) -> None:
-        self._decoding = None
+        (outcome,), self._decoding = self._decoding[1], None
+        if isinstance(outcome, Refused):
+            raise outcome
+        return outcome
 
     def _on_decoded(self, outcomes: list[Decoded | Refused], outcome: Decoded | Refused) -> None:
         outcomes.append(outcome)

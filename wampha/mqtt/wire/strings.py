@@ -80,12 +80,7 @@ def check_filter(text: str) -> str:
 
 
 def integer(value: int) -> bytes:
-    written = bytearray()
-    while value >= _MORE:
-        written.append(value & 0x7F | _MORE)
-        value >>= 7
-    written.append(value)
-    return bytes(written)
+    return b"%c" % value if value < _MORE else b"%c%b" % (value & 0x7F | _MORE, integer(value >> 7))
 
 
 def binary(value: bytes) -> bytes:

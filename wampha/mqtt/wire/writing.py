@@ -38,7 +38,7 @@ PONG: Final = bytes((PINGRESP << 4, 0))
 
 def packet(head: int, body: bytes) -> bytes:
     size = len(body)
-    return bytes((head, size)) + body if size < _ONE_BYTE else bytes((head,)) + integer(size) + body
+    return b"%c%c%b" % (head, size, body) if size < _ONE_BYTE else b"%c%b%b" % (head, integer(size), body)
 
 
 def connack(version: int, reason: Reason, *, present: bool = False, properties: Properties = NO_PROPERTIES) -> bytes:

@@ -139,7 +139,8 @@ class Publisher:
             self._wamp.request(request)
         except RetryLater:
             self._retried = request
-            if receipt is not None and self._pending.pop(request.request, None) and receipt.kind == PUBREC:
+            self._pending.pop(request.request, None)
+            if receipt is not None and receipt.kind == PUBREC:
                 self.received.discard(receipt.id)
             raise
 

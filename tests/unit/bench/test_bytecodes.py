@@ -35,7 +35,7 @@ def test_every_row_has_its_figure_and_its_parts() -> None:
 
 def test_mqtt_messages_cost_about_as_much_as_wamp_events() -> None:
     rows = {name: figure for name, figure, _ in _rows("--mqtt")}
-    assert rows["MQTT: text in a burst"] < 4 * rows["an event in a burst"]
+    assert rows["MQTT: text in a burst"] < 1.5 * rows["an event in a burst"]
 
 
 def test_times_include_a_row_for_the_system_calls() -> None:

@@ -73,6 +73,7 @@ class Outgoing:
         self._channel = channel
         for packet_id in self.released:
             channel.write(ack(channel.version, PUBREL, packet_id))
+        self._budget.enforce()  # after `prepend`
         self.send()
 
     def detach(self) -> None:

@@ -85,6 +85,7 @@ class Device:
         old.detach()
         self.outgoing.prepend([each for each in old.copies() if each], old.released)
         old.clear()
+        self.world.budget.enforce()
 
     def read(self):
         packet = self.down.popleft()
@@ -157,7 +158,7 @@ def test_messages_arrive_in_order_and_none_is_lost_unreported(seed, total, size,
             living[0].outgoing.append(world.batch(chance.randrange(50), qos))
         elif step < 0.7:
             world.clock.advance(0)
-        assert world.budget.size <= total or step >= 0.52  # a move copies the retained messages
+        assert world.budget.size <= total
         for device in living:
             act(device, chance)
     for device in devices:

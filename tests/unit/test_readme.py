@@ -42,7 +42,7 @@ FOREIGN = (
     *(".", "cat", "cd", "cp", "curl", "kill", "ln", "mkdir", "pip", "python", "python3", "twistd"),
     "bench/profile.sh",
     *("cargo", "npm", "opa", "rustup", "tar"),
-    *("docker", "helm", "curl", "export", "kubectl", "openssl", "umask"),
+    *("docker", "helm", "curl", "export", "kubectl", "mosquitto_pub", "openssl", "umask"),
 )
 SECRETS = {"WAMPHA_SECRET": "0123456789abcdef", "BACKEND_TICKET": "0123456789abcdef"}
 

@@ -34,6 +34,7 @@ PROCEDURES: Final = (
     *("wampha.cluster.nodes", "wampha.cluster.status", "wampha.retained.clear", "wampha.retained.list"),
     *("wampha.authorizer.purge", "wampha.history.resume", "wampha.history.position", "wampha.history.clear"),
     "wampha.session.renew",
+    "wampha.session.claim",
 )
 _STRANGE: Final = (
     *(None, True, False, 0, -1, 1, 2**31, 2**53, 2**53 + 1, 2**63, 2**64 - 1, 2**64, -(2**63), -(2**63) - 1, 10**300),

@@ -6,6 +6,9 @@ Two devices share each key, so they replace each other. Each session claims the 
 "offline", and publishes "online". All sessions watch all keys.
 """
 
+# txaio comes first.
+# ruff: noqa: E402
+
 from __future__ import annotations
 
 import random
@@ -14,6 +17,8 @@ from collections import Counter
 from typing import Any
 
 import txaio
+
+txaio.use_twisted()
 
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.client import EVENT, GOODBYE, JOIN_S, WELCOME, Client
@@ -148,7 +153,6 @@ def _check_at_rest(world: Cluster, devices: list[Device]) -> None:
 
 
 if __name__ == "__main__":
-    txaio.use_twisted()
     first, count = map(int, sys.argv[1:])
     for each in range(first, first + count):
         print(each, dict(run(each)), flush=True)

@@ -992,6 +992,8 @@ static void measure_traffic(Mark *start, Mark *end) {
     open_sessions(client_count);
     begin_schedule();
     run_until(now_s() + option.warmup_s, false);
+    for (double limit_s = now_s() + option.drain_s; operations < option.topics && now_s() < limit_s && !failure[0];)
+        turn(limit_s, true);   /* a topic's first message costs more */
     drain();
     uint64_t before = operations;
     if (option.operations_max < UINT64_MAX - before) option.operations_max += before;

@@ -48,6 +48,7 @@ CASES: Final = (
     *_variants("single", window=1),
     *_variants("burst", window=256),
     Case("burst, 1,000 topics", {"window": 256, "topics": 1000}),
+    Case("burst, 30,000 topics", {"window": 256, "topics": 30_000}),  # more than wampha's caches hold
     Case("burst, QoS 1, 5.0", {"window": IN_FLIGHT, "qos": 1}, "mqtt5"),
     *_variants("1,000 subscribers, single", receivers=1000, window=1),
     *_variants("1,000 subscribers, burst", receivers=1000, window=IN_FLIGHT),

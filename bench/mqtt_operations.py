@@ -1,5 +1,6 @@
 """MQTT clients' operations on an in-process node, for `python -m bench.bytecodes --mqtt`."""
 
+import math
 import time
 from collections.abc import Iterator
 from itertools import count
@@ -17,17 +18,24 @@ PATIENCE_S = 10.0
 _names = count()
 
 
+def _await(node: TurnedNode, clients: list[Client], wanted: bytes = b"", times: int = 1) -> None:
+    """Run the node until each client has received `wanted` so many times; by default, until it has any data."""
+    waiting, until = dict.fromkeys(clients, b""), time.monotonic() + PATIENCE_S
+    while waiting:
+        node.turn()
+        received = {client: data + client.received() for client, data in waiting.items()}
+        waiting = {client: data for client, data in received.items() if not data or data.count(wanted) < times}
+        if time.monotonic() > until:
+            raise BenchError("An MQTT client has not got its answer or its messages.")
+        if waiting:
+            time.sleep(0.002)
+
+
 def _say(node: TurnedNode, clients: list[Client], packets: list[bytes]) -> None:
     """Send each client's packet, and read its answer."""
     for client, packet in zip(clients, packets, strict=True):
         client.socket.sendall(packet)
-    waiting, until = clients, time.monotonic() + PATIENCE_S
-    while waiting:
-        node.turn()
-        waiting = [client for client in waiting if not client.received()]
-        if time.monotonic() > until:
-            raise BenchError("The node has not answered an MQTT client.")
-        time.sleep(0.002 * bool(waiting))
+    _await(node, clients)
 
 
 def _connect(node: TurnedNode, number: int, version: int = 4, *, will: bool = False) -> list[Client]:
@@ -64,14 +72,12 @@ def _messages(
 
     def do() -> None:
         publisher.socket.sendall(b"".join(packets))
-        node.turn()
+        _await(node, subscribers, payload, burst)
         publisher.received()
         receipts = b"".join(mqtt.packet(mqtt.PUBACK, next(ids).to_bytes(2)) for _ in range(burst * qos))
         for subscriber in subscribers:
-            if subscriber.received().count(payload) != burst:
-                raise BenchError(f"A subscriber has not got all messages of: {name}")
             subscriber.socket.sendall(receipts)
-        node.turn(qos)
+        node.turn(qos * math.ceil(receivers / AT_ONCE))
 
     do()
     return Operation(f"MQTT: {name}", burst * receivers, do)
@@ -83,6 +89,7 @@ def operations(node: TurnedNode) -> Iterator[Operation]:
     yield _messages(node, "JSON in a burst", JSON)
     yield _messages(node, "text in a burst, 5.0", version=5)
     yield _messages(node, "text in a burst, wildcard", wildcard=True)
+    yield _messages(node, "JSON in a burst, 5.0, wildcard", JSON, version=5, wildcard=True)
     yield _messages(node, "text by itself", burst=1)
     yield _messages(node, "one of many subscribers, in a burst", burst=IN_FLIGHT, receivers=CROWD)
     yield _messages(node, "one of many subscribers, by itself", burst=1, receivers=CROWD)

@@ -48,9 +48,10 @@ class Client:
 
     def received(self) -> bytes:
         """Return all data received."""
-        parts = []
-        while select.select([self.socket], [], [], 0)[0]:
-            parts.append(self.socket.recv(2**20))
+        parts, poller = [], select.poll()
+        poller.register(self.socket, select.POLLIN)
+        while poller.poll(0) and (data := self.socket.recv(2**20)):
+            parts.append(data)
         return b"".join(parts)
 
 

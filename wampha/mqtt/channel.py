@@ -52,22 +52,27 @@ class Channel:
         return True
 
     def write_plain(self, message: Message) -> bool:
-        """Queue a message with QoS 0 and no flags as a shared frame. Return False if this client needs its own."""
-        if self._aliases_max:
+        """Queue a message with QoS 0 and no flags as a shared frame. Return False if this client needs its own.
+
+        Also return False if the client is slow.
+        """
+        queue = self.outbox.queue
+        if self._aliases_max or type(queue) is not list:
             return False
         frame = message.frames.get(self.format)
         if frame is None:
             if message.expires_at is not None or message.payload is None:
                 return False
-            if self.version == V5:
-                body = b"".join((message.topic, integer(len(message.properties)), message.properties, message.payload))
-            else:
-                body = message.topic + message.payload
+            middle = b"" if self.version != V5 else _with_length(message.properties) if message.properties else b"\0"
+            body = message.topic + middle + message.payload
             frame = packet(_HEAD, body) if self._framing is None else self._framing(packet(_HEAD, body))
             message.frames[self.format] = frame
         if len(frame) > self._bytes_max:
             return False
-        self.outbox.write(frame)
+        if queue:  # its write is scheduled already
+            queue.append(frame)
+        else:
+            self.outbox.write(frame)
         return True
 
     def write_copy(self, copy: Copy, now: float, *, is_repeat: bool) -> bool:
@@ -88,8 +93,12 @@ class Channel:
             alias = len(self._aliases) + 1
         if alias:
             properties += write_property("topic_alias", alias)
-        body = b"".join((_NO_TOPIC if known else topic, middle, integer(len(properties)), properties, message.payload))
+        body = b"".join((_NO_TOPIC if known else topic, middle, _with_length(properties), message.payload))
         is_written = self.write(packet(head, body))
         if alias and is_written:
             self._aliases[topic] = alias
         return is_written
+
+
+def _with_length(properties: bytes) -> bytes:
+    return integer(len(properties)) + properties

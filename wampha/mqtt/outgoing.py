@@ -96,8 +96,7 @@ class Outgoing:
             channel = self._channel
             if channel is None:
                 return
-            is_free = not (self._queue or self.holds or retain or identifiers or channel.is_slow)
-            if is_free and channel.write_plain(message):
+            if not (self._queue or self.holds or retain or identifiers) and channel.write_plain(message):
                 return
         self.append(Copy(message, qos, retain, identifiers))
 

@@ -23,7 +23,6 @@ from wampha.routing.replies import PUBLISH
 from wampha.transport.output.frames import Serializer
 
 _BRACKETS: Final = (b"{", b"[")
-_NOT_TEXT: Final = (*_BRACKETS, b"\0")  # first bytes that need a closer look
 _BACKSLASH: Final = ord("\\")  # searching for one byte is ten times as fast as searching for several
 _SHORT_JSON_BYTES: Final = 4000  # such a text cannot have an integer that is too long for Python
 _HEADER_ELEMENTS: Final = 10  # at most, in a PUBLISH without options
@@ -63,8 +62,9 @@ class Value:
 
     def __init__(self, parsers: Parsers, limits: Limits) -> None:
         self._parsers: Final = parsers
-        self._limits: Final = limits
+        self._depth_max: Final = limits.nesting_depth_max
         self._short: Final = min(_SHORT_JSON_BYTES, limits.message_elements_max - _HEADER_ELEMENTS)  # bytes
+        self._single: bytes | None = None  # the last short JSON arguments, which are known to be one value
 
     def decode(self, data: bytes) -> Decoded:
         """Convert an MQTT payload. Raises Refused."""
@@ -75,7 +75,7 @@ class Value:
             text = data.decode()
         except UnicodeDecodeError:
             return Payload(MSGPACK, 1, _pack((data,)))
-        if data[:1] not in _NOT_TEXT:
+        if not text or text[0] not in "{[\0":
             return Payload(MSGPACK, 1, _pack((text,)))
         if not data[0]:  # in WAMP's JSON, a leading NUL marks binary
             return Payload(MSGPACK, 1, _pack((data,)))
@@ -87,7 +87,8 @@ class Value:
         try:
             _check_json(data)
             if len(data) <= self._short and not (_BACKSLASH in data and NUL_ESCAPE in data):
-                return None if validation.json_exceeds(args, self._limits.nesting_depth_max) else Payload(JSON, 1, args)
+                self._single = args
+                return None if validation.json_exceeds(args, self._depth_max) else Payload(JSON, 1, args)
             parsed = self._parsers[JSON](b'[16,1,{},"",%b]' % args)
         except (ValueError, RecursionError, ProtocolViolation):
             return None
@@ -96,6 +97,8 @@ class Value:
     def encode(self, payload: Payload) -> bytes:
         """Convert an event's arguments. Raises Untranscodable."""
         data = payload.data
+        if data is self._single:
+            return data[1:-1]
         if payload.count == 1:  # these two cases need no decoding
             if payload.family is MSGPACK and (at := _CONTENT_AT.get(data[:2])):
                 return data[at:]
@@ -132,6 +135,7 @@ class Native(Value):
     def __init__(self, parsers: Parsers, family: Family, limits: Limits) -> None:
         super().__init__(parsers, limits)
         self._family: Final = family
+        self._limits: Final = limits
 
     def decode(self, data: bytes) -> Decoded:
         if not data:

@@ -31,7 +31,6 @@ from wampha.routing.ports import Cancellable
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
 _SUCCESS: Final = 0  # cheaper than the member of `Reason`
-_NO_PROPERTIES: Final = b"\0"
 _TEMPORARY: Final = (Reason.UNSPECIFIED, Reason.QUOTA_EXCEEDED)
 
 
@@ -85,12 +84,12 @@ class Publisher:
         Return False, and do nothing, unless it has no properties, and a known topic with the payload type `value`.
         After RetryLater, the packet must come again through `publish`.
         """
-        at = 2 + int.from_bytes(body[:2])
+        at = 2 + (body[0] << 8 | body[1]) if len(body) > 1 else 2
         topic, channel = self._topics.get(body[2:at]), self.channel
         if topic is None or type(topic.mapping) is not Value or channel is None or self.origin or at > len(body):
             return False
         if channel.version == V5:
-            if body[at : at + 1] != _NO_PROPERTIES:
+            if at == len(body) or body[at]:  # the length of the properties
                 return False
             at += 1
         request = model.Publish(0, PLAIN_OPTIONS, topic.uri, topic.mapping.arguments(body[at:]))

@@ -78,7 +78,8 @@ class Translator:
         return Passthrough(self._parsers, self._host.limits) if settings.type == "passthrough" else self._default
 
     def _topic(self, uri: str, name: str) -> Topic:
-        return Topic(uri, name, binary(name.encode()), self._mappings.first(uri) or self._default)
+        mapping = self._mappings.first(uri) if self._mappings.size else None
+        return Topic(uri, name, binary(name.encode()), mapping or self._default)
 
     # ---- from MQTT to WAMP
 
@@ -96,6 +97,8 @@ class Translator:
             except InvalidUri as error:
                 raise Refused(f"the topic has no WAMP name: {error}", Reason.TOPIC_INVALID) from None
             topic = _remembered(self.published, raw, self._topic(uri, name))
+            if not (self.naming.dots_separate and "." in name):  # subscribers get the same name
+                _remembered(self._delivered, uri, topic)
         return topic
 
     @staticmethod
@@ -141,11 +144,13 @@ class Translator:
         topic = self._delivered.get(uri) or self._named(uri)
         if topic is None:
             return Message(uri, b"", publication)
-        message = Message(uri, topic.written, publication, size=len(payload.data) + 2 * len(uri))
-        mapping = topic.mapping
+        message = Message(uri, topic.written, publication)
+        message.size, mapping = len(payload.data) + 2 * len(uri), topic.mapping
         if details:
-            message.qos = 1 if details.get("_acknowledge") is True else 0
-            message.retain = details.get("_retain") is True
+            if "_acknowledge" in details:
+                message.qos = int(details["_acknowledge"] is True)
+            if "_retain" in details:
+                message.retain = details["_retain"] is True
             if DETAIL in details:
                 source = self._apply_extras(message, details[DETAIL])
                 if source is not None and _is_source(source, payload, mapping):

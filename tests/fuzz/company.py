@@ -95,7 +95,7 @@ class _Entries:
         return self._newest[index - self._count]
 
 
-class _ShortLog(Log):
+class ShortLog(Log):
     def __init__(self) -> None:
         self.entries = _Entries()  # type: ignore[assignment]
 
@@ -148,7 +148,7 @@ class Company:
     def _node(self) -> Node:
         return Node(
             "a",
-            log=_ShortLog(),
+            log=ShortLog(),
             limits=LIMITS,
             permissions=(ALL, _OWN),
             roles={

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
-from tests.fuzz import clients, compressed, framing, links, proxies, requests
+from tests.fuzz import clients, compressed, framing, links, mqtt, proxies, requests
 from tests.fuzz.links import acceptor, data_frames, data_seeds, dialer, handshake_seeds
 from tests.fuzz.records import commands, commands_seeds, control, control_seeds, pieces, pieces_seeds
 from tests.fuzz.steering import Layout, RawFrames, Records, Steering, WebSocketFrames
@@ -111,6 +111,36 @@ TARGETS: Final[dict[str, Target]] = {
         about="an HTTP request on the port for clients",
         check=clients.websocket_opening,
         seeds=clients.websocket_opening_seeds,
+    ),
+    "mqtt": Target(
+        about="an MQTT packet of a client",
+        check=mqtt.parser,
+        seeds=mqtt.parser_seeds,
+        bytes_max=256,
+    ),
+    "mqtt-framing": Target(
+        about="an MQTT client's bytes over TCP or WebSocket, in any pieces, to a session that only records",
+        check=mqtt.framing,
+        seeds=mqtt.framing_seeds,
+        bytes_max=384,
+    ),
+    "mqtt-session": Target(
+        about="an MQTT connection over TCP or WebSocket, to the core and back",
+        check=mqtt.connection,
+        seeds=mqtt.connection_seeds,
+        bytes_max=512,
+    ),
+    "mqtt-payload": Target(
+        about="an MQTT payload with each mapping, for subscribers of both protocols",
+        check=mqtt.payload,
+        seeds=mqtt.payload_seeds,
+        bytes_max=256,
+    ),
+    "mqtt-event": Target(
+        about="a WAMP publication with the option `_mqtt`, for subscribers of both protocols",
+        check=mqtt.event,
+        seeds=mqtt.event_seeds,
+        bytes_max=384,
     ),
     "proxy-header": Target(
         about="what a trusted proxy sends before its client, in any pieces",

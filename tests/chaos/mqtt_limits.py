@@ -1,0 +1,270 @@
+"""Measure MQTT at its limits: the longest event-loop iteration, the nodes' CPU time, and their memory.
+
+    python -m tests.chaos.mqtt_limits                     # a standalone node, all parts
+    python -m tests.chaos.mqtt_limits --share 0.1         # a tenth of each size, to see how the costs grow
+    python -m tests.chaos.mqtt_limits --voters 3 retained clients
+
+Each part starts new nodes. Each line has the longest iteration of any node in CPU time. The exit status is 1 if one
+could cost a lease, or if a client misses a message.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import resource
+import socket
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from itertools import product
+from pathlib import Path
+from typing import Any, Final
+
+from tests.chaos import many_retained
+from tests.support import mqtt
+from tests.support.mqtt import Client, Message, connect_packet, field, packet, publish_packet
+from wampha.limits import KIB
+
+LEASE_S: Final = 0.5
+_PATIENCE_S: Final = 240.0
+_WAVE: Final = 500  # clients that connect at once
+_PACKET_BYTES: Final = 1_990_000
+_MAPPINGS: Final = [{"uri": f"{each}.*", "type": "native", "serializer": each} for each in ("json", "cbor")]
+
+
+class Run(many_retained.Run):
+    def __init__(self, folder: Path, voters: int, share: float) -> None:
+        super().__init__(folder, voters, round(100_000 * share))
+        self.share: Final = share
+        for node in self.nodes:
+            mqtt.accept_mqtt(node, payloads=_MAPPINGS)
+            node.settings["log"]["level"] = "warn"
+
+    def scaled(self, number: int) -> int:
+        return max(1, round(number * self.share))
+
+    def _cpu_s(self) -> float:
+        fields = [Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in self.nodes]
+        return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
+
+    def memory(self) -> int:
+        """Return the first node's resident bytes."""
+        return KIB * int(re.findall(r"VmRSS:\s*(\d+)", Path(f"/proc/{self.nodes[0].pid}/status").read_text())[0])
+
+    @contextmanager
+    def measured(self, name: str) -> Iterator[None]:
+        offsets, cpu_s = {node: self._times(node).stat().st_size for node in self.nodes}, self._cpu_s()
+        yield
+        time.sleep(0.3)
+        times = [float(line) for node, at in offsets.items() for line in self._times(node).read_text()[at:].split()]
+        longest = max(times, default=0.0)
+        self.longest_s = max(self.longest_s, longest)
+        print(f"{name:66} {longest * 1000:5.0f} ms {self._cpu_s() - cpu_s:7.2f} s {self.memory() / 1e6:6.0f} MB", flush=True)
+
+    def client(self, node: int = 0, buffer_bytes: int = 0) -> Client:
+        line = socket.socket()
+        if buffer_bytes:
+            line.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
+        line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        line.settimeout(_PATIENCE_S)
+        line.connect(("127.0.0.1", self.nodes[node].port))
+        return Client(line)
+
+    def connect(self, node: int = 0, buffer_bytes: int = 0, **options: Any) -> Client:
+        return mqtt.connect(self.client(node, buffer_bytes).socket, **options)
+
+    def waves(self, count: int, filters: Callable[[int], Iterable[str]], **options: Any) -> Iterator[Client]:
+        """Yield clients that have subscribed with QoS 1."""
+        for first in range(0, count, _WAVE):
+            wave = {number: self.client() for number in range(first, min(count, first + _WAVE))}
+            for number, client in wave.items():
+                client.send(connect_packet(f"device{number}", **options), subscribe(filters(number), 1))
+            for client in wave.values():
+                assert client.reply(mqtt.CONNACK).reason == 0
+                assert set(client.reply(mqtt.SUBACK).reasons) == {1}
+                yield client
+
+
+def subscribe(filters: Iterable[str], options: int = 0, **given: Any) -> bytes:
+    body = b"".join(field(each) + bytes((options,)) for each in filters)
+    return packet(mqtt.SUBSCRIBE, b"\0\1" + mqtt.properties(5, given) + body, 2)
+
+
+def unsubscribe(filters: Iterable[str]) -> bytes:
+    return packet(mqtt.UNSUBSCRIBE, b"\0\1\0" + b"".join(map(field, filters)), 2)
+
+
+def publish(topic: str, payload: bytes = b"", qos: int = 0, retain: bool = False, **given: Any) -> bytes:
+    return publish_packet(5, Message(topic, payload, qos, retain, given, int(bool(qos))))
+
+
+def publish_all(client: Client, topics: list[str], payload: bytes, *, retain: bool = True) -> None:
+    for first in range(0, len(topics), 1000):
+        part = topics[first : first + 1000]
+        client.send(*(publish(each, payload, 1, retain) for each in part))
+        assert {client.reply(mqtt.PUBACK).reason for _ in part} == {0}
+
+
+def retained(run: Run) -> None:
+    topics = [run.topic(number).replace(".", "/") for number in range(run.topics)]
+    publisher = run.connect()
+    with run.measured(f"retain {len(topics)} topics with QoS 1"):
+        publish_all(publisher, topics, b"0".ljust(100))
+    for version, (text, qos, is_slow) in enumerate((("#", 0, False), ("big/+/#", 1, False), ("#", 0, True)), 1):
+        name = f"a {'slow' if is_slow else 'fast'} client subscribes to {text} with QoS {qos}; 1 % change meanwhile"
+        with run.connect(-1, 4096 * is_slow) as client, run.measured(name):
+            client.send(subscribe([text], qos))
+            time.sleep(0.1)
+            publish_all(publisher, topics[::100], (b"%d" % version).ljust(100))
+            client.reply(mqtt.SUBACK)
+            publisher.publish("big/end")
+            time.sleep(3 * is_slow)
+            last: dict[str, bytes] = {}
+            while (message := client.message()).topic != "big/end":
+                assert message.payload >= last.get(message.topic, b""), "an older message came later"
+                last[message.topic] = message.payload
+            assert len(last) == len(topics) and {int(last[each]) for each in topics[::100]} == {version}
+    with run.measured("10 clients subscribe to # and never read"):
+        deaf = [run.connect(-1, 4096) for _ in range(10)]
+        for client in deaf:
+            client.send(subscribe(["#"]))
+        for client in deaf:
+            client.reply(mqtt.SUBACK)
+    with run.measured("they leave"):
+        for client in deaf:
+            client.close()
+
+
+def clients(run: Run) -> None:
+    count, publisher, before = run.scaled(10_000), run.connect(-1), run.memory()
+    will = Message("status", b"offline")
+    with run.measured(f"{count} clients connect, each with a will and two filters"):
+        devices = list(run.waves(count, lambda number: ("all", f"device/{number}/+"), keep_alive=600, will=will))
+    print(f"    {(run.memory() - before) / count / 1000:.1f} kB per client")
+    with run.measured("10 broadcasts with QoS 1"):
+        publish_all(publisher, ["all"] * 10, b"x" * 100, retain=False)
+        for device in devices:
+            assert {device.message().topic for _ in range(10)} == {"all"}
+    publish_all(publisher, [f"config/{number}" for number in range(100)], b"x" * 100)
+    with run.measured("all subscribe to #, which has 100 retained messages"):
+        for device in devices:
+            device.send(subscribe(["#"]))
+        for device in devices:
+            assert len({device.message().topic for _ in range(100)}) == 100
+    for device in devices:
+        device.send(unsubscribe(["#"]))
+    for device in devices:
+        assert device.next().kind == mqtt.UNSUBACK
+    publisher.subscribe("status")
+    with run.measured("all vanish, and their wills are published"):
+        for device in devices:
+            device.close()
+        for _ in devices:
+            publisher.message()
+
+
+def offline(run: Run) -> None:
+    count, publisher, before = run.scaled(100_000), run.connect(-1), run.memory()
+    with run.measured(f"{count} clients connect, subscribe to two topics, and leave their sessions"):
+        for device in run.waves(count, lambda number: ("all", f"device/{number}"), session_expiry=3600):
+            device.send(packet(mqtt.DISCONNECT))
+            device.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")  # it frees the port
+            device.close()
+    print(f"    {(run.memory() - before) / count / 1000:.1f} kB per session")
+    with run.measured("a message with QoS 1 for each"):
+        publish_all(publisher, [f"device/{number}" for number in range(count)], b"x" * 100, retain=False)
+    with run.measured("3 broadcasts with QoS 1"):
+        publish_all(publisher, ["all"] * 3, b"x" * 100, retain=False)
+    with run.connect(client_id="device0", clean=False) as device:
+        assert [device.message().topic for _ in range(4)] == ["device/0", "all", "all", "all"]
+    with run.measured("25 more: at full size, the queues reach their total limit"):
+        publish_all(publisher, ["all"] * 25, b"x" * 100, retain=False)
+
+
+def worst_input(share: float) -> Iterator[tuple[str, bytes]]:
+    """Yield streams that stay within the limits, each for a new connection."""
+    size, many = round(_PACKET_BYTES * share), round(10_000 * share)
+    numbered = [f"filter/{number}/+/#" for number in range(many)]
+    yield f"{many} filters, subscribed and unsubscribed", subscribe(numbered) + unsubscribe(numbered)
+    yield f"{many} refused filters", subscribe(f"$share/group/{number}" for number in range(many))
+    for name, text in (("dots", "."), ("slashes", "/"), ("spaces", "\u2003"), ("wildcards", "+/")):
+        long = text * (65_000 // len(text.encode()))
+        yield f"filters of 64 kB of {name}", subscribe([f"{long}/#"] * (size // 65_010))
+    alias = publish("." * 65_000, topic_alias=1) + publish("", topic_alias=1) * many
+    yield f"{many} messages with the alias of a refused topic", alias
+    sharing = [f"{'a/' * depth}+/{number}/#" for depth in range(30) for number in range(256)][:many]
+    yield f"100 messages that {len(sharing)} filters must check", subscribe(sharing) + publish("a/" * 40) * 100
+    matching = ["/".join(each) for each in product("a+", repeat=14)][:many]
+    yield f"10 messages that match {many} filters", subscribe(matching, subscription_id=7) + publish("a/" * 13 + "a") * 10
+    own = subscribe(["#"])
+    yield "100 messages with 1,000 user properties", own + publish("a", user=[("name", "value")] * 1000) * 100
+    for topic, kind in (("value", "value"), ("json/x", "native")):
+        for name, text in (("numbers", b"1,"), ("objects", b"{},"), ("escapes", b'"\\u0000AA==",')):
+            body = text * (size // len(text))
+            yield f"{kind} JSON with {size} bytes of {name}", own + publish(topic, b'{"args":[%b1]}' % body)
+        yield f"{kind} JSON with {size} levels", own + publish(topic, b"[" * size)
+    yield f"native CBOR with {size // 4} numbers", own + publish("cbor/x", b"\xa1\x64args\x9f%b\xff" % bytes(size // 4))
+    floods = {
+        "PINGREQ": packet(mqtt.PINGREQ),
+        "PUBLISH": publish("a"),
+        "PUBLISH with QoS 1": publish("a", qos=1),
+        "PUBLISH with QoS 2": publish("a", qos=2) + packet(mqtt.PUBREL, b"\0\1", 2),
+        "PUBLISH with RETAIN": publish("a", b"x", retain=True),
+        "refused PUBLISH": publish("wamp"),
+        **{name: packet(getattr(mqtt, name), b"\0\1") for name in ("PUBACK", "PUBREC", "PUBCOMP")},
+        "SUBSCRIBE": subscribe(["+"]),
+        "SUBSCRIBE and UNSUBSCRIBE": subscribe(["b"]) + unsubscribe(["b"]),
+    }
+    for name, each in floods.items():
+        yield f"{2 * many} times {name}", own + each * 2 * many
+
+
+def packets(run: Run) -> None:
+    for name, stream in worst_input(run.share):
+        with run.connect() as client, run.measured(name):
+            last = packet(mqtt.UNSUBSCRIBE, b"\0\2\0" + field("end"), 2)
+            writer = threading.Thread(target=client.send, args=(stream, last), daemon=True)
+            writer.start()
+            while isinstance(found := client.next(), Message) or found[:2] != (mqtt.UNSUBACK, 2):
+                pass
+            writer.join()
+            client.disconnect()
+
+
+PARTS: Final = {each.__name__: each for each in (retained, clients, packets, offline)}
+
+
+def measure(folder: Path, part: str, voters: int, share: float) -> float:
+    """Run a part on new nodes, and return the longest iteration in seconds."""
+    run = Run(folder, voters, share)
+    try:
+        run.start(run.nodes)
+        PARTS[part](run)
+        for node in run.nodes:
+            node.check_log()
+    finally:
+        run.stop()
+    return run.longest_s
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=PARTS, help=f"some of: {', '.join(PARTS)}")
+    parser.add_argument("--voters", type=int, default=0, help="0 for a standalone node")
+    parser.add_argument("--share", type=float, default=1.0, help="of the full sizes")
+    options, longest_s = parser.parse_args(), 0.0
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    print(f"{'':66}  longest       CPU    memory")
+    for part in options.parts:
+        with tempfile.TemporaryDirectory() as folder:
+            longest_s = max(longest_s, measure(Path(folder), part, options.voters, options.share))
+    return int(longest_s > LEASE_S)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

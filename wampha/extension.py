@@ -78,6 +78,8 @@ class Extension:
 
     # name -> help text. `host.counters.add(name)` counts, and Prometheus gets `wampha_NAME_total`.
     COUNTERS: ClassVar[Mapping[str, str]] = {}
+    # name -> help text. Each name starts with the extension's. `gauges` has the values, and Prometheus `wampha_NAME`.
+    GAUGES: ClassVar[Mapping[str, str]] = {}
 
     def __init__(self, host: Host) -> None:
         self.host: Final = host
@@ -116,6 +118,10 @@ class Extension:
     def stop(self) -> defer.Deferred[Any]:
         """Release timers, threads and processes after the last client has left. The node waits for the Deferred."""
         return defer.succeed(None)
+
+    def gauges(self) -> Mapping[str, int]:
+        """Return the values of `GAUGES`. Their sums over a node's workers replace `summary` in `wampha status`."""
+        return {}
 
     def summary(self) -> str | None:
         """Return a short line for `wampha status`, or None. It must not contain secrets or clients' names."""

@@ -29,6 +29,15 @@ def merge_rules(kind: type) -> Mapping[str, Callable[[list[Any]], object] | None
     return {key: hint.__metadata__[0] for key, hint in get_type_hints(kind, include_extras=True).items()}
 
 
+def gauge_summaries(gauges: Mapping[str, int]) -> dict[str, str]:
+    """Return a line for each extension with gauges. The gauge `shop_open_orders` gives `open orders 3` for `shop`."""
+    parts: dict[str, list[str]] = {}
+    for name, value in gauges.items():
+        extension, *words = name.split("_")
+        parts.setdefault(extension, []).append(f"{' '.join(words)} {value:,}")
+    return {extension: "; ".join(each) for extension, each in parts.items()}
+
+
 def _sum_by_key(parts: Sequence[Mapping[str, int]]) -> dict[str, int]:
     total = Counter[str]()
     for part in parts:
@@ -97,7 +106,8 @@ class NodeStatus(TypedDict, total=False):
     certificates_late: First[list[str]]
     components: First[dict[str, dict[str, Any]]]
     programs: First[dict[str, dict[str, Any]]]
-    extensions: First[dict[str, str]]
+    extensions: Special[dict[str, str]]
+    gauges: SumByKey  # of the extensions
     # the ledger
     role: Special[str]
     cluster: First[int | None]

@@ -83,6 +83,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} events per second ({{ $labels.reason }})"
           action: Check the reason label. drop_newest and drop_oldest mean that clients read too slowly; undeliverable means that the payload cannot be sent to a subscriber.
+      - alert: WamphaMqttMessagesDropped
+        expr: rate(wampha_mqtt_messages_dropped_total{job="wampha"}[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages per second for MQTT clients"
+          action: The audit log (mqtt_undelivered) names the clients and the cause. Usually a client is offline or slow, and its queue is full.
       - alert: WamphaSlowClients
         expr: sum by (job, instance) (increase(wampha_slow_sessions_cut_total{job="wampha"}[10m])) > 10 or wampha_slow_clients{job="wampha"} > 100
         labels: {severity: warning}

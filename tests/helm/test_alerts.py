@@ -14,7 +14,8 @@ from tests.helm.charts import CHART, NAMESPACE, render
 from tests.helm.pods import of_kind
 from tests.helm.prometheus import check_alerts, check_rules, need_promtool, promtool
 from tools.chart import generate
-from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM
+from wampha.mqtt.extension import MqttExtension
+from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM, counter_families
 from wampha.problems import NOTES
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "guide" / "operations.md"
@@ -47,7 +48,7 @@ def alerts(rules: dict[str, Any]) -> dict[str, dict[str, Any]]:
 
 def exported() -> set[str]:
     """The names of all series of a node."""
-    plain = {family.name for family in (*GAUGES, *COUNTERS)}
+    plain = {family.name for family in (*GAUGES, *COUNTERS, *counter_families(MqttExtension.COUNTERS))}
     return plain | {
         f"{name}_{end}" for name in (*HISTOGRAMS, LINK_HISTOGRAM.name) for end in ("bucket", "sum", "count")
     }
@@ -174,6 +175,10 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
     "WamphaEventsDropped": (
         [series("wampha_events_dropped_total", "0+50x60", reason="drop_oldest")],
         [series("wampha_events_dropped_total", "7x60", reason="drop_oldest")],
+    ),
+    "WamphaMqttMessagesDropped": (
+        [series("wampha_mqtt_messages_dropped_total", "0+50x60")],
+        [series("wampha_mqtt_messages_dropped_total", "7x60")],
     ),
     "WamphaSlowClients": (
         [series("wampha_slow_sessions_cut_total", "0+2x60", bound="client")],

@@ -84,3 +84,11 @@ def test_checking_components_paths_and_operators_loads_no_router_or_server(tmp_p
     modules = checked(tmp_path, recording, settings)
     assert modules & PACKAGES == {"components", "web"}
     assert modules & {"routing.router", "web.server", "supervisor"} == set()
+
+
+def test_checking_an_mqtt_listener_loads_no_router_or_codec(tmp_path, recording):
+    settings = client_settings(8080)
+    settings["listeners"][0] |= {"protocols": ["mqtt"], "mqtt": {"realm": "realm1"}}
+    modules = checked(tmp_path, recording, settings)
+    assert modules & PACKAGES == {"mqtt"}
+    assert modules & {"routing.router", "mqtt.session", "mqtt.wire"} == set()

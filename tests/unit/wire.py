@@ -33,6 +33,7 @@ PACKAGES: Final = (
     "dashboard",
     "ledger",
     "messages",
+    "mqtt",
     "observe",
     "presence",
     "routing",

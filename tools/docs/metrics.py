@@ -8,7 +8,16 @@ from typing import Final
 
 from wampha.config.extensions import EXTENSIONS
 from wampha.metrics import MEASURES
-from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM, PREFIX, Family, counter_families
+from wampha.observe.prometheus import (
+    COUNTERS,
+    GAUGES,
+    HISTOGRAMS,
+    LINK_HISTOGRAM,
+    PREFIX,
+    Family,
+    counter_families,
+    gauge_families,
+)
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "guide" / "metrics.md"
 _INTRODUCTION: Final = """\
@@ -49,11 +58,12 @@ _HEAD: Final = "| Name | Description |\n| --- | --- |"
 def page() -> str:
     histograms = [*(Family(name, text, lambda _: ()) for name, text in HISTOGRAMS.items()), LINK_HISTOGRAM]
     parts = [("Gauges", GAUGES), ("Counters", COUNTERS)]
-    parts += [
-        (f"Counters of the extension `{name}`", counter_families(texts))
-        for name, entry in EXTENSIONS.items()
-        if (texts := entry.load().COUNTERS)
-    ]
+    for name, entry in EXTENSIONS.items():
+        kind = entry.load()
+        if kind.GAUGES:
+            parts.append((f"Gauges of the extension `{name}`", gauge_families(kind.GAUGES)))
+        if kind.COUNTERS:
+            parts.append((f"Counters of the extension `{name}`", counter_families(kind.COUNTERS)))
     parts.append(("Histograms", histograms))
     tables = "\n".join(f"## {title}\n\n{_table(families)}" for title, families in parts)
     assert set(_COMMON) <= {family.name for _, families in parts for family in families}

@@ -13,14 +13,20 @@ from wampha.auth.steps import AUTHENTICATION_FAILED, Certificate
 from wampha.errors import TokenExpired
 from wampha.mqtt.connection import MqttConnection
 from wampha.mqtt.topics import name_in_uris
-from wampha.mqtt.wire.packets import Connect, Reason, Refused
+from wampha.mqtt.wire.packets import VERSIONS, Connect, Reason, Refused
 from wampha.routing.clients.client_handler import ClientHandler
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, REPLACED, SYSTEM_SHUTDOWN, Ending, EndReason, Notify
 from wampha.routing.sessions.unconnected import Unconnected
 
-FEATURES: Final = ClientFeatures(subscriber_revocable=True, subscriber_pulls_retained=True, library="MQTT")
+# by protocol version, which is empty for a session that was handed over
+FEATURES: Final = {
+    version: ClientFeatures(
+        subscriber_revocable=True, subscriber_pulls_retained=True, library=f"MQTT {version}".strip()
+    )
+    for version in ("", *VERSIONS.values())
+}
 _messages: Any = message  # Autobahn's constructors are untyped
 _roles: Any = role
 _ROLES: Final = {"publisher": _roles.RolePublisherFeatures(), "subscriber": _roles.RoleSubscriberFeatures()}

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from wampha.config.mqtt import MQTT
 from wampha.config.schema import Settings
@@ -29,6 +29,11 @@ class MqttExtension(Extension):
         "mqtt_messages_dropped": "messages that MQTT subscribers lost: a full queue, a failed encoder, or their size",
         "mqtt_events_unnamed": "events that MQTT subscribers did not get, because their topic has no MQTT name",
         "mqtt_sessions_moved": "kept MQTT sessions that moved here from another node or worker",
+    }
+    GAUGES: ClassVar = {
+        "mqtt_connected_sessions": "MQTT sessions on this node that have a connection",
+        "mqtt_offline_sessions": "kept MQTT sessions that wait for their clients; see `mqtt.kept_sessions_max`",
+        "mqtt_queued_bytes": "memory for MQTT messages that are queued or unacknowledged; see `mqtt.queues_bytes_max`",
     }
 
     _gateways: tuple[Gateway, ...] | list[Gateway] = ()
@@ -64,17 +69,12 @@ class MqttExtension(Extension):
     def on_fenced(self) -> None:
         self._moves.reset()
 
-    def status(self) -> dict[str, Any]:
-        gateways = self._gateways
-        counts = {
-            "online": sum(each.online for each in gateways),
-            "offline": sum(each.offline for each in gateways),
-            "queued_bytes": sum(each.budget.size for each in gateways),
+    def gauges(self) -> dict[str, int]:
+        return {
+            "mqtt_connected_sessions": sum(each.online for each in self._gateways),
+            "mqtt_offline_sessions": sum(each.offline for each in self._gateways),
+            "mqtt_queued_bytes": sum(each.budget.size for each in self._gateways),
         }
-        return {"mqtt": counts}
-
-    def summary(self) -> str | None:
-        return "{online} connected, {offline} offline, {queued_bytes} bytes queued".format_map(self.status()["mqtt"])
 
 
 def _show_options(realm: Realm) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from wampha.auth.listener_methods import ListenerAuth
@@ -13,9 +13,6 @@ from wampha.mqtt.queue_budget import QueueBudget
 from wampha.mqtt.translator import Translator
 from wampha.mqtt.wamp_side import WampSide
 from wampha.routing.realms.realm import Realm
-
-if TYPE_CHECKING:
-    from wampha.mqtt.session import MqttSession
 
 _PROBLEM_S: Final = 300.0
 _FULL: Final = (
@@ -31,7 +28,7 @@ class Gateway:
         *,
         endpoint: str,
         listener_auth: ListenerAuth,
-        hand_over: Callable[[MqttSession, Callable[[], None]], bool],
+        hand_over: Callable[[Any, Callable[[], None]], bool],  # `HandOvers.start`
     ) -> None:
         self._translators: Final[WeakValueDictionary[Realm, Translator]] = WeakValueDictionary()  # while in use
         self.host: Final = host

@@ -62,6 +62,11 @@ class Outgoing:
         self.holds = 0  # unsent SUBACKs, which must precede the queued messages
         self.size = 0  # bytes, queued and in flight
 
+    @property
+    def count(self) -> int:
+        """The queued and unacknowledged messages. A subscription's unsent retained messages count as one."""
+        return len(self._queue) + len(self._in_flight)
+
     # ---- the connection
 
     @property

@@ -13,7 +13,7 @@ import enum
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.errors import RetryLater
@@ -21,6 +21,7 @@ from wampha.messages import model
 from wampha.messages.headers import Unwanted
 from wampha.mqtt.client import FEATURES, Handler, RouterClient
 from wampha.mqtt.connection import MqttConnection
+from wampha.mqtt.gateway import Gateway
 from wampha.mqtt.outgoing import Outgoing
 from wampha.mqtt.publisher import Publisher
 from wampha.mqtt.subscriber import Subscriber
@@ -41,14 +42,12 @@ from wampha.mqtt.wire.packets import (
     Unsubscribe,
     Violation,
 )
+from wampha.names.peer import ClientAddress
 from wampha.routing.ports import Cancellable
 from wampha.routing.pubsub.retention import RetainedFound
 from wampha.routing.replies import PUBLISH
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import NOT_RESUMED, Ending, EndReason
-
-if TYPE_CHECKING:
-    from wampha.mqtt.gateway import Gateway
 
 _DROPS_LOGGED_S: Final = 60.0  # at most one line per session in this time
 _LEFT: Final = Ending(EndReason.LEFT)
@@ -103,6 +102,16 @@ class MqttSession(RouterClient):
     def __repr__(self) -> str:
         return f"<MqttSession {self.client_id!r} {self.state.name}>"
 
+    @property
+    def held_bytes(self) -> int:
+        """The size of its queues, for the session list."""
+        unread = 0 if self.connection is None else self.connection.outbox.held_bytes
+        return unread + (0 if self.queue is None else self.outgoing.size)
+
+    @property
+    def held_messages(self) -> int:
+        return 0 if self.queue is None else self.outgoing.count
+
     # ---- opening
 
     def attach(self, connection: MqttConnection) -> None:
@@ -111,7 +120,7 @@ class MqttSession(RouterClient):
     def _welcomed(self, welcome: model.Welcome) -> None:
         session, gateway = self.handler.session, self.gateway
         assert session is not None, "WELCOME opens the session"
-        session.features, self.handler.login = FEATURES, None
+        session.features, self.handler.login = FEATURES[self.peer.serializer], None
         self.group = translator = gateway.translator(gateway.host.router.session_manager.realm_of(session))
         self.wamp = WampSide(
             host=gateway.host,
@@ -278,6 +287,8 @@ class MqttSession(RouterClient):
         connection.session, channel = None, connection.channel
         if refused is not None and self.state is State.OPENING:
             self.gateway.host.counters.add("mqtt_connections_refused")
+            if self.queue is not None:  # otherwise the router has reported a failed login
+                self.wamp.report_connect(refused)
             channel.write(writing.connack(channel.version, _IN_CONNACK.get(refused.reason, refused.reason)))
         elif refused is not None:
             channel.write(writing.disconnect(channel.version, _IN_DISCONNECT.get(refused.reason, refused.reason)))
@@ -299,6 +310,7 @@ class MqttSession(RouterClient):
         self.outgoing.detach()
         self.publisher.detach()
         self.gateway.host.audit.record("detached", {**self.wamp.fields(), **ending.audit_fields()})
+        self.peer = ClientAddress("offline", "", self.peer.transport, self.peer.serializer)
         now = self._clock.now()
         self.expires_at, self.will_due_at = now + self.expiry_s, now + self.will_delay_s
         self._timers = (self._clock.call_later(self.expiry_s, self._end, NOT_RESUMED),)

@@ -22,6 +22,7 @@ from wampha.messages.model import Error
 from wampha.mqtt.payloads import DELETION, Decoded, Dynamic
 from wampha.mqtt.translator import Topic, Translator
 from wampha.mqtt.wire.packets import Publish, Reason, Refused
+from wampha.routing.failures import LOGINS, REQUESTS, FailureKey
 from wampha.routing.sessions.session import Session, audit_fields
 
 _REASONS: Final[Mapping[str, Reason]] = {
@@ -33,6 +34,10 @@ _REASONS: Final[Mapping[str, Reason]] = {
 }
 
 
+class _RefusedByRouter(Refused):
+    """A refusal that the router has already added to its list of failures."""
+
+
 def reason_of(error: str, *, invalid_uri: Reason) -> Reason:
     """Return the reason code for a WAMP error."""
     return invalid_uri if error == InvalidUri.uri else _REASONS.get(error, Reason.UNSPECIFIED)
@@ -40,7 +45,7 @@ def reason_of(error: str, *, invalid_uri: Reason) -> Reason:
 
 def refusal_of(error: Error, *, invalid_uri: Reason) -> Refused:
     message = " ".join(map(str, error.payload.args())) or error.error
-    return Refused(message, reason_of(error.error, invalid_uri=invalid_uri))
+    return _RefusedByRouter(message, reason_of(error.error, invalid_uri=invalid_uri))
 
 
 class WampSide:
@@ -100,3 +105,14 @@ class WampSide:
         self.host.counters.add("mqtt_requests_refused")
         fields = {"request": request, "topic": topic, "reason": f"{refused.reason:#04x}", "cause": str(refused)}
         self.host.audit.record("mqtt_refused", {**self.fields(), **fields})
+        if not isinstance(refused, _RefusedByRouter):
+            key = FailureKey(self.session.realm, request.lower(), topic, fields["reason"])
+            self.host.router.failures.add(REQUESTS, key, str(refused), authid=self._client_id)
+
+    def report_connect(self, refused: Refused) -> None:
+        """Log a CONNECT that was refused after its login."""
+        fields = {"request": "CONNECT", "reason": f"{refused.reason:#04x}", "cause": str(refused)}
+        self.host.audit.record("mqtt_refused", {**self.fields(), **fields})
+        subject = self._client_id if refused.reason == Reason.CLIENT_ID_INVALID else ""  # other causes hit many clients
+        key = FailureKey(self.session.realm, "connect", subject, fields["reason"])
+        self.host.router.failures.add(LOGINS, key, str(refused), peer=self.session.client.peer.endpoint)

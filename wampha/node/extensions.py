@@ -11,7 +11,7 @@ from twisted.internet import defer
 from wampha.config.extensions import used_by
 from wampha.config.schema import Settings
 from wampha.extension import Extension, Host
-from wampha.status import NodeStatus
+from wampha.status import NodeStatus, gauge_summaries
 from wampha.system.logger import Logger
 
 
@@ -41,6 +41,7 @@ class Extensions:
             self._loaded = loaded
             for each in new.values():
                 self._host.counters.define(each.COUNTERS)
+                self._host.counters.extra_gauges.update(each.GAUGES)
             for update in updates:
                 update()
             for each in new.values() if self._started else ():
@@ -91,4 +92,6 @@ class Extensions:
         """Return the extensions' fields of the node's status, and their summaries under `extensions`."""
         fields = {key: value for each in self._loaded.values() for key, value in each.status().items()}
         summaries = {name: line for name, each in self._loaded.items() if (line := each.summary())}
-        return cast("NodeStatus", {**fields, "extensions": summaries})
+        if gauges := {name: value for each in self._loaded.values() for name, value in each.gauges().items()}:
+            fields["gauges"] = gauges
+        return cast("NodeStatus", {**fields, "extensions": summaries | gauge_summaries(gauges)})

@@ -132,6 +132,6 @@ def log_endpoints(settings: Settings) -> None:
         _log.info(
             "{name} accepts {protocols} clients at {endpoint}",
             name=settings.node.name,
-            protocols=" and ".join(listener.protocols),
+            protocols=" and ".join(filter(None, (", ".join(listener.protocols[:-1]), listener.protocols[-1]))),
             endpoint=listener.endpoint,
         )

@@ -251,6 +251,12 @@ GAUGES: Final[tuple[Family, ...]] = (
 )
 
 
+def gauge_families(texts: Mapping[str, str]) -> Iterator[Family]:
+    """Yield a family without labels for each gauge of an extension, given as name -> help text."""
+    for name, text in texts.items():
+        yield Family(f"{PREFIX}{name}", text, lambda now, name=name: now.status["gauges"][name])  # type: ignore[misc]
+
+
 def counter_families(texts: Mapping[str, str]) -> Iterator[Family]:
     """Yield a family without labels for each counter, given as name -> help text."""
     for name, text in texts.items():
@@ -319,7 +325,7 @@ class Exposition:
     def collect(self) -> Iterator[Metric]:
         """Yield every metric family, including those that currently have no samples."""
         reading = self._reading
-        for family in GAUGES:
+        for family in (*GAUGES, *gauge_families(reading.counters.extra_gauges)):
             yield _add_samples(GaugeMetricFamily(family.name, family.text, labels=family.labels), family, reading)
         for family in (*COUNTERS, *counter_families(reading.counters.extra)):
             yield _add_samples(CounterMetricFamily(family.name, family.text, labels=family.labels), family, reading)

@@ -45,8 +45,9 @@ def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
 def sessions(search: str, **options: Any) -> None:
     """List the sessions in the cluster, with their user, address, age and node.
 
-    SEARCH selects sessions whose authid, role, address or ID contains it. The column WAITS shows the data queued for a
-    client that reads too slowly. `--sort since` puts the newest sessions first, and `--sort waits` the slowest.
+    SEARCH selects sessions whose authid, role, address, transport, client ID or ID contains it. The column WAITS shows
+    the data queued for a slow or offline client. `--sort since` puts the newest sessions first, and `--sort waits` the
+    slowest. The columns CLIENT ID and TRANSPORT appear if the list has an MQTT client, or a session with a key.
 
     \b
         wampha sessions -c config.yaml
@@ -156,8 +157,10 @@ def _detail_lines(session: Json) -> list[str]:
     names = ("Session", "User", "Role", "Realm", "Address", "Age", "Queued", "Node")
     facts = {
         **dict(zip(names, _session_row(session), strict=True)),
+        **({"Client ID": key} if (key := session.get("session_key")) else {}),
+        **({} if (count := session.get("waiting_messages")) is None else {"Queued messages": count}),
         "Login": session["authmethod"],
-        "Transport": f"{session['transport']} {session['serializer']}",
+        "Transport": _transport(session),
         "Library": session["library"] or "unknown",
         "Publications / s": _rate(session["publications_per_s"]),
         "Calls / s": _rate(session["calls_per_s"]),
@@ -209,6 +212,8 @@ def _show(
         printer.line(to_json(response))
         return
     with reading_response():
+        if any(each.get("session_key") for each in response[kind]):
+            head, row = (*head, "CLIENT ID", "TRANSPORT"), _keyed_session_row
         rows = [(*row(each), _row_rate(each)) if rates else row(each) for each in response[kind]]
         more = response["count"] - len(rows)
         missing = response["missing"]
@@ -243,6 +248,14 @@ def _session_row(session: Json) -> Sequence[str]:
     )
 
 
+def _keyed_session_row(session: Json) -> Sequence[str]:
+    return *_session_row(session), session["session_key"] or "-", _transport(session)
+
+
+def _transport(session: Json) -> str:
+    return f"{session['transport']} {session['serializer']}"
+
+
 def _topic_row(topic: Json) -> Sequence[str]:
     count = topic["count"]
     return topic["uri"], topic["match"], topic["realm"], str(count), _name_sessions(topic["subscribers"], count)
@@ -264,7 +277,7 @@ def _stored_row(row: Json) -> Sequence[str]:
 
 
 def _name_sessions(sessions: Sequence[Json], count: int) -> str:
-    named = [f"{each['authid'] or each['session']} ({each['node']})" for each in sessions]
+    named = [f"{each.get('session_key') or each['authid'] or each['session']} ({each['node']})" for each in sessions]
     return ", ".join([*named, *([f"{count - len(named)} more"] if count > len(named) else [])])
 
 

@@ -135,6 +135,7 @@ def _distributions(reading: Reading) -> Iterable[tuple[str, Distribution]]:
 def _reading(own: Reading, status: NodeStatus, sessions: Mapping[Kind, int], total: _Totals) -> Reading:
     counters = Counters()
     counters.define(own.counters.extra)
+    counters.extra_gauges.update(own.counters.extra_gauges)
     for name in counters.values:
         counters.values[name] = int(total[f"counter/{name}"])
     for name in MEASURES:

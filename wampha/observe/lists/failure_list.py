@@ -29,6 +29,7 @@ _REFUSALS: Final = {  # kind of audit record -> what was refused
     "handshake_refused": "connect",
     "origin_refused": "connect",
     "connection_refused": "connect",
+    "mqtt_refused": "connect",  # a listener's record; extensions add the failures of their sessions themselves
     "violation": "protocol",
 }
 # An authenticator's own text follows this part of a cause. It may quote the client's password.

@@ -15,7 +15,7 @@ import msgspec
 from wampha.errors import Unavailable
 from wampha.observe.lists.rates import NO_RATES, ClusterRates, Rates
 from wampha.observe.lists.searches import truncate
-from wampha.observe.lists.session_list import Listed, SessionList, Traits, session_json
+from wampha.observe.lists.session_list import Extras, Listed, SessionList, Traits, session_json
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Ledger
 from wampha.routing.router import Router
@@ -40,6 +40,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     invocations: int  # since it joined
     topics: dict[int, str]  # subscription id -> URI
     procedures: dict[int, str]  # registration id -> URI
+    extras: Extras = Extras()
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -91,6 +92,7 @@ class SessionDetails:
             invocations=session.invoked,
             topics=_first(session.subscriptions),
             procedures=_first(session.registrations),
+            extras=self._session_list.extras(session),
         )
 
     def _to_json(self, node: str, details: Details, rates: Rates) -> dict[str, Any]:
@@ -104,7 +106,7 @@ class SessionDetails:
 
         fields = msgspec.structs.asdict(details)
         return {
-            **session_json(node, fields.pop("listed"), fields.pop("traits")),
+            **session_json(node, fields.pop("listed"), fields.pop("traits"), fields.pop("extras")),
             **fields,
             "topics": rows(TOPICS, details.topics, tables.subscription),
             "procedures": rows(PROCEDURES, details.procedures, tables.registered),

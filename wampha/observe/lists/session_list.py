@@ -66,18 +66,27 @@ class Traits(msgspec.Struct, frozen=True, array_like=True):
     calls_per_s: float | None = None
 
 
+class Extras(msgspec.Struct, frozen=True, array_like=True):
+    """The fields that only some sessions have. Nodes of older releases don't send them."""
+
+    session_key: str = ""  # for an MQTT session, its client id
+    waiting_messages: int | None = None  # None unless its queue counts them
+
+
 class ListedSessions(msgspec.Struct, frozen=True, array_like=True):
     """A node's first matching sessions, and its number of all matches."""
 
     count: int
     sessions: list[Listed]
     traits: list[Traits] = []  # one for each session
+    extras: list[Extras] = []  # the same
 
 
 class _NodeSession(NamedTuple):
     node: str
     session: Listed
     traits: Traits = Traits()
+    extras: Extras = Extras()
 
 
 SORTS: Final[Mapping[str, Callable[[_NodeSession], Any]]] = {
@@ -124,12 +133,14 @@ class SessionList:
             answered = [
                 _NodeSession(owner.name, *each)
                 for owner, answer in result.answers.items()
-                for each in zip(answer.sessions, answer.traits or repeat(Traits()), strict=False)
+                for each in zip(
+                    answer.sessions, answer.traits or repeat(Traits()), answer.extras or repeat(Extras()), strict=False
+                )
             ]
             count = sum(answer.count for answer in result.answers.values())
 
             def merge(found: SearchResult[SessionRow]) -> None:
-                entries = [*answered, *(_NodeSession(row.owner.name, _from_table(row)) for row in found.rows)]
+                entries = [*answered, *map(_from_table, found.rows)]
                 first = sorted(entries, key=lambda each: (sort(each), each.session.id))[: question.limit]
                 sessions = [session_json(*each) for each in first]
                 callback({"count": count + found.total, "sessions": sessions, "missing": list(result.missing)})
@@ -176,13 +187,14 @@ class SessionList:
                 return None
             is_match = question.realm in (None, session.realm) and (
                 matches(question.search, session.authid, session.authrole, str(session.id))
-                or matches(question.search, str(session.client.peer))
+                or matches(question.search, str(session.client.peer), self._key_of(session))
             )
             return (sort(session), session.id) if is_match else None
 
         def done(found: SearchResult[Session]) -> None:
             traits = [self.traits(session, with_rates=with_rates) for session in found.rows]
-            answer(ListedSessions(found.total, [self.describe(session) for session in found.rows], traits))
+            listed, extras = list(map(self.describe, found.rows)), list(map(self.extras, found.rows))
+            answer(ListedSessions(found.total, listed, traits, extras))
 
         limit, wanted = min(question.limit, ROWS_MAX), self._searches.within(self._router.cluster_queries.timeout_s)
         self._searches.run(self._router.open_sessions, key=key, limit=limit, wanted=wanted, done=done)
@@ -190,6 +202,9 @@ class SessionList:
     def _by_rate(self, session: Session) -> float:
         meter = self._router.traffic_meter
         return -meter.rate(PUBLICATIONS, session.id) - meter.rate(CALLS, session.id)
+
+    def _key_of(self, session: Session) -> str:
+        return key_of(self._ledger, session.realm, session.id)
 
     def describe(self, session: Session) -> Listed:
         """Return the entry in the session list for one of this node's WAMP sessions."""
@@ -216,6 +231,15 @@ class SessionList:
             calls_per_s=meter.rate(CALLS, session.id) if with_rates else None,
         )
 
+    def extras(self, session: Session) -> Extras:
+        return Extras(truncate(self._key_of(session)), getattr(session.client, "held_messages", None))
+
+
+def key_of(ledger: Ledger, realm: str, session: int) -> str:
+    """Return a session's key, or an empty string if it has none."""
+    row = ledger.tables.session_table.get(realm, session)
+    return "" if row is None else row.key
+
 
 def _waiting_bytes(session: Session) -> int:
     """Return the bytes queued for the client. A resumable session has its own queue, plus its connection's."""
@@ -224,13 +248,13 @@ def _waiting_bytes(session: Session) -> int:
 
 
 def _table_key(row: SessionRow, question: SessionsOf, sort: Callable[[_NodeSession], Any]) -> tuple[Any, ...] | None:
-    if not matches(question.search, row.authid, row.authrole, str(row.id), row.transport.peer):
+    if not matches(question.search, row.authid, row.authrole, str(row.id), row.transport.peer, row.key):
         return None
-    return (sort(_NodeSession(row.owner.name, _from_table(row))), row.id)
+    return (sort(_from_table(row)), row.id)
 
 
-def _from_table(row: SessionRow) -> Listed:
-    return Listed(
+def _from_table(row: SessionRow) -> _NodeSession:
+    listed = Listed(
         id=row.id,
         realm=truncate(row.realm),
         authid=truncate(row.authid),
@@ -239,8 +263,9 @@ def _from_table(row: SessionRow) -> Listed:
         transport=row.transport.type,
         serializer=row.transport.protocol,
     )
+    return _NodeSession(row.owner.name, listed, extras=Extras(truncate(row.key)))
 
 
-def session_json(node: str, listed: Listed, traits: Traits) -> dict[str, Any]:
-    session = msgspec.structs.asdict(listed) | msgspec.structs.asdict(traits)
+def session_json(node: str, listed: Listed, traits: Traits, extras: Extras) -> dict[str, Any]:
+    session = msgspec.structs.asdict(listed) | msgspec.structs.asdict(traits) | msgspec.structs.asdict(extras)
     return {"session": session.pop("id"), **session, "node": node}

@@ -14,6 +14,7 @@ from wampha.errors import Unavailable
 from wampha.names.patterns import PatternIndex
 from wampha.observe.lists.rates import Rates
 from wampha.observe.lists.searches import ROWS_MAX, ListQuery, Searches, SearchResult, matches, truncate
+from wampha.observe.lists.session_list import key_of
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Ledger
 from wampha.routing.pubsub.subscriptions import Subscription
@@ -132,9 +133,11 @@ class TopicList:
         question = SubscribersOf([(route.realm, route.id) for route in found.rows])
         queries = self._router.cluster_queries
         try:
-            queries.ask(question, lambda result: callback(_topics_json(found, result, missing)), nodes=nodes)
+            queries.ask(
+                question, lambda result: callback(_topics_json(self._ledger, found, result, missing)), nodes=nodes
+            )
         except Unavailable:  # too many pending queries
-            callback(_topics_json(found, QueryResult({}, tuple(owner.name for owner in nodes)), missing))
+            callback(_topics_json(self._ledger, found, QueryResult({}, tuple(owner.name for owner in nodes)), missing))
 
     def _ask_popular(
         self, query: ListQuery, widest: SearchResult[Route], callback: Callable[[dict[str, Any]], None]
@@ -253,7 +256,9 @@ def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> It
             yield _RealmRow(name, row)
 
 
-def _topics_json(found: SearchResult[Route], result: QueryResult, missing: tuple[str, ...]) -> dict[str, Any]:
+def _topics_json(
+    ledger: Ledger, found: SearchResult[Route], result: QueryResult, missing: tuple[str, ...]
+) -> dict[str, Any]:
     answers: Mapping[Owner, list[ListedSubscribers]] = result.answers
     topics = []
     for index, route in enumerate(found.rows):
@@ -264,13 +269,19 @@ def _topics_json(found: SearchResult[Route], result: QueryResult, missing: tuple
                 "nodes": sorted(owner.name for owner in route.owners),
                 "count": sum(each.count for each in by_node.values()),
                 "subscribers": [
-                    {"session": subscriber.session, "authid": subscriber.authid, "node": node}
+                    _subscriber_json(subscriber, node, key_of(ledger, route.realm, subscriber.session))
                     for node, each in by_node.items()
                     for subscriber in each.first
                 ][:_SESSIONS_SHOWN_MAX],
             }
         )
     return {"count": found.total, "topics": topics, "missing": list(dict.fromkeys(missing + result.missing))}
+
+
+def _subscriber_json(who: Who, node: str, key: str) -> dict[str, Any]:
+    return {"session": who.session, "authid": who.authid, "node": node} | (
+        {"session_key": truncate(key)} if key else {}
+    )
 
 
 def _common_fields(realm: str, row_id: int, uri: str, match: str, created_ms: int) -> dict[str, Any]:

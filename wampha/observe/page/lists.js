@@ -12,12 +12,13 @@ const NAMES_SHOWN = 3;
 
 const link = (href, text, more = {}) => element("a", { href, ...more }, isolated(text));
 const sessionLink = (row) => link(linkTo(currentView().name, { ...currentView().parameters, session: row.session }), row.authid || row.session);
+const user = (row) => [sessionLink(row), row.session_key ? element("small", { class: "key", title: "Client ID" }, isolated(row.session_key)) : null];
 const uri = (row) => [element("code", {}, isolated(row.uri)), row.match === "exact" ? null : badge(row.match, "")];
 const holders = (row) => link(linkTo("clients", { holding: row.id, of: row.uri }), count(row.count), { title: "Show these clients" });
 const sent = (row) => rate(row.calls_per_s === null ? null : row.publications_per_s + row.calls_per_s);
 
 function names(sessions, all) {
-  const shown = sessions.slice(0, NAMES_SHOWN).flatMap((each, index) => [index ? ", " : "", sessionLink(each), element("small", {}, ` on ${each.node}`)]);
+  const shown = sessions.slice(0, NAMES_SHOWN).flatMap((each, index) => [index ? ", " : "", sessionLink({ ...each, authid: each.session_key || each.authid }), element("small", {}, ` on ${each.node}`)]);
   return [...shown, all > NAMES_SHOWN ? element("small", {}, ` and ${count(all - NAMES_SHOWN)} more`) : null];
 }
 
@@ -40,9 +41,9 @@ const LISTS = {
   clients: {
     title: "Clients",
     path: "sessions",
-    hint: "Search user, role, address or ID",
+    hint: "Search user, client ID, role or address",
     columns: [
-      { name: "User", sort: "authid", value: sessionLink },
+      { name: "User", sort: "authid", value: user },
       { name: "Role", sort: "role", value: (row) => isolated(row.authrole) },
       { name: "Realm", sort: "realm", value: (row) => isolated(row.realm) },
       { name: "Address", value: (row) => isolated(address(row.peer)) },

@@ -14,6 +14,13 @@ function components(node) {
   return text.length ? [fact("Components", text.join(", "))] : [];
 }
 
+// Show an extension's line across the card. A name without vowels is an abbreviation.
+function summary([name, line]) {
+  const shown = fact(/[aeiou]/.test(name) ? name[0].toUpperCase() + name.slice(1) : name.toUpperCase(), line);
+  shown.className = "summary";
+  return shown;
+}
+
 function replication(node) {
   const behind = node.lag + node.barrier_lag;
   const hint = `Changes to subscriptions, registrations and sessions that not all nodes have applied yet. Raft term ${node.term}, log entry ${node.applied}.`;
@@ -64,7 +71,7 @@ function card(node, overview) {
       ...(overview.cluster ? [replication(node)] : []),
       ...(node.workers ? [fact("Workers", node.workers)] : []),
       ...components(node),
-      ...Object.entries(node.extensions || {}).map(([name, line]) => fact(name[0].toUpperCase() + name.slice(1), line)),
+      ...Object.entries(node.extensions || {}).map(summary),
     ),
   );
   article.style.setProperty("--colour", colourOf(node.name));

@@ -26,6 +26,7 @@ function details(session) {
       "dl",
       { class: "facts" },
       fact("Session", session.session),
+      session.session_key ? fact("Client ID", isolated(session.session_key)) : null,
       fact("Role", isolated(session.authrole)),
       fact("Realm", isolated(session.realm)),
       fact("Login", `${session.authmethod}${session.resumable ? ", resumable" : ""}`),
@@ -35,6 +36,7 @@ function details(session) {
       fact("Node", session.node),
       fact("Age", age(session.since_ms)),
       fact("Queued", bytes(session.waiting_bytes)),
+      Number.isInteger(session.waiting_messages) ? fact("Queued messages", count(session.waiting_messages)) : null,
     ),
     element("h3", {}, "Traffic"),
     element(

@@ -10,7 +10,7 @@ from typing import Any
 
 from wampha.names.workers import VOTERS, has_workers, node_of, nodes_in, worker_name
 from wampha.problems import Problem
-from wampha.status import ClusterReport, LinkStatus, NodeStatus, TurnsStatus, merged
+from wampha.status import ClusterReport, LinkStatus, NodeStatus, TurnsStatus, gauge_summaries, merged
 
 
 def merge_cluster_status(found: ClusterReport) -> ClusterReport:
@@ -52,6 +52,8 @@ def node_status(
     if config := first.get("config"):
         differing = {node_of(other): parts for other, parts in config["differing"].items() if node_of(other) != name}
         node["config"] = {**config, "differing": differing}
+    if "gauges" in node:
+        node["extensions"] = node["extensions"] | gauge_summaries(node["gauges"])
     count = first.get("workers", 1)
     if count == 1 and len(statuses) == 1:
         return node

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import count
 from typing import Any, Final
+from weakref import WeakSet
 
 import msgspec
 
 from wampha.auth.fixed import FixedLogin
-from wampha.auth.steps import Grant, PortableGrant
+from wampha.auth.listener_methods import ListenerAuth
+from wampha.auth.signed_tickets import PROVIDER as SIGNED
+from wampha.auth.steps import Grant, PortableGrant, Proved
 from wampha.extension import Host
 from wampha.mqtt.client import hello, hello_of
 from wampha.mqtt.connection import MqttConnection
@@ -75,6 +79,7 @@ class Adopt(Question, frozen=True, tag="MqttAdopt"):
     client_id: str
     endpoint: str  # of its listener
     grant: PortableGrant
+    proved: Proved | None  # without the hash of a secret
     is_verified: bool
     expiry_s: float
     will: Publish | None
@@ -89,34 +94,47 @@ class HandOvers:
         self._moves: Final = moves
         self._gateways: Final = gateways
         self._turns: Final = count()
+        self._arriving: Final[WeakSet[MqttSession]] = WeakSet()
         host.router.cluster_queries.answer_later(Adopt, lambda *args: run(self._on_adopt(*args)), answers=bool)
 
     def start(self, session: MqttSession, done: Callable[[], None]) -> bool:
-        """Offer an offline session to the other nodes in turn, then call `done`. Return False if there are none."""
-        own = node_of(self._host.ledger.owner.name)
-        others = [each for each in self._host.ledger.tables.up if node_of(each.name) != own]
-        if others:
-            first = next(self._turns) % len(others)
-            run(self._offer(session, others[first:] + others[:first], done))
-        return bool(others)
+        """Offer a kept session to the other nodes in turn, then call `done`. Return False if there are none."""
+        if not self._others():
+            return False
+        run(self._offer(session, done))
+        return True
 
-    async def _offer(self, session: MqttSession, nodes: Sequence[Owner], done: Callable[[], None]) -> None:
-        for owner in nodes:
-            if session.state is not State.OFFLINE:
-                break
-            result = await self._moves.ask(owner, self._question(session), self._host.limits.decide_timeout_s)
-            if result.answers.get(owner):
-                break
-        done()
+    def _others(self) -> list[Owner]:
+        own = node_of(self._host.ledger.owner.name)
+        return [each for each in self._host.ledger.tables.up if node_of(each.name) != own]
+
+    async def _offer(self, session: MqttSession, done: Callable[[], None]) -> None:
+        timeout_s = self._host.limits.decide_timeout_s
+        try:
+            await self._moves.waiting.until(lambda: session.state is not State.OPENING, timeout_s)
+            async with self._moves.offers:
+                session.stop_timers()  # the new node publishes the will, or else the session's end does
+                nodes = deque(self._others())
+                nodes.rotate(next(self._turns))
+                while nodes and session.state is State.OFFLINE:
+                    owner = nodes.popleft()
+                    if (await self._moves.ask(owner, self._question(session), timeout_s)).answers.get(owner):
+                        break
+        finally:
+            self._host.clock.call_soon(done)
 
     def _question(self, session: MqttSession) -> Adopt:
         wamp, now = session.wamp.session, self._host.clock.now()
+        proved = wamp.grant.proved
+        if proved is not None and wamp.grant.authprovider != SIGNED:  # a token's digest covers no secret
+            proved = msgspec.structs.replace(proved, standing=b"")
         return Adopt(
             session=wamp.id,
             realm=wamp.realm,
             client_id=session.client_id,
             endpoint=session.gateway.endpoint,
             grant=msgspec.structs.replace(wamp.grant.portable(), proved=None),
+            proved=proved,
             is_verified=wamp.grant.verified,
             expiry_s=session.expires_at - now,
             will=session.will,
@@ -125,13 +143,28 @@ class HandOvers:
 
     async def _on_adopt(self, adopt: Adopt, answer: Callable[[bool], None]) -> None:
         gateway = next((each for each in self._gateways if each.endpoint == adopt.endpoint), self._gateways[0])
-        is_full = gateway.offline >= gateway.settings.kept_sessions_max
-        if is_full or adopt.expiry_s <= 0 or self._host.router.session_manager.drained:
+        login = self._login(adopt, gateway)
+        is_full = gateway.offline + len(self._arriving) >= gateway.settings.kept_sessions_max
+        if login is None or is_full or adopt.expiry_s <= 0 or self._host.router.session_manager.drained:
             answer(False)
             return
-        session = MqttSession(gateway, adopt.client_id, gateway.listener_auth)
+        session = MqttSession(gateway, adopt.client_id, login[0])
         session.peer, session.expiry_s, session.will_delay_s = _HANDED_OVER, adopt.expiry_s, adopt.will_delay_s
-        grant = Grant(**msgspec.structs.asdict(adopt.grant), verified=adopt.is_verified)
-        session.handler.login = FixedLogin(adopt.realm, grant)
+        session.handler.login = FixedLogin(adopt.realm, login[1])
         session.on_settled = answer
+        self._arriving.add(session)
         await Opening(session, self._moves).run(hello(adopt.realm), will=adopt.will, only=adopt.session)
+        self._arriving.discard(session)
+
+    def _login(self, adopt: Adopt, gateway: Gateway) -> tuple[ListenerAuth, Grant] | None:
+        """Return the settings here that know the session's user, and its grant. Return None if the user is gone."""
+        grant, proved = Grant(**msgspec.structs.asdict(adopt.grant), verified=adopt.is_verified), adopt.proved
+        if proved is None:
+            return gateway.listener_auth, grant
+        listeners = self._host.listeners.configured
+        services = (service for each in listeners for service in (each.service, *each.path_services.values()))
+        for auth in (gateway.listener_auth, *(each.listener_auth for each in services)):
+            digest = auth.matching_digest(proved, adopt.realm, lambda each: proved.standing in (b"", each))
+            if digest is not None:
+                return auth, msgspec.structs.replace(grant, proved=Proved(proved.method, proved.name, digest))
+        return None

@@ -11,6 +11,7 @@ from autobahn.wamp import message, role
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import AUTHENTICATION_FAILED, Certificate
 from wampha.errors import TokenExpired
+from wampha.messages.model import Options
 from wampha.mqtt.connection import MqttConnection
 from wampha.mqtt.topics import name_in_uris
 from wampha.mqtt.wire.packets import VERSIONS, Connect, Reason, Refused
@@ -18,6 +19,7 @@ from wampha.routing.clients.client_handler import ClientHandler
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, REPLACED, SYSTEM_SHUTDOWN, Ending, EndReason, Notify
+from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.unconnected import Unconnected
 
 # by protocol version, which is empty for a session that was handed over
@@ -33,7 +35,6 @@ _ROLES: Final = {"publisher": _roles.RolePublisherFeatures(), "subscriber": _rol
 _REASONS: Final = {
     REPLACED: Reason.SESSION_TAKEN_OVER,
     SYSTEM_SHUTDOWN: Reason.SHUTTING_DOWN,
-    LOGIN_EXPIRED.reason: Reason.MAXIMUM_CONNECT_TIME,
     AUTHENTICATION_FAILED: Reason.BAD_CREDENTIALS,
     TokenExpired.uri: Reason.BAD_CREDENTIALS,
 }
@@ -70,6 +71,10 @@ class RouterClient(Unconnected):
 
     def end(self, refused: Refused) -> None:
         """End the session, and give the client the reason."""
+        raise NotImplementedError
+
+    def close(self, refused: Refused) -> None:
+        """Like `end`, but a kept session stays."""
         raise NotImplementedError
 
     def hand_over(self, done: Callable[[], None]) -> bool:
@@ -112,9 +117,18 @@ class Handler(ClientHandler):
     def listener_auth(self) -> ListenerAuth:
         return self.login or super().listener_auth
 
+    def welcome(self, session: Session, details: Options) -> None:
+        self.login = None
+        session.listener_auth = self.listener_auth  # reloads check a handed-over session too
+        super().welcome(session, details)
+
+    @property
+    def is_moving(self) -> bool:
+        return self.session is not None and bool(self._is_moving)
+
     @property
     def is_ending(self) -> bool:
-        return self.session is not None and (bool(self._is_moving) or super().is_ending)
+        return self.is_moving or super().is_ending
 
     def end_in_turn(self, end: Callable[[], None]) -> None:
         end_later = partial(self._end_after_move, end)
@@ -129,7 +143,12 @@ class Handler(ClientHandler):
         super().end_in_turn(end)
 
     def expel(self, ending: Ending) -> Notify:
-        """End the session now. Return a function that gives the client the reason, in place of GOODBYE or ABORT."""
+        """End the session now. Return a function that gives the client the reason, in place of GOODBYE or ABORT.
+
+        A kept session outlives its login, because its client must log in again to get any message.
+        """
+        if ending is LOGIN_EXPIRED:
+            return partial(self._owner.close, Refused("the login has expired", Reason.MAXIMUM_CONNECT_TIME))
         super().expel(ending)
         self.lost()  # no GOODBYE will follow
         if ending.cause.is_temporary:

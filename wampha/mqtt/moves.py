@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
+from weakref import WeakValueDictionary
 
 import attrs
 import msgspec
@@ -18,19 +19,22 @@ from wampha.extension import Host
 from wampha.limits import KIB
 from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.session import MqttSession, State
-from wampha.mqtt.waiting import Waiting, run
+from wampha.mqtt.waiting import Slots, Waiting, run
 from wampha.mqtt.wire.packets import Filter, Reason, Refused
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.resume.handing_over import FlushBarrier
+from wampha.routing.sessions.session import Session
 from wampha.state.commands import Owner
 from wampha.state.session_table import SessionRow
 
 _ASKING_MAX: Final = 200  # pending questions; other parts of the node need the rest of `limits.gathers_max`
+_OFFERS_MAX: Final = 200  # pending hand-overs, in addition
+_TAKERS_MAX: Final = 4  # new sessions that copy one queue at once, such as a hand-over and the returning client
 _INPUT_S: Final = 0.2  # time for the old connection's unhandled input
 _SETTLE_S: Final = 1.0  # time for the holder's claim or publications to finish
 _CLEAN_WAIT_S: Final = 0.5  # a client that wants no state waits no longer for the holder's node
 _PIECE_BYTES: Final = 256 * KIB
-_PIECE_STEPS: Final = 1000
+_PIECE_STEPS: Final = 500
 _LENGTH_BYTES: Final = 4
 _NO_RETAINED: Final = 2  # Retain Handling
 
@@ -89,9 +93,12 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(QueuedCopy).decode
 
 
+class _Moved(Message, gc=True, weakref=True):
+    """A message that came with a session."""
+
+
 @attrs.define(eq=False, repr=False)
 class _Export:
-    taker: int
     copies: Iterator[Copy | None]
     unsent: bytearray = attrs.Factory(bytearray)
 
@@ -100,37 +107,48 @@ class Moves:
     """Both sides of the questions, for all listeners of a process."""
 
     def __init__(self, host: Host) -> None:
+        # By listener and publication. Sessions that shared a message at their old node must share it here too.
+        self._messages: Final[WeakValueDictionary[tuple[str, int], Message]] = WeakValueDictionary()
         self.waiting: Final = Waiting(host.clock)
         self._host: Final = host
         self._queries: Final = host.router.cluster_queries
         self._barrier: Final = FlushBarrier(ledger=host.ledger, cluster_queries=self._queries, clock=host.clock)
-        self.reset()
+        self._slots, self.offers = Slots(self.waiting, _ASKING_MAX), Slots(self.waiting, _OFFERS_MAX)
+        self._awaiting: list[Callable[[], None]] | None = None  # they wait for the next barrier; None if none runs
         self._queries.answer_later(Release, lambda *args: run(self._on_release(*args)), answers=Released)
         self._queries.answer_later(Fetch, lambda *args: run(self._on_fetch(*args)), answers=Piece | None)
 
     def reset(self) -> None:
         """Forget the pending questions. Called when the node is fenced, since they get no answer then."""
-        self._slots = defer.DeferredSemaphore(_ASKING_MAX)
-        self._awaiting: list[Callable[[], None]] | None = None  # they wait for the next barrier; None if none runs
+        self._slots.abandon()
+        self.offers.abandon()
+        self._slots, self.offers = Slots(self.waiting, _ASKING_MAX), Slots(self.waiting, _OFFERS_MAX)
+        self._awaiting = None
 
     async def ask(self, owner: Owner, question: Question, extra_s: float = 0.0) -> QueryResult:
         """Ask one node. The result is empty if that node is dead."""
-        async with self._slots:
-            while owner in self._host.ledger.tables.up:
-                try:
-                    ask = partial(self._queries.ask, question, nodes=(owner,), extra_s=extra_s)
-                    result: QueryResult = await self.waiting.callback(ask)
-                except Unavailable:
-                    await self.waiting.sleep()
-                else:
-                    return result
+        while owner in self._host.ledger.tables.up:
+            try:
+                ask = partial(self._queries.ask, question, nodes=(owner,), extra_s=extra_s)
+                result: QueryResult = await self.waiting.callback(ask)
+            except Unavailable:
+                await self.waiting.sleep()
+            else:
+                return result
         return QueryResult({}, ())
+
+    async def _ask_holder(self, holder: SessionRow, question: Question) -> QueryResult:
+        async with self._slots:
+            return await self.ask(holder.owner, question)
 
     # ---- the new session's side
 
     async def release(self, holder: SessionRow, *, clean: bool) -> KeptState | None:
-        """Have the holder close its connection. Return its state if it is kept and wanted. Raises MoveFailed."""
-        asked = defer.Deferred.fromCoroutine(self.ask(holder.owner, Release(holder.id)))
+        """Have the holder close its connection. Return its state if it is kept and wanted. Raises MoveFailed.
+
+        A clean start needs this too. The claim alone would overtake the holder's unread DISCONNECT and last messages.
+        """
+        asked = defer.Deferred.fromCoroutine(self._ask_holder(holder, Release(holder.id)))
         if clean:
             await self.waiting.callback(partial(self._when_answered_or_late, asked))
             return None
@@ -144,21 +162,27 @@ class Moves:
         timer = self._host.clock.call_later(_CLEAN_WAIT_S, done)
         asked.addCallback(lambda _: timer.cancel()).addCallback(lambda _: done())
 
-    async def fetch(self, holder: SessionRow, taker: int) -> list[Copy]:
+    async def fetch(self, holder: SessionRow, taker: MqttSession) -> list[Copy]:
         """Return the holder's queued messages, including all that were published before this call."""
-        copies, data, is_first = list[Copy](), bytearray(), True
+        copies, data, is_first, taker_id = list[Copy](), bytearray(), True, taker.wamp.session.id
         while True:
-            result = await self.ask(holder.owner, Fetch(holder.id, taker, is_first))
+            result = await self._ask_holder(holder, Fetch(holder.id, taker_id, is_first))
             piece: Piece | None = result.answers.get(holder.owner)
             if piece is None:
                 raise MoveFailed
             data += piece.data
             is_first = False
             while data and len(data) >= (end := _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES])):
-                copies.append(_copy_of(_decode(data[_LENGTH_BYTES:end]), self._host.clock.now()))
+                copies.append(self._copy_of(_decode(data[_LENGTH_BYTES:end]), taker.gateway.endpoint))
                 del data[:end]
             if piece.is_last:
                 return copies
+
+    def _copy_of(self, queued: QueuedCopy, endpoint: str) -> Copy:
+        message = self._messages.get((endpoint, queued.publication))
+        if message is None or (message.topic, message.payload) != (queued.topic, queued.payload):
+            message = self._messages[endpoint, queued.publication] = _message_of(queued, self._host.clock.now())
+        return Copy(message, queued.qos, queued.retain, queued.identifiers, queued.id)
 
     async def arrival(self, holder: SessionRow) -> None:
         """Wait until this node has got all events that were sent so far, unless the holder is on this node too."""
@@ -199,12 +223,16 @@ class Moves:
                 return
             await self.waiting.until(lambda: not session.has_input(), _INPUT_S)
             session.close(Refused("another connection uses the client id", Reason.SESSION_TAKEN_OVER))
-            await self.waiting.callback(lambda done: done())  # the session publishes its will or leaves
-            if not await self.waiting.until(lambda: wamp.pipeline is None or not wamp.open, _SETTLE_S):
+            await self.waiting.callback(self._host.clock.call_soon)  # the session publishes its will or leaves
+            if not await self.waiting.until(partial(self._is_settled, wamp), _SETTLE_S):
                 answer(Released(is_busy=True))
                 return
         await self.waiting.callback(partial(manager.session_registry.session_updates.after, soon=True))
         answer(Released(_state_of(session) if session is not None and session.state is State.OFFLINE else None))
+
+    def _is_settled(self, wamp: Session) -> bool:
+        manager = self._host.router.session_manager
+        return not wamp.open or (wamp.pipeline is None and not manager.realm_of(wamp).broker.holds_up(wamp))
 
     async def _on_fetch(self, fetch: Fetch, answer: Callable[[Piece | None], None]) -> None:
         session = self._session(fetch.session)
@@ -213,10 +241,14 @@ class Moves:
         if session is None or session.state is not State.OFFLINE:
             answer(None)
             return
+        exports: dict[int, _Export] = session.export or {}  # by taker, least recently used first
+        export = exports.pop(fetch.taker, None)
         if fetch.is_first:
-            session.export = _Export(fetch.taker, session.outgoing.copies())
-        export = session.export
-        answer(await self._next_piece(session, export) if export and export.taker == fetch.taker else None)
+            export = _Export(session.outgoing.copies())
+        piece = None if export is None else await self._next_piece(session, export)
+        if export is not None and piece is not None and not piece.is_last:
+            session.export = dict([*(session.export or {}).items(), (fetch.taker, export)][-_TAKERS_MAX:])
+        answer(piece)
 
     async def _next_piece(self, session: MqttSession, export: _Export) -> Piece | None:
         size = min(_PIECE_BYTES, self._host.limits.gather_answer_bytes_max // 2)
@@ -250,9 +282,9 @@ def _written(copy: Copy, now: float) -> bytes:
     return len(data).to_bytes(_LENGTH_BYTES) + data
 
 
-def _copy_of(queued: QueuedCopy, now: float) -> Copy:
-    message = Message(queued.uri, queued.topic, queued.publication, queued.payload, queued.qos)
+def _message_of(queued: QueuedCopy, now: float) -> Message:
+    message = _Moved(queued.uri, queued.topic, queued.publication, queued.payload, queued.qos)
     message.properties = queued.properties
     message.size = len(queued.payload) + len(queued.properties) + 2 * len(queued.uri)
     message.expires_at = None if queued.left_s is None else now + queued.left_s
-    return Copy(message, queued.qos, queued.retain, queued.identifiers, queued.id)
+    return message

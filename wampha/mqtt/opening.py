@@ -11,6 +11,7 @@ from wampha.messages.model import Challenge
 from wampha.mqtt.client import answer_to_challenge
 from wampha.mqtt.moves import KeptState, MoveFailed, Moves
 from wampha.mqtt.session import MqttSession, State
+from wampha.mqtt.waiting import POLL_S
 from wampha.mqtt.wamp_side import reason_of
 from wampha.mqtt.wire.packets import FAILURE, NO_PROPERTIES, V5, Properties, Publish, Reason, Refused
 from wampha.state.session_table import SessionRow
@@ -18,6 +19,7 @@ from wampha.state.session_updates import Testament
 
 _Result = TypeVar("_Result")
 _LEAVING_S: Final = 0.2  # the table may show a session of another user this long after its end
+_RETRY_MAX_S: Final = 0.3  # thousands of clients may wait until the holder's node is declared dead
 _TEMPORARY: Final = (Reason.UNSPECIFIED, Reason.QUOTA_EXCEEDED)
 
 
@@ -53,7 +55,9 @@ class Opening:
         try:
             await self._log_in(hello, password)
             late = Refused("the cluster did not decide on the client id in time", Reason.SERVER_UNAVAILABLE)
-            timer = self._host.clock.call_later(self._host.limits.decide_timeout_s, session.end, late)
+            timer = self._host.clock.call_later(self._host.limits.decide_timeout_s, session.close, late)
+            await self._wait(self._waiting.until(self._may_take, _LEAVING_S))
+            self._holder()
             testament = None if will is None else await self._testament(will)
             session.will = None if testament is None else will
             present = await self._take(testament, clean=clean, only=only)
@@ -104,7 +108,7 @@ class Opening:
                 raise Refused(str(error), reason_of(error.uri, invalid_uri=Reason.TOPIC_INVALID)) from None
         except Refused as refused:
             wamp.report("will", will.topic.decode(), refused)
-            if connection is not None and (connection.channel.version == V5 or refused.reason in _TEMPORARY):
+            if refused.reason in _TEMPORARY or (connection is not None and connection.channel.version == V5):
                 raise
             return None
 
@@ -121,7 +125,7 @@ class Opening:
 
     async def _take(self, testament: Testament | None, *, clean: bool, only: int) -> bool:
         """Become the holder of the client id. Return True if the session continues the previous holder's."""
-        await self._wait(self._waiting.until(self._may_take, _LEAVING_S))
+        delay_s = POLL_S
         while True:
             holder = self._holder()
             if only and (holder is None or holder.id != only):
@@ -135,7 +139,8 @@ class Opening:
                 expected = None if clean else self._expected(holder, state)
                 await self._claim(testament, expected, silent=state is not None and state.has_will)
             except MoveFailed:  # the holder has changed, or did not answer
-                await self._wait(self._waiting.sleep())
+                await self._wait(self._waiting.sleep(delay_s))
+                delay_s = min(2 * delay_s, _RETRY_MAX_S)
                 await self._reset()
             else:
                 if state is not None and holder is not None and holder.owner != self._host.ledger.owner:
@@ -184,14 +189,18 @@ class Opening:
         if state.filters:
             await self._wait(moves.arrival(holder))  # of the events that the client got at the old node
             answered = self._waiting.callback(partial(session.subscriber.subscribe, state.filters))
-            await self._retrying(session.subscriber.send_requests)
+            await self._wait(self._retrying(session.subscriber.send_requests))
             failures = {each for each in await self._wait(answered) if each >= FAILURE}
-            if failures.intersection(_TEMPORARY):
+            # A filter takes up to two subscriptions. A lowered limit must not lock the client out.
+            if (
+                failures.intersection(_TEMPORARY)
+                and 2 * len(state.filters) <= session.wamp.session.bounds.subscriptions
+            ):
                 raise Refused("the session's subscriptions cannot be restored now", Reason.SERVER_UNAVAILABLE)
             if failures:
                 await self._reset()
                 return False
-        copies = await self._wait(moves.fetch(holder, session.wamp.session.id))
+        copies = await self._wait(moves.fetch(holder, session))
         if copies:
             await self._wait(moves.arrival(holder))  # of the events that both sessions get
         session.outgoing.prepend(copies, state.released)

@@ -93,7 +93,7 @@ class MqttSession(RouterClient):
         self.is_claiming = False  # the log may already name it as the holder of its client id
         self.on_login: Callable[[Any], None] | None = None  # gets CHALLENGE and WELCOME
         self.on_settled: Callable[[bool], None] | None = None  # gets True when it goes offline, or False if it ends
-        self.export: Any = None  # the progress of a new session that copies its queue (`moves.py`)
+        self.export: Any = None  # the progress of the new sessions that copy its queue (`moves.py`)
         self._clock: Final = gateway.host.clock
         self._timers: tuple[Cancellable, ...] = ()
         self._begun: Packet | None = None  # a SUBSCRIBE or UNSUBSCRIBE whose WAMP requests are partly sent
@@ -120,7 +120,7 @@ class MqttSession(RouterClient):
     def _welcomed(self, welcome: model.Welcome) -> None:
         session, gateway = self.handler.session, self.gateway
         assert session is not None, "WELCOME opens the session"
-        session.features, self.handler.login = FEATURES[self.peer.serializer], None
+        session.features = FEATURES[self.peer.serializer]
         self.group = translator = gateway.translator(gateway.host.router.session_manager.realm_of(session))
         self.wamp = WampSide(
             host=gateway.host,
@@ -326,9 +326,13 @@ class MqttSession(RouterClient):
             self.gateway.host.router.testaments.publish(self.wamp.session)
 
     def hand_over(self, done: Callable[[], None]) -> bool:
-        if self.state is _ONLINE and self.expiry_s:
+        if self.expiry_s:
             self.close(Refused("this node is being drained or stopped", Reason.SHUTTING_DOWN))
-        return self.state is State.OFFLINE and self.gateway.hand_over(self, done)
+        return (self.state is State.OFFLINE or self.is_claiming) and self.gateway.hand_over(self, done)
+
+    def stop_timers(self) -> None:
+        for timer in self._timers:
+            timer.cancel()
 
     def end(self, refused: Refused) -> None:
         if self.state is State.OPENING and self.queue is not None:  # a refused client leaves no will
@@ -341,8 +345,7 @@ class MqttSession(RouterClient):
         if self.state is State.ENDED:
             return
         self._enter(State.ENDED)
-        for timer in self._timers:
-            timer.cancel()
+        self.stop_timers()
         self.on_login = self.group = None
         if self.queue is not None:
             self.publisher.detach()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -13,6 +14,7 @@ from wampha.routing.ports import Clock
 from wampha.system.logger import Logger
 
 POLL_S: Final = 0.02
+_PORTION_S: Final = 0.005  # per event-loop iteration; a node's death or one log entry can wake thousands of coroutines
 _Result = TypeVar("_Result")
 _log = Logger(namespace="wampha.mqtt")
 
@@ -26,18 +28,31 @@ class Waiting:
     """Awaitables that continue after the current input, never inside a call from the router."""
 
     def __init__(self, clock: Clock) -> None:
+        self._due: Final[deque[tuple[defer.Deferred[Any], Any]]] = deque()  # with their results
         self._clock: Final = clock
+        self._is_scheduled = False
 
     def callback(self, start: Callable[[Callable[..., None]], object]) -> defer.Deferred[Any]:
         """Call `start` with a callback, and wait for the first call of that. The result is its argument, if any."""
         result: defer.Deferred[Any] = defer.Deferred()
+        start(partial(self._wake, result))
+        return result
 
-        def finish(value: Any) -> None:
+    def _wake(self, result: defer.Deferred[Any], value: Any = None) -> None:
+        self._due.append((result, value))
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._clock.call_soon(self._continue)
+
+    def _continue(self) -> None:
+        due, until = self._due, self._clock.now() + _PORTION_S
+        while due and self._clock.now() < until:
+            result, value = due.popleft()
             if not result.called:
                 result.callback(value)
-
-        start(lambda value=None: self._clock.call_soon(partial(finish, value)))
-        return result
+        self._is_scheduled = bool(due)
+        if due:
+            self._clock.call_later(0, self._continue)
 
     def sleep(self, delay_s: float = POLL_S) -> defer.Deferred[None]:
         return self.callback(partial(self._clock.call_later, delay_s))
@@ -58,3 +73,28 @@ class Waiting:
                 return attempt()
             except RetryLater:
                 await self.sleep()
+
+
+class Slots:
+    """Limits the coroutines in an `async with` block. Twisted's semaphore would continue the others recursively."""
+
+    def __init__(self, waiting: Waiting, count: int) -> None:
+        self._queue: Final[deque[Callable[[], None]]] = deque()
+        self._waiting: Final = waiting
+        self._free = count
+
+    async def __aenter__(self) -> None:
+        if self._free:
+            self._free -= 1
+        else:
+            await self._waiting.callback(self._queue.append)
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._queue:
+            self._queue.popleft()()
+        else:
+            self._free += 1
+
+    def abandon(self) -> None:
+        """Never continue the coroutines that wait now."""
+        self._queue.clear()

@@ -100,6 +100,11 @@ class ClientHandler:
         return self._state is State.ENDING
 
     @property
+    def is_moving(self) -> bool:
+        """True while an extension hands the session to another node. A drain waits for that."""
+        return False
+
+    @property
     def listener_auth(self) -> ListenerAuth:
         return self._listener_auth
 

@@ -91,7 +91,7 @@ class SessionDrain:
             self._leaving.append(connection)
             if connection.session is not None:
                 self._begin(connection.session)
-        self._leaving = [connection for connection in self._leaving if not self._advance(connection)]
+        self._leaving = [each for each in self._leaving if each.is_moving or not self._advance(each)]
         if self._waiting or self._leaving:
             self._linger(0.0)
         lingers = self._closes and self._clock.now() < self._linger_until and self._resumes.awaits_migrations()

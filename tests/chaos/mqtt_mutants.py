@@ -1,0 +1,31 @@
+"""Run twistd without one wait in the move of a kept MQTT session. `MUTANT` names it (see `mqtt_hops.py`)."""
+
+from __future__ import annotations
+
+import os
+import runpy
+import sys
+from typing import Any
+
+from wampha.mqtt.moves import Moves
+
+_MUTANT, _arrival, _after_barrier = os.environ["MUTANT"], Moves.arrival, Moves._after_barrier
+
+
+async def arrival(self: Moves, holder: Any) -> None:
+    has_copied = "copies" in sys._getframe(2).f_locals  # of `Opening._copy`
+    if ("no-barrier-after-copying" if has_copied else "no-barrier-before-subscribing") != _MUTANT:
+        await _arrival(self, holder)
+
+
+def after_barrier(self: Moves, callback: Any) -> None:
+    if _MUTANT == "no-barrier-before-copying" and sys._getframe(2).f_code.co_name == "_on_fetch":
+        callback()
+    else:
+        _after_barrier(self, callback)
+
+
+if __name__ == "__main__":
+    Moves.arrival, Moves._after_barrier = arrival, after_barrier  # type: ignore[method-assign]
+    sys.argv = sys.argv[1:]
+    runpy.run_path(sys.argv[0], run_name="__main__")

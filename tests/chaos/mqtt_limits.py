@@ -64,7 +64,10 @@ class Run(many_retained.Run):
         times = [float(line) for node, at in offsets.items() for line in self._times(node).read_text()[at:].split()]
         longest = max(times, default=0.0)
         self.longest_s = max(self.longest_s, longest)
-        print(f"{name:66} {longest * 1000:5.0f} ms {self._cpu_s() - cpu_s:7.2f} s {self.memory() / 1e6:6.0f} MB", flush=True)
+        print(
+            f"{name:66} {longest * 1000:5.0f} ms {self._cpu_s() - cpu_s:7.2f} s {self.memory() / 1e6:6.0f} MB",
+            flush=True,
+        )
 
     def client(self, node: int = 0, buffer_bytes: int = 0) -> Client:
         line = socket.socket()
@@ -200,7 +203,10 @@ def worst_input(share: float) -> Iterator[tuple[str, bytes]]:
     sharing = [f"{'a/' * depth}+/{number}/#" for depth in range(30) for number in range(256)][:many]
     yield f"100 messages that {len(sharing)} filters must check", subscribe(sharing) + publish("a/" * 40) * 100
     matching = ["/".join(each) for each in product("a+", repeat=14)][:many]
-    yield f"10 messages that match {many} filters", subscribe(matching, subscription_id=7) + publish("a/" * 13 + "a") * 10
+    yield (
+        f"10 messages that match {many} filters",
+        subscribe(matching, subscription_id=7) + publish("a/" * 13 + "a") * 10,
+    )
     own = subscribe(["#"])
     yield "100 messages with 1,000 user properties", own + publish("a", user=[("name", "value")] * 1000) * 100
     for topic, kind in (("value", "value"), ("json/x", "native")):

@@ -32,7 +32,7 @@ from tests.chaos.mass import join_at
 from tests.chaos.proxy import Proxy, Weather
 from tests.support.commands import commands
 from tests.support.mqtt import CONNACK, PUBACK, PUBCOMP, PUBREC, PUBREL, SUBACK, Message, Reply
-from tests.support.mqtt_cluster import PATIENCE_S, Connection, mqtt_cluster, stop, until, wait_until_ready
+from tests.support.mqtt_cluster import PATIENCE_S, Connection, gauge, mqtt_cluster, stop, until, wait_until_ready
 from tests.support.nodes import Cluster, NodeProcess
 from tests.support.wampclient import PUBLISH, ConnectionEndedError
 
@@ -252,7 +252,7 @@ def drain(*nodes: NodeProcess) -> None:
             socket = ("--socket", f"{node.settings['node']['run_dir']}/admin.sock")
             done = wampha("drain", "--keep-running", "--wait", *socket)
             assert not done.code, done.err
-            assert not node.status()["mqtt"]["offline"], "the command waits for the kept sessions too"
+            assert not gauge("offline_sessions", node), "the command waits for the kept sessions too"
             done = wampha("take-back", *socket)
             assert not done.code, done.err
 

@@ -69,6 +69,11 @@ def stop(node: NodeProcess) -> None:
     assert node.exit_status() in (0, -signal.SIGTERM), node.log()
 
 
+def gauge(name: str, *nodes: NodeProcess) -> int:
+    """Return the sum of an MQTT gauge."""
+    return sum(node.status()["gauges"][f"mqtt_{name}"] for node in nodes)
+
+
 class Connection(asyncio.Protocol):
     """A connection that passes each packet, CONNACK too, to `on_packet`."""
 

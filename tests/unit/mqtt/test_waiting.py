@@ -1,0 +1,46 @@
+"""Coroutines that wait for the router continue in portions."""
+
+from __future__ import annotations
+
+from tests.support.core import FakeClock
+from wampha.mqtt.waiting import Slots, Waiting, run
+
+
+class Loop(FakeClock):
+    def __init__(self):
+        super().__init__()
+        self.calls = []
+
+    def call_soon(self, call):
+        self.calls.append(call)
+
+    def call_later(self, delay_s, call):
+        self.calls.append(call)
+
+    def iterate(self):
+        calls, self.calls = self.calls, []
+        for call in calls:
+            call()
+
+
+def test_slots_admit_a_few_coroutines_and_the_rest_follow_in_order_and_in_portions():
+    loop, entered, wakes = Loop(), [], []
+    waiting = Waiting(loop)
+    slots = Slots(waiting, 2)
+
+    async def work(number):
+        async with slots:
+            entered.append(number)
+            loop.stand_still(0.001)
+            if number < 2:  # the others don't wait, as after the death of the node that they would ask
+                await waiting.callback(wakes.append)
+
+    for number in range(3000):
+        run(work(number))
+    assert entered == [0, 1]
+    wakes[0]()
+    while loop.calls:
+        before = len(entered)
+        loop.iterate()
+        assert len(entered) - before < 10
+    assert entered == list(range(3000))

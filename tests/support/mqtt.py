@@ -202,7 +202,7 @@ class Client:
     def send(self, *packets: bytes) -> None:
         self.socket.sendall(b"".join(packets))
 
-    def _read(self, size: int) -> bytes:
+    def read(self, size: int) -> bytes:
         while len(self._unread) < size:
             try:
                 data = self.socket.recv(65536)
@@ -217,10 +217,10 @@ class Client:
 
     def next(self) -> Message | Reply:
         """Read the next packet. Raises EOFError or TimeoutError."""
-        head, length = self._read(1)[0], self._read(1)
+        head, length = self.read(1)[0], self.read(1)
         while length[-1] > 127:
-            length += self._read(1)
-        return parse(self.version, head, self._read(_Fields(length).value("v")))
+            length += self.read(1)
+        return parse(self.version, head, self.read(_Fields(length).value("v")))
 
     def _wait(self, queue: deque[Any]) -> Any:
         while not queue:
@@ -266,7 +266,7 @@ class Client:
         self.send(packet(kind, packet_id.to_bytes(2) + (bytes((reason,)) if reason else b""), 2 * (kind == PUBREL)))
 
     def publish(self, topic: str, payload: str | bytes = b"", qos: int = 0, retain: bool = False, **given: Any) -> int:
-        """Publish, complete the exchange, and return the reason code."""
+        """Publish, and complete the exchange. Return the reason code of a failure, or else 0."""
         packet_id = self.packet_id() if qos else 0
         data = payload.encode() if isinstance(payload, str) else payload
         self.send(publish_packet(self.version, Message(topic, data, qos, retain, given, packet_id)))
@@ -277,7 +277,7 @@ class Client:
         if qos == 2 and receipt.reason < 0x80:
             self.acknowledge(PUBREL, packet_id)
             assert self.reply(PUBCOMP).id == packet_id
-        return receipt.reason
+        return receipt.reason if receipt.reason >= 0x80 else 0
 
     def subscribe(self, *filters: str, options: int = 0, **given: Any) -> tuple[int, ...]:
         """Subscribe, and return the reason codes. `options` is the byte with the QoS and the flags."""

@@ -11,9 +11,20 @@ from wampha.errors import RetryLater
 from wampha.limits import KIB
 from wampha.mqtt.channel import Channel
 from wampha.mqtt.wire import writing
-from wampha.mqtt.wire.packets import CONNECT, PUBLISH, V4, VERSIONS, Connect, Packet, Reason, Refused, Violation
+from wampha.mqtt.wire.packets import (
+    CONNECT,
+    PUBLISH,
+    V4,
+    VERSIONS,
+    Connect,
+    Garbled,
+    Packet,
+    Reason,
+    Refused,
+    Violation,
+)
 from wampha.mqtt.wire.reading import read_packet, version_of
-from wampha.mqtt.wire.strings import read_integer
+from wampha.mqtt.wire.strings import read_length
 from wampha.routing.sessions.end_reasons import Ending
 from wampha.system.sockets import client_address
 from wampha.transport.connection import OPEN, ClientConnection
@@ -114,7 +125,7 @@ class MqttConnection(ClientConnection):
     def _read_packets(self, data: bytes) -> int:
         """Return the offset of the first unhandled packet, and set `_lacking` for it."""
         at, end, self._lacking = 0, len(data), 0
-        if not self._version and data and data[0] != CONNECT << 4:
+        if not self._version and data and data[0] >> 4 != CONNECT:
             raise Violation("the first packet is not CONNECT; this port expects MQTT", Reason.PROTOCOL_ERROR)
         for _ in PORTION:
             if at == end or not self.flowing:
@@ -122,7 +133,7 @@ class MqttConnection(ClientConnection):
             try:
                 size, body = data[at + 1], at + 2
                 if size >= _ONE_BYTE:
-                    size, body = read_integer(data, at + 1)
+                    size, body = read_length(data, at)
             except IndexError:
                 self._lacking = 1
                 return at
@@ -138,7 +149,7 @@ class MqttConnection(ClientConnection):
                 elif self._version:
                     self._deliver(read_packet(data[at], data[body:after], self._version))
                 else:
-                    self._connect(data[body:after])
+                    self._connect(data[at], data[body:after])
             except RetryLater as later:  # from `publish_plain`
                 self._wait_with(read_packet(_PLAIN, data[body:after], self._version), later)
             at = after
@@ -151,13 +162,13 @@ class MqttConnection(ClientConnection):
         message = f"a packet has {size} bytes, and the limit is {self._bytes_max} (mqtt.packet_bytes_max)"
         return Violation(message, Reason.PACKET_TOO_LARGE)
 
-    def _connect(self, body: bytes) -> None:
+    def _connect(self, head: int, body: bytes) -> None:
         self._version = version = version_of(body)
         self._serializer = cast(Serializer, _Version(VERSIONS[version]))
         self._bytes_max = self.packet_bytes_max
         self.channel = Channel(self.outbox, type(self).FRAMING, version)
         self.outbox.peer = client_address(self.transport.getPeer(), self.TRANSPORT, VERSIONS[version])
-        connect = cast(Connect, read_packet(CONNECT << 4, body, version))
+        connect = cast(Connect, read_packet(head, body, version))
         if self.refusal is not None:
             raise Refused(self.refusal, Reason.SERVER_UNAVAILABLE)
         self.keep_alive_s = connect.keep_alive_s
@@ -191,7 +202,8 @@ class MqttConnection(ClientConnection):
         self.service.counters.add("mqtt_connections_refused")
         fields = {"peer": self.describe(), "request": "CONNECT", "reason": f"{refused.reason:#04x}"}
         self.service.audit.record("mqtt_refused", {**fields, "cause": str(refused)})
-        self.channel.write(writing.connack(self.channel.version, refused.reason))
+        if not isinstance(refused, Garbled):
+            self.channel.write(writing.connack(self.channel.version, refused.reason))
         self.finish()
 
     # ---- time and the end

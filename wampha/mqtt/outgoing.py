@@ -13,7 +13,18 @@ from wampha.mqtt.channel import Channel
 from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.queue_budget import QueueBudget, size_of
 from wampha.mqtt.retained import RetainedBatch
-from wampha.mqtt.wire.packets import EXACTLY_ONCE, FAILURE, PACKET_ID_MAX, PUBACK, PUBCOMP, PUBREL, Ack, Reason
+from wampha.mqtt.wire.packets import (
+    EXACTLY_ONCE,
+    FAILURE,
+    PACKET_ID_MAX,
+    PUBACK,
+    PUBCOMP,
+    PUBREC,
+    PUBREL,
+    Ack,
+    Reason,
+    Violation,
+)
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.slices import Job
@@ -251,13 +262,19 @@ class Outgoing:
                 return packet_id
 
     def acknowledge(self, packet: Ack) -> None:
-        """Handle a PUBACK, PUBREC or PUBCOMP."""
+        """Handle a PUBACK, PUBREC or PUBCOMP. Raise Violation if its message expects another of the three."""
         channel, copy = self._channel, self._in_flight.get(packet.id)
         if channel is None:
             return
+        if copy is None:
+            is_wrong = packet.kind == PUBACK and packet.id in self.released
+        else:
+            is_wrong = packet.kind != (PUBREC if copy.qos == EXACTLY_ONCE else PUBACK)
+        if is_wrong:
+            raise Violation(f"the message {packet.id} got the wrong kind of acknowledgement", Reason.PROTOCOL_ERROR)
         if packet.kind == PUBCOMP:
             self.released.pop(packet.id, None)
-        elif copy is not None and (packet.kind == PUBACK) is (copy.qos != EXACTLY_ONCE):
+        elif copy is not None:
             del self._in_flight[packet.id]
             self._budget.remove(self, copy)
             if packet.kind != PUBACK and packet.reason < FAILURE:
@@ -265,8 +282,7 @@ class Outgoing:
                 channel.write(ack(channel.version, PUBREL, packet.id))
         elif packet.kind != PUBACK and packet.reason < FAILURE and not (self._queue and self._queue[0].id):
             # Without the last test, PUBREL could precede the repeated PUBLISH, which the client would take as new.
-            reason = 0 if packet.id in self.released else Reason.PACKET_ID_NOT_FOUND
-            channel.write(ack(channel.version, PUBREL, packet.id, reason))
+            channel.write(ack(channel.version, PUBREL, packet.id))
         self.send()
 
 

@@ -159,10 +159,20 @@ class Publisher:
             return
         if isinstance(answer, model.Error):
             self._refuse(receipt.topic, receipt, refusal_of(answer, invalid_uri=Reason.TOPIC_INVALID))
+        elif receipt.kind == PUBACK and self._is_unheard(receipt.topic):
+            receipt.reason = Reason.NO_SUBSCRIBERS
         else:
             receipt.reason = _SUCCESS
         if self._receipts:
             self._send_receipts()
+
+    def _is_unheard(self, topic: bytes) -> bool:
+        """Return True if the client's PUBACK can say that no node has a subscription for this topic, and none has."""
+        if self.channel is None or self.channel.version != V5:
+            return False
+        translator = self._wamp.translator
+        routes = self._wamp.host.ledger.tables.routes.get(translator.realm.name)
+        return routes is None or not routes.match(translator.topic(topic).uri)
 
     def _refuse(self, topic: bytes, receipt: _Receipt | None, refused: Refused) -> None:
         """Report a message that was not published. Before MQTT 5.0, only a close can make the client repeat it."""
@@ -179,7 +189,7 @@ class Publisher:
     def release(self, packet_id: int) -> None:
         """Handle a PUBREL."""
         is_known = packet_id in self.received
-        receipt = _Receipt(PUBCOMP, packet_id, Reason.SUCCESS if is_known else Reason.PACKET_ID_NOT_FOUND)
+        receipt = _Receipt(PUBCOMP, packet_id, Reason.SUCCESS)
         self.received.discard(packet_id)
         if is_known and packet_id not in self._confirmed:  # its PUBREC may be unsent
             self._receipts.append(receipt)

@@ -32,6 +32,7 @@ from wampha.mqtt.wire.packets import (
     Ack,
     Connect,
     Disconnect,
+    Garbled,
     Packet,
     Ping,
     Properties,
@@ -290,7 +291,7 @@ class MqttSession(RouterClient):
             if self.queue is not None:  # otherwise the router has reported a failed login
                 self.wamp.report_connect(refused)
             channel.write(writing.connack(channel.version, _IN_CONNACK.get(refused.reason, refused.reason)))
-        elif refused is not None:
+        elif refused is not None and not isinstance(refused, Garbled):
             channel.write(writing.disconnect(channel.version, _IN_DISCONNECT.get(refused.reason, refused.reason)))
         connection.finish()
 

@@ -175,7 +175,7 @@ class Translator:
         if extras.qos is not None:
             message.qos = extras.qos
         if extras.message_expiry is not None:
-            message.expires_at = self._host.clock.now() + extras.message_expiry
+            message.expires_at = self._host.clock.now() + (extras.message_expiry or 1)  # 0 must reach connected clients
         return extras.payload
 
     def _named(self, uri: str) -> Topic | None:

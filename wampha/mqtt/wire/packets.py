@@ -28,6 +28,7 @@ class Reason(enum.IntEnum):
     """The reason codes of MQTT 5.0 that the node sends (2.4)."""
 
     SUCCESS = 0x00
+    NO_SUBSCRIBERS = 0x10
     NO_SUBSCRIPTION = 0x11
     UNSPECIFIED = 0x80
     MALFORMED_PACKET = 0x81
@@ -45,7 +46,6 @@ class Reason(enum.IntEnum):
     SESSION_TAKEN_OVER = 0x8E
     FILTER_INVALID = 0x8F
     TOPIC_INVALID = 0x90
-    PACKET_ID_NOT_FOUND = 0x92
     RECEIVE_MAXIMUM_EXCEEDED = 0x93
     TOPIC_ALIAS_INVALID = 0x94
     PACKET_TOO_LARGE = 0x95
@@ -72,6 +72,10 @@ class Violation(Refused):
 
     def __init__(self, message: str, reason: Reason = Reason.MALFORMED_PACKET) -> None:
         super().__init__(message, reason)
+
+
+class Garbled(Violation):
+    """A packet with an impossible length or unreadable credentials. The node closes without an answer."""
 
 
 class Publish(msgspec.Struct, frozen=True, array_like=True, gc=False):

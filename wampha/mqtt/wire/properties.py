@@ -15,6 +15,7 @@ from wampha.mqtt.wire.packets import (
     PUBREC,
     PUBREL,
     SUBSCRIBE,
+    UNSUBSCRIBE,
     Properties,
     Reason,
     Violation,
@@ -74,6 +75,7 @@ _BY_NUMBER: Final = {
     0x0B: _Property("subscription_id", _INTEGER, (SUBSCRIBE,), bool),
     0x11: _Property("session_expiry", _LONG, (CONNECT, DISCONNECT)),
     0x12: _Property("assigned_client_id", _TEXT),
+    0x13: _Property("server_keep_alive", _SHORT),
     0x15: _Property("authentication_method", _TEXT, (CONNECT,)),
     0x16: _Property("authentication_data", _BINARY, (CONNECT,)),
     0x17: _Property("request_problem_information", _BYTE, (CONNECT,), _is_switch),
@@ -85,8 +87,13 @@ _BY_NUMBER: Final = {
     0x21: _Property("receive_maximum", _SHORT, (CONNECT,), bool),
     0x22: _Property("topic_alias_maximum", _SHORT, (CONNECT,)),
     0x23: _Property("topic_alias", _SHORT, (PUBLISH,)),
+    0x24: _Property("maximum_qos", _BYTE),
+    0x25: _Property("retain_available", _BYTE),
     0x26: _Property(USER, _PAIR, range(DISCONNECT + 1)),
     0x27: _Property("maximum_packet_size", _LONG, (CONNECT,), bool),
+    0x28: _Property("wildcards_available", _BYTE),
+    0x29: _Property("subscription_ids_available", _BYTE),
+    0x2A: _Property("shared_available", _BYTE),
 }
 _BY_NAME: Final = {each.name: (bytes((number,)), each.type.write) for number, each in _BY_NUMBER.items()}
 
@@ -98,28 +105,36 @@ def _is_topic(text: str) -> bool:
         return False
 
 
+def misuse_of(packet: int) -> Reason:
+    """Return the reason code for a well-formed field that this type of packet must not have. It is Mosquitto's."""
+    return Reason.MALFORMED_PACKET if packet in (SUBSCRIBE, UNSUBSCRIBE) else Reason.PROTOCOL_ERROR
+
+
 def read_properties(data: bytes, at: int, packet: int) -> tuple[Properties, int]:
     """Read the length and the properties of a packet of this type. Raises Violation or IndexError."""
     size, at = read_integer(data, at)
     if not size:
         return NO_PROPERTIES, at
-    end = at + size
+    if (end := at + size) > len(data):
+        raise IndexError
     found: dict[str, Any] = {}
     while at < end:
         known = _BY_NUMBER.get(data[at])
-        if known is None or packet not in known.packets:
-            raise Violation(f"a client cannot send the property {data[at]:#04x} in this packet")
+        if known is None:
+            raise Violation(f"the property {data[at]:#04x} does not exist")
         value, at = known.type.read(data, at + 1)
+        if at > end:
+            raise Violation("the properties are longer than their stated length")
         if known.name == USER:
             found.setdefault(USER, []).append(value)
             if len(found[USER]) > USER_PROPERTIES_MAX:
                 raise Violation(f"a packet has more than {USER_PROPERTIES_MAX} user properties", Reason.QUOTA_EXCEEDED)
-        elif known.name in found or not known.is_valid(value):
-            raise Violation(f"the property {known.name} is repeated or has an invalid value", Reason.PROTOCOL_ERROR)
+        elif known.name in found:
+            raise Violation(f"the property {known.name} is repeated", Reason.PROTOCOL_ERROR)
+        elif packet not in known.packets or not known.is_valid(value):
+            raise Violation(f"the property {known.name} is invalid, or not allowed in this packet", misuse_of(packet))
         else:
             found[known.name] = value
-    if at != end:
-        raise Violation("the properties are longer than their stated length")
     return found, at
 
 

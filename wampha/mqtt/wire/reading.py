@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Callable, Container, Mapping
 from functools import partial
 from typing import Final
 
 from wampha.mqtt.wire.packets import (
+    AUTH,
+    CONNACK,
     CONNECT,
     DISCONNECT,
     EXACTLY_ONCE,
     FLAGS,
     NO_PROPERTIES,
     PINGREQ,
+    PINGRESP,
     PUBACK,
     PUBCOMP,
     PUBLISH,
@@ -27,6 +31,7 @@ from wampha.mqtt.wire.packets import (
     Connect,
     Disconnect,
     Filter,
+    Garbled,
     Packet,
     Ping,
     Properties,
@@ -36,7 +41,7 @@ from wampha.mqtt.wire.packets import (
     Unsubscribe,
     Violation,
 )
-from wampha.mqtt.wire.properties import WILL, read_properties
+from wampha.mqtt.wire.properties import WILL, misuse_of, read_properties
 from wampha.mqtt.wire.strings import check_filter, read_binary, read_text, topic_name
 
 FILTERS_MAX: Final = 10_000  # per packet; parsing them takes about 15 ms
@@ -44,14 +49,15 @@ _PROTOCOLS: Final = {b"\0\4MQTT": (V4, V5), b"\0\6MQIsdp": (V3,)}
 _RESERVED, _CLEAN, _HAS_WILL, _WILL_QOS, _WILL_RETAIN, _HAS_PASSWORD, _HAS_USERNAME = 1, 2, 4, 0x18, 0x20, 0x40, 0x80
 _DUPLICATE: Final = 8
 _RETAIN_HANDLING_MAX: Final = 2
+_SHARED: Final = re.compile(r"\$share/[^/+#]+/.")  # the start of a valid shared subscription (4.8.2)
 _OF_RECEIPTS: Final = frozenset((0, 0x10, 0x80, 0x83, 0x87, 0x90, 0x91, 0x97, 0x99))
 # The reason codes that a client may send
-_REASONS: Final = {
+_REASONS: Final[Mapping[int, Container[int]]] = {
     PUBACK: _OF_RECEIPTS,
     PUBREC: _OF_RECEIPTS,
     PUBREL: frozenset((0, 0x92)),
     PUBCOMP: frozenset((0, 0x92)),
-    DISCONNECT: frozenset((0, 4, 0x80, 0x81, 0x82, 0x83, 0x90, *range(0x93, 0x9A))),
+    DISCONNECT: range(256),  # the connection ends in any case
 }
 
 
@@ -61,12 +67,15 @@ def read_packet(head: int, data: bytes, version: int) -> Packet:
     try:
         if kind == PUBLISH:
             return _publish(head, data, version)
+        if data and kind in (PINGREQ, PINGRESP):
+            raise Garbled(f"a packet of type {kind} must be empty")
+        if (
+            head & 15 != FLAGS.get(kind, 0) and version != V3 and kind not in (0, CONNACK, AUTH)
+        ):  # MQTT 3.1 reserves no flags
+            raise Violation(f"a packet of type {kind} has invalid flags")
         read = _READERS.get(kind)
         if read is None:
             raise Violation(f"a client cannot send a packet of type {kind}", Reason.PROTOCOL_ERROR)
-        flags = head & (15 & ~_DUPLICATE if version == V3 else 15)  # MQTT 3.1 marks any repeated packet
-        if flags != FLAGS.get(kind, 0):
-            raise Violation(f"a packet of type {kind} has invalid flags")
         return read(data, version)
     except IndexError:
         raise Violation(f"a packet of type {kind} ends too early") from None
@@ -87,10 +96,10 @@ def _properties(data: bytes, at: int, packet: int, version: int) -> tuple[Proper
     return read_properties(data, at, packet) if version == V5 else (NO_PROPERTIES, at)
 
 
-def _packet_id(data: bytes, at: int = 0) -> int:
+def _packet_id(kind: int, data: bytes, at: int = 0) -> int:
     if packet_id := data[at] << 8 | data[at + 1]:
         return packet_id
-    raise Violation("a packet identifier is 0", Reason.PROTOCOL_ERROR)
+    raise Violation("a packet identifier is 0", misuse_of(kind))
 
 
 def _check_end(data: bytes, at: int) -> None:
@@ -103,17 +112,29 @@ def _connect(data: bytes, version: int) -> Connect:
     flags, keep_alive_s = data[at], data[at + 1] << 8 | data[at + 2]
     will_flags = flags & (_WILL_QOS | _WILL_RETAIN)
     lacks_username = version < V5 and flags & _HAS_PASSWORD and not flags & _HAS_USERNAME
-    if flags & _RESERVED or flags & _WILL_QOS == _WILL_QOS or (will_flags and not flags & _HAS_WILL) or lacks_username:
+    is_reserved = version != V3 and flags & _RESERVED
+    if is_reserved or flags & _WILL_QOS == _WILL_QOS or (will_flags and not flags & _HAS_WILL) or lacks_username:
         raise Violation(f"the flags of CONNECT are invalid: {flags:#04x}")
     properties, at = _properties(data, at + 3, CONNECT, version)
     if "authentication_data" in properties and "authentication_method" not in properties:
         raise Violation("CONNECT has authentication data without a method", Reason.PROTOCOL_ERROR)
-    client_id, at = read_text(data, at)
+    client_id, at = _client_id(data, at, version)
     will, at = _will(data, at, flags, version) if flags & _HAS_WILL else (None, at)
-    username, at = read_text(data, at) if flags & _HAS_USERNAME else (None, at)
-    password, at = read_binary(data, at) if flags & _HAS_PASSWORD else (None, at)
+    try:
+        username, at = read_text(data, at) if flags & _HAS_USERNAME else (None, at)
+        password, at = read_binary(data, at) if flags & _HAS_PASSWORD else (None, at)
+    except (IndexError, Violation):
+        raise Garbled("the user name or password is cut off, or the name has an invalid character") from None
     _check_end(data, at)
     return Connect(version, client_id, bool(flags & _CLEAN), keep_alive_s, username, password, will, properties)
+
+
+def _client_id(data: bytes, at: int, version: int) -> tuple[str, int]:
+    try:
+        return read_text(data, at)
+    except Violation as error:  # earlier versions allow no CONNACK here
+        reason = Reason.CLIENT_ID_INVALID if version == V5 else error.reason
+        raise Violation(f"the client id is invalid: {error}", reason) from None
 
 
 def _will(data: bytes, at: int, flags: int, version: int) -> tuple[Publish, int]:
@@ -130,7 +151,7 @@ def _publish(head: int, data: bytes, version: int) -> Publish:
     if qos > EXACTLY_ONCE or (head & _DUPLICATE and not qos):
         raise Violation("PUBLISH has invalid flags")
     if qos:
-        packet_id, at = _packet_id(data, at), at + 2
+        packet_id, at = _packet_id(PUBLISH, data, at), at + 2
     if version == V5:
         properties, at = read_properties(data, at, PUBLISH)
     return Publish(topic, data[at:], qos, head & 1 == 1, packet_id, properties)
@@ -150,20 +171,15 @@ def _reason(kind: int, data: bytes, at: int, version: int) -> tuple[int, Propert
 
 
 def _ack(kind: int, data: bytes, version: int) -> Ack:
-    return Ack(kind, _packet_id(data), _reason(kind, data, 2, version)[0])
+    return Ack(kind, _packet_id(kind, data), _reason(kind, data, 2, version)[0])
 
 
 def _disconnect(data: bytes, version: int) -> Disconnect:
     return Disconnect(*_reason(DISCONNECT, data, 0, version))
 
 
-def _ping(data: bytes, _: int) -> Ping:
-    _check_end(data, 0)
-    return Ping()
-
-
 def _subscribe(data: bytes, version: int) -> Subscribe:
-    packet_id, filters = _packet_id(data), list[Filter]()
+    packet_id, filters = _packet_id(SUBSCRIBE, data), list[Filter]()
     properties, at = _properties(data, 2, SUBSCRIBE, version)
     identifier = properties.get("subscription_id", 0)
     while at < len(data) or not filters:
@@ -172,14 +188,14 @@ def _subscribe(data: bytes, version: int) -> Subscribe:
         qos, handling = options & 3, options >> 4 & 3
         if options & (0xC0 if version == V5 else 0xFC) or qos > EXACTLY_ONCE or handling > _RETAIN_HANDLING_MAX:
             raise Violation(f"the options of the filter {text!r} are invalid: {options:#04x}")
-        if options & 4 and text.startswith("$share/"):
-            raise Violation("a shared subscription cannot have No Local", Reason.PROTOCOL_ERROR)
+        if version == V5 and text.startswith("$share/") and (options & 4 or not _SHARED.match(text)):
+            raise Violation(f"the shared subscription {text!r} is invalid, or has No Local", Reason.PROTOCOL_ERROR)
         filters.append(Filter(text, qos, bool(options & 4), bool(options & 8), handling, identifier))
     return Subscribe(packet_id, filters)
 
 
 def _unsubscribe(data: bytes, version: int) -> Unsubscribe:
-    packet_id, filters = _packet_id(data), list[str]()
+    packet_id, filters = _packet_id(UNSUBSCRIBE, data), list[str]()
     _, at = _properties(data, 2, UNSUBSCRIBE, version)
     while at < len(data) or not filters:
         text, at = _filter(data, at, len(filters))
@@ -199,6 +215,6 @@ _READERS: Final[Mapping[int, Callable[[bytes, int], Packet]]] = {
     **{kind: partial(_ack, kind) for kind in (PUBACK, PUBREC, PUBREL, PUBCOMP)},
     SUBSCRIBE: _subscribe,
     UNSUBSCRIBE: _unsubscribe,
-    PINGREQ: _ping,
+    PINGREQ: lambda _data, _version: Ping(),
     DISCONNECT: _disconnect,
 }

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from wampha.mqtt.wire.packets import Reason, Violation
+from wampha.mqtt.wire.packets import Garbled, Reason, Violation
 
 STRING_BYTES_MAX: Final = 65_535
 _MORE: Final = 0x80  # set in each byte of an integer but the last
@@ -58,6 +58,19 @@ def read_integer(data: bytes, at: int) -> tuple[int, int]:
     raise Violation("a variable-length integer has more than four bytes")
 
 
+def read_length(data: bytes, at: int) -> tuple[int, int]:
+    """Read the length of the packet that starts at `at`. Before MQTT 5.0, clients may pad it to a fixed width."""
+    if not data[at] >> 4:
+        raise Violation("a packet has the reserved type 0", Reason.PROTOCOL_ERROR)
+    value = 0
+    for shift in _SHIFTS:
+        at += 1
+        value |= (data[at] & ~_MORE) << shift
+        if data[at] < _MORE:
+            return value, at + 1
+    raise Garbled("the length of a packet has more than four bytes")
+
+
 def topic_name(raw: bytes) -> str:
     """Decode the topic of a PUBLISH. Raise Violation unless it is a valid topic name (4.7.3)."""
     return check_topic(_decoded(raw))
@@ -65,7 +78,7 @@ def topic_name(raw: bytes) -> str:
 
 def check_topic(topic: str) -> str:
     if not topic:
-        raise Violation("a topic name is empty", Reason.PROTOCOL_ERROR)
+        raise Violation("a topic name is empty")
     if "+" in topic or "#" in topic:
         raise Violation(f"the topic name {topic!r} contains a wildcard")
     return topic

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
@@ -80,8 +79,8 @@ class Subscriber:
         self._plans: Final[dict[int, int]] = {}  # id -> the `plan` of its only filter, or `_SELECTIVE` for several
         self._pending: Final[dict[int, _Part]] = {}  # by request id
         self._asked: Final[dict[str, None]] = {}  # the filters of the requests since none was pending
-        self._unused: Final[set[int]] = set()  # the ids that may have no filters
-        self._unsent: Final[deque[Subscribe | Unsubscribe]] = deque()
+        self._unused: Final[dict[int, None]] = {}  # the ids that may have no filters
+        self._unsent: Final[list[Subscribe | Unsubscribe]] = []  # not a deque, which takes 760 bytes even if empty
         self._wamp: Final = wamp
         self._outgoing: Final = outgoing
         self._origin: Final = origin
@@ -173,7 +172,7 @@ class Subscriber:
         """Remove these filters, and return a reason code for each. No SUBSCRIBE may be pending."""
         reasons: list[int] = [Reason.SUCCESS if self._remove(each) else Reason.NO_SUBSCRIPTION for each in texts]
         while self._unused:
-            route = self._unused.pop()
+            route, _ = self._unused.popitem()
             if not self._by_route[route]:
                 del self._by_route[route]
                 self._unsent.append(Unsubscribe(self._wamp.request_id(), route))
@@ -184,7 +183,7 @@ class Subscriber:
         for route in routes:
             del self._by_route[route][text]
             self._plan(route)
-        self._unused.update(routes)
+            self._unused[route] = None
         return bool(routes)
 
     def _plan(self, route: int) -> None:
@@ -199,7 +198,7 @@ class Subscriber:
             if not self._unsent:
                 return
             self._wamp.request(self._unsent[0])
-            self._unsent.popleft()
+            del self._unsent[0]
         self._wamp.host.clock.call_later(0, self._wamp.host.outbox.unblock, self)
         raise RetryLater(self)
 
@@ -223,7 +222,7 @@ class Subscriber:
     def _activate(self, part: _Part, route: int) -> None:
         actives, text = self._by_route.setdefault(route, {}), part.active.filter.text
         if part.request.reasons[part.place] >= FAILURE:  # its other part has failed
-            self._unused.add(route)
+            self._unused[route] = None
             return
         if text not in actives:
             if len(actives) >= _SHARING_MAX:
@@ -246,5 +245,6 @@ class Subscriber:
             self._outgoing.holds -= 1
             self._outgoing.send()
         if not self._pending:
+            self._pending.clear()  # frees its table
             self._asked.clear()
             self._wamp.host.outbox.unblock(self)

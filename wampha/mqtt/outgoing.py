@@ -244,8 +244,9 @@ class Outgoing:
             self._budget.enforce()
 
     def _write(self, channel: Channel, copy: Copy) -> None:
-        now, is_repeat = self._host.clock.now(), bool(copy.id)
-        if copy.message.payload is not None and not _has_expired(copy, now):
+        expires, is_repeat = copy.message.expires_at is not None, copy.id > 0
+        now = self._host.clock.now() if expires else 0.0
+        if copy.message.payload is not None and not (expires and _has_expired(copy, now)):
             if copy.qos and not is_repeat:
                 copy.id = self._free_id()
             if not channel.write_copy(copy, now, is_repeat=is_repeat):
@@ -283,7 +284,8 @@ class Outgoing:
         elif packet.kind != PUBACK and packet.reason < FAILURE and not (self._queue and self._queue[0].id):
             # Without the last test, PUBREL could precede the repeated PUBLISH, which the client would take as new.
             channel.write(ack(channel.version, PUBREL, packet.id))
-        self.send()
+        if self._queue:
+            self.send()
 
 
 def _has_expired(copy: Copy, now: float) -> bool:

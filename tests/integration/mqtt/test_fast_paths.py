@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.mqtt import (
     DISCONNECT,
+    PUBACK,
     PUBLISH,
     Message,
     Reply,
@@ -68,9 +69,10 @@ def _send(stack: ExitStack, node: NodeProcess, way: str, messages: list[Message]
     connection.sendall(b"".join(ws_frame(part, BINARY) for part in (connect_packet(""), data[:99], data[99:])))
 
 
+@pytest.mark.parametrize("qos", [0, 1])
 @pytest.mark.parametrize("way", ["general", "3.1.1", "5.0", "websocket"])
-def test_a_plain_publish_obeys_permissions_checks_and_pauses(node, way):
-    name = way.replace(".", "")
+def test_a_plain_publish_obeys_permissions_checks_and_pauses(node, way, qos):
+    name = f"{way.replace('.', '')}{qos}"
     sent = [Message(f"{root}/{name}", each) for each in PAYLOADS for root in ("denied", "checked", "open")]
     with ExitStack() as stack:
         device, backend = (
@@ -79,12 +81,22 @@ def test_a_plain_publish_obeys_permissions_checks_and_pauses(node, way):
         )
         device.subscribe(f"+/{name}")
         backend.subscribe(f"open.{name}")
-        _send(stack, node, way, sent)
+        _send(stack, node, way, [each._replace(qos=qos, id=number) for number, each in enumerate(sent, 1)])
         expected = [each for each in sent if "denied" not in each.topic and each != Message(f"checked/{name}", b"!N")]
         assert [device.message() for _ in expected] == expected
         values = ["text", "", {"a": [1]}, "{broken", b"\xff", b"\0", "x" * 300, "!N", "last"]
         assert [backend.next(EVENT)[4] for _ in values] == [[each] for each in values]
         assert device.pending() == []
+
+
+@pytest.mark.parametrize("properties", [None, {"topic_alias": 1}])
+def test_acknowledgements_keep_their_order_and_reasons(node, properties):
+    reasons = {"denied/acks": 0x87, "checked/acks": 0, "unheard": 0x10}
+    sent = [Message(topic, b"x", 1, False, properties, 250 + n) for n, topic in enumerate([*reasons] * 4)]
+    with connect(node.port) as device:
+        device.subscribe("checked/acks")
+        device.send(*(publish_packet(5, each) for each in sent))
+        assert [device.reply(PUBACK) for _ in sent] == [Reply(PUBACK, each.id, (reasons[each.topic],)) for each in sent]
 
 
 @pytest.mark.parametrize("qos", [0, 1, 2])
@@ -96,12 +108,18 @@ def test_a_payload_check_that_answers_later_is_asked_once(node, qos):
             assert len(device.message().payload) == 20_000
 
 
-@pytest.mark.parametrize("body", [b"", b"\0", b"\0\7known", field("known"), field("known") + b"\5"])
-def test_a_truncated_publish_on_a_known_topic_is_malformed(node, body):
-    with connect(node.port) as device:
-        device.publish("known", "x")
-        device.send(packet(PUBLISH, body))
-        assert device.until_closed() == [Reply(DISCONNECT, reasons=(0x81,))]
+@pytest.mark.parametrize("qos", [0, 1])
+@pytest.mark.parametrize("rest", [None, b"", b"\5", b"\0\1\5", b"\0\0\0x"])
+def test_a_broken_publish_gets_the_same_answer_if_its_topic_is_known(node, rest, qos):
+    topic, answers = f"broken/{qos}/{rest and rest.hex()}", []
+    with connect(node.port) as other:
+        for _ in range(2):
+            with connect(node.port) as device:
+                body = field(topic + "x")[:-1] if rest is None else field(topic) + rest
+                device.send(packet(PUBLISH, body, qos << 1), packet(DISCONNECT))
+                answers.append(device.until_closed())
+            other.publish(topic, "x", 1)
+    assert answers[0] == answers[1]
 
 
 def test_no_local_also_holds_for_a_known_topic(node):

@@ -48,6 +48,7 @@ FILTERS_MAX: Final = 10_000  # per packet; parsing them takes about 15 ms
 _PROTOCOLS: Final = {b"\0\4MQTT": (V4, V5), b"\0\6MQIsdp": (V3,)}
 _RESERVED, _CLEAN, _HAS_WILL, _WILL_QOS, _WILL_RETAIN, _HAS_PASSWORD, _HAS_USERNAME = 1, 2, 4, 0x18, 0x20, 0x40, 0x80
 _DUPLICATE: Final = 8
+_ID_BYTES: Final = 2
 _RETAIN_HANDLING_MAX: Final = 2
 _SHARED: Final = re.compile(r"\$share/[^/+#]+/.")  # the start of a valid shared subscription (4.8.2)
 _OF_RECEIPTS: Final = frozenset((0, 0x10, 0x80, 0x83, 0x87, 0x90, 0x91, 0x97, 0x99))
@@ -67,6 +68,8 @@ def read_packet(head: int, data: bytes, version: int) -> Packet:
     try:
         if kind == PUBLISH:
             return _publish(head, data, version)
+        if head == PUBACK << 4 and len(data) == _ID_BYTES:  # its usual form, which needs no other check
+            return Ack(PUBACK, _packet_id(PUBACK, data))
         if data and kind in (PINGREQ, PINGRESP):
             raise Garbled(f"a packet of type {kind} must be empty")
         if (

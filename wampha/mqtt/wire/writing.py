@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
 from typing import Final
 
@@ -33,6 +34,7 @@ _RETURN_CODES: Final = {
     Reason.NOT_AUTHORIZED: 5,
 }
 _ONE_BYTE: Final = 128  # shorter packets state their length in one byte
+_pack_ack: Final = struct.Struct("!BBH").pack
 PONG: Final = bytes((PINGRESP << 4, 0))
 
 
@@ -55,7 +57,7 @@ def ack(version: int, kind: int, packet_id: int, reason: int = 0) -> bytes:
     head = kind << 4 | FLAGS.get(kind, 0)
     if reason and version == V5:
         return bytes((head, 3, packet_id >> 8, packet_id & 255, reason))
-    return bytes((head, 2, packet_id >> 8, packet_id & 255))
+    return _pack_ack(head, 2, packet_id)
 
 
 def suback(version: int, packet_id: int, reasons: Sequence[int]) -> bytes:

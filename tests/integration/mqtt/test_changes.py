@@ -123,8 +123,9 @@ def test_clients_are_refused_while_an_older_release_is_a_member(fresh_cluster, t
     accept_mqtt(a)
     cluster.start()
     will = Message("status", b"offline", retain=True)
-    connect(a.port, "lamp", will=will, reason=0x88).close()
-    connect(a.port, "lamp", 4, reason=3).close()
+    for version in (4, 5):
+        with pytest.raises(EOFError):  # without CONNACK, so that libraries try again
+            connect(a.port, "lamp", version, will=will)
     assert "lamp" in a.wait_for_log("older release: c. Upgrade all nodes")
     stop(old)
     with connect(a.port, "lamp", will=will), b.session() as backend:

@@ -177,8 +177,7 @@ def test_a_minority_serves_nobody_and_all_nodes_agree_after_the_split(nodes, pro
             assert not returned.connack.present
             for topic, payload in (("status", "online"), ("changed", "majority"), ("deleted", "")):
                 returned.publish(f"split/{topic}", payload, 1, True)
-            assert [(each.kind, each.reason) for each in islander.until_closed()] == [(DISCONNECT, 0x8B)]
-            assert all(each.kind == CONNACK and each.reason for each in late.until_closed())
+            assert islander.until_closed() == late.until_closed() == []
             proxy.set(FAIR)
             wait_until_ready(c)
             for node in nodes:

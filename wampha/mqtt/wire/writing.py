@@ -24,11 +24,13 @@ from wampha.mqtt.wire.properties import write_properties
 from wampha.mqtt.wire.strings import integer
 
 # The return codes of CONNACK before MQTT 5.0. It has none for other reasons.
+# For these reasons the node only closes the connection (3.1.4, 4.13). MQTT.js never reconnects after a refusing
+# CONNACK, and neither does libmosquitto 2.0.11 after DISCONNECT. Both do after a lost connection.
+_RETRY: Final = frozenset((Reason.SERVER_UNAVAILABLE, Reason.SERVER_BUSY, Reason.SHUTTING_DOWN))
 _RETURN_CODES: Final = {
     Reason.SUCCESS: 0,
     Reason.UNSUPPORTED_VERSION: 1,
     Reason.CLIENT_ID_INVALID: 2,
-    Reason.SERVER_UNAVAILABLE: 3,
     Reason.QUOTA_EXCEEDED: 3,
     Reason.BAD_CREDENTIALS: 4,
     Reason.NOT_AUTHORIZED: 5,
@@ -44,7 +46,9 @@ def packet(head: int, body: bytes) -> bytes:
 
 
 def connack(version: int, reason: Reason, *, present: bool = False, properties: Properties = NO_PROPERTIES) -> bytes:
-    """Build a CONNACK. Return b"" if this version cannot express the reason."""
+    """Build a CONNACK. Return b"" if this version cannot express the reason, or if the client should just retry."""
+    if reason in _RETRY:
+        return b""
     if version == V5:
         written = write_properties(properties)
         return packet(CONNACK << 4, bytes((present, reason)) + integer(len(written)) + written)
@@ -70,5 +74,5 @@ def unsuback(version: int, packet_id: int, reasons: Sequence[int]) -> bytes:
 
 
 def disconnect(version: int, reason: Reason) -> bytes:
-    """Build a DISCONNECT. Return b"" before MQTT 5.0, where only clients send it."""
-    return bytes((DISCONNECT << 4, 1, reason)) if version == V5 else b""
+    """Build a DISCONNECT. Return b"" before MQTT 5.0, where only clients send it, and if the client should retry."""
+    return bytes((DISCONNECT << 4, 1, reason)) if version == V5 and reason not in _RETRY else b""

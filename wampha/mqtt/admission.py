@@ -1,4 +1,4 @@
-"""Create a session for a CONNECT, or for a kept session that a stopping node hands over (protocol rule 175)."""
+"""Create a session for a CONNECT, or for a kept session that a stopping node hands over (protocol rules 175, 176)."""
 
 from __future__ import annotations
 

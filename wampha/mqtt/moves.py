@@ -40,7 +40,7 @@ _NO_RETAINED: Final = 2  # Retain Handling
 
 
 class MoveFailed(WamphaError):
-    """The holder has changed or did not answer. A new attempt may succeed."""
+    """The holder has changed, or a node or an authorizer did not answer. A new attempt may succeed."""
 
 
 class KeptState(msgspec.Struct, frozen=True, array_like=True):

@@ -61,6 +61,7 @@ class Opening:
             testament = None if will is None else await self._testament(will)
             session.will = None if testament is None else will
             present = await self._take(testament, clean=clean, only=only)
+            session.wamp.translator.realm.restart_rate_limit(session.wamp.session)
             session.opened(present=present, properties=properties)
         except Refused as refused:
             session.end(refused)
@@ -138,7 +139,7 @@ class Opening:
                     raise Refused("the session cannot continue here", Reason.SERVER_UNAVAILABLE)
                 expected = None if clean else self._expected(holder, state)
                 await self._claim(testament, expected, silent=state is not None and state.has_will)
-            except MoveFailed:  # the holder has changed, or did not answer
+            except MoveFailed:
                 await self._wait(self._waiting.sleep(delay_s))
                 delay_s = min(2 * delay_s, _RETRY_MAX_S)
                 await self._reset()
@@ -187,6 +188,7 @@ class Opening:
         """Copy a kept session without losing or repeating a message. Return False if it is no longer permitted."""
         session, moves = self._session, self._moves
         if state.filters:
+            session.wamp.translator.realm.lift_rate_limit(session.wamp.session)  # it could take minutes
             await self._wait(moves.arrival(holder))  # of the events that the client got at the old node
             answered = self._waiting.callback(partial(session.subscriber.subscribe, state.filters))
             await self._wait(self._retrying(session.subscriber.send_requests))
@@ -196,7 +198,7 @@ class Opening:
                 failures.intersection(_TEMPORARY)
                 and 2 * len(state.filters) <= session.wamp.session.bounds.subscriptions
             ):
-                raise Refused("the session's subscriptions cannot be restored now", Reason.SERVER_UNAVAILABLE)
+                raise MoveFailed  # an authorizer may be reconnecting too
             if failures:
                 await self._reset()
                 return False

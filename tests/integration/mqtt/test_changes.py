@@ -10,7 +10,7 @@ import pytest
 
 from tests.chaos import mqtt_hops
 from tests.support import releases
-from tests.support.mqtt import DISCONNECT, Message, accept_mqtt, connect
+from tests.support.mqtt import DISCONNECT, Client, Message, accept_mqtt, connect, connect_packet
 from tests.support.mqtt_cluster import gauge, mqtt_cluster, stop
 from tests.support.nodes import START_S, eventually
 from tests.support.plugins import reload
@@ -24,7 +24,12 @@ STATES = ("online", "offline", "handed")
 def configure(node, provider, *, is_reduced=False):
     def role(name):
         allow = {"subscribe": not (is_reduced and name == "permission")}
-        return {"name": name, "permissions": [{"uri": "mail", "allow": allow}]}
+        limits = {"session_messages_per_s": 0.1, "session_messages_burst": 2}  # it must not delay a return
+        return {
+            "name": name,
+            "permissions": [{"uri": "mail", "match": "prefix", "allow": allow}],
+            "limits": limits if is_reduced else {},
+        }
 
     (realm,), auth = node.settings["realms"], node.settings["listeners"][0]["auth"]
     realm["roles"] = [realm["roles"][0], *(role(name) for name in USERS if not (is_reduced and name == "role"))]
@@ -61,7 +66,7 @@ def test_a_reload_ends_the_sessions_that_lose_a_permission_a_role_or_their_user(
         for user in USERS:
             for state in STATES:
                 client = clients[user, state] = stack.enter_context(log_in(a if state == "handed" else b, user, state))
-                assert client.subscribe("mail", options=1) == (1,)
+                assert client.subscribe("mail", "mail/1", "mail/2", "mail/3", options=1) == (1,) * 4
                 if state != "online":
                     client.disconnect()
         mqtt_hops.drain(a)
@@ -108,7 +113,9 @@ def test_a_drain_waits_for_a_slow_hand_over_and_the_sessions_still_share_a_messa
         sender.publish("firmware", bytes(100_000), 1)
     c.pause()
     threading.Timer(5.0, c.resume).start()  # later than the drain's limit for other sessions
-    mqtt_hops.drain(a)
+    with Client(a.port) as claiming:  # the drain finds its claim under way
+        claiming.send(connect_packet("sharer0", **KEPT))
+        mqtt_hops.drain(a)
     assert 100_000 < gauge("queued_bytes", *nodes) < 300_000
     for number in range(20):
         with connect(b.port, f"sharer{number}", **KEPT) as client:

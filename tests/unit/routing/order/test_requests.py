@@ -22,6 +22,7 @@ from wampha.messages.model import (
     Unsubscribed,
 )
 from wampha.messages.payload import Payload
+from wampha.routing.order.pipeline import Step
 from wampha.routing.rules.permissions import Permission
 from wampha.state.commands import AddRegistration, AddRoute, Keep, Ring
 
@@ -77,6 +78,20 @@ def test_requests_between_waiting_messages_enter_the_log_together(cluster: Clust
     assert (proposed(cluster["a"], AddRoute), proposed(cluster["a"], AddRegistration)) == (10, 10)
     cluster.settle()
     assert kinds(peer) == [Subscribed, Published, Registered] * 10, "no event reaches a later subscription"
+
+
+def test_many_sessions_that_wait_for_their_turn_at_one_topic_cause_linear_work(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.subscribed("a", "shared")
+    peers, asked, postpones = [cluster["a"].join() for _ in range(100)], [], Step.postpones
+    monkeypatch.setattr(Step, "postpones", lambda step, *args: asked.append(step) or postpones(step, *args))
+    for number, peer in enumerate(peers):
+        peer.subscribe(f"own.n{number}")
+        peer.subscribe("shared")
+    cluster.settle()
+    assert all(kinds(peer) == [Subscribed, Subscribed] for peer in peers)
+    assert len(asked) <= 4 * len(peers)
 
 
 def test_stored_events_between_results_share_log_entries(cluster: Cluster) -> None:

@@ -71,7 +71,7 @@ class Device:
         connection = self.connection = Connection(self._version, on_packet)
         connack = await connection.open(port, self.name, **self._options)
         if connack is None or connack.reason:
-            return "no CONNACK" if connack is None else f"CONNACK {connack.reason:#x}"
+            return f"no CONNACK: {connection.closed.result()}" if connack is None else f"CONNACK {connack.reason:#x}"
         self.present = connack.present
         if not connack.present:
             connection.subscribe(1, f"{self.name}/set", f"{self._fleet}/all/set")
@@ -188,12 +188,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--devices", type=int, default=10_000)
     parser.add_argument("--election-timeout-s", type=float, default=0.5, help="raise it on a busy machine")
+    parser.add_argument("--logs", metavar="DIRECTORY", help="keep the logs there")
     parser.add_argument("trials", nargs="*", default=TRIALS, metavar="TRIAL", help=", ".join(TRIALS))
     given = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     failed = False
     for trial in given.trials:
         with tempfile.TemporaryDirectory() as folder:
+            if given.logs:
+                folder = tempfile.mkdtemp(prefix=trial, dir=given.logs)  # noqa: PLW2901 - it outlives the trial
             result = _run(Path(folder), trial, given.devices, election_timeout_s=given.election_timeout_s)
         print(json.dumps(result), flush=True)
         failed |= bool(result["wrong"])

@@ -37,6 +37,7 @@ from tests.support.nodes import Cluster, NodeProcess
 from tests.support.wampclient import PUBLISH, ConnectionEndedError
 
 MUTANTS: Final = ("no-barrier-before-subscribing", "no-barrier-before-copying", "no-barrier-after-copying")
+_LAST_S: Final = 30.0  # for the last messages to arrive
 _WINDOW: Final = 20  # a publisher's unfinished messages
 _FILTERS: Final = ("hops/+/0", "hops/+/1/#", "hops/+/1", "hops/+/2")  # two of them overlap
 _QUEUED_BYTES: Final = 3 * 1024 * 1024  # the padding of the first messages
@@ -45,11 +46,12 @@ _QUEUED_BYTES: Final = 3 * 1024 * 1024  # the padding of the first messages
 class Run:
     """The state that the clients share."""
 
-    def __init__(self, ports: Sequence[int], seed: int, pause_s: float) -> None:
+    def __init__(self, ports: Sequence[int], seed: int, load: int) -> None:
         self.sent: Final[dict[str, list[int]]] = defaultdict(list)  # publisher -> its acknowledged numbers
         self.ports: Final = ports
         self.seed: Final = seed
-        self.pause_s: Final = pause_s  # between a publisher's bursts
+        self.load: Final = load
+        self.pause_s: Final = 0.15 / load  # between a publisher's bursts
         self.counts: Final[Counter[str]] = Counter()
         self.faults: Final[list[str]] = []
         self.is_over = False
@@ -57,7 +59,7 @@ class Run:
 
     def message(self, name: str, number: int, chance: random.Random) -> tuple[str, str, bool]:
         """Return a message's topic, payload and RETAIN flag."""
-        retain = chance.random() < 0.2
+        retain = chance.random() < 0.2 and not name.startswith("plain")
         padding = 0 if retain else min(self._padding, 30_000)
         self._padding -= padding
         return f"hops/{name}/{chance.randrange(3)}", f"{number} {'.' * padding}", retain
@@ -157,13 +159,13 @@ class Hopper:
             self._run.faults.append(f"{self.name}: {len(self.unfinished)} messages are not acknowledged")
 
 
-async def _publish_wamp(run: Run, port: int, qos: int) -> None:
+async def _publish_wamp(run: Run, port: int, kind: str, qos: int) -> None:
     """Publish at one node. Each session counts as another publisher."""
-    chance = random.Random(f"{run.seed} {run.ports.index(port)}")
+    chance = random.Random(f"{run.seed} {run.ports.index(port)} {kind}")
     while not run.is_over:
         with contextlib.suppress(OSError, ConnectionEndedError):
             session, answers = await join_at("127.0.0.1", port, PATIENCE_S), []
-            sent = run.sent[name := f"wamp{len(run.sent)}-{qos}"]
+            sent = run.sent[name := f"{kind}{len(run.sent)}-{qos}"]
             for number in count():
                 if run.is_over or session.ended.done():
                     break
@@ -193,7 +195,7 @@ def faults_of(sent: Mapping[str, Sequence[int]], got: Mapping[str, Sequence[int]
 async def _hop(run: Run, seconds: float, disturb: Callable[[], None]) -> None:
     kinds = [(4, 1), (4, 2), (5, 1), (5, 2)]
     publishers = [Hopper(run, f"publisher{version}-{qos}", version, qos) for version, qos in kinds]
-    subscribers = [Hopper(run, f"subscriber{n}", *kind) for n, kind in enumerate([*kinds[1:], (5, 2)])]
+    subscribers = [Hopper(run, f"subscriber{n}", *kind) for n, kind in enumerate([*kinds[1:], (5, 2)] * run.load)]
     sleepers = [Hopper(run, f"sleeper{version}", version, 2) for version in (4, 5)]
     await asyncio.gather(*(each.subscribe() for each in (*subscribers, *sleepers)))
     for each in sleepers:
@@ -202,7 +204,8 @@ async def _hop(run: Run, seconds: float, disturb: Callable[[], None]) -> None:
     hopping = [asyncio.create_task(each.hop()) for each in (*publishers, *subscribers)]
     publishing = asyncio.gather(
         *(each.publish() for each in publishers),
-        *(_publish_wamp(run, port, qos) for port, qos in zip(run.ports, (1, 2, 2), strict=False)),
+        *(_publish_wamp(run, port, "mixed", 2 - n % 2) for n, port in enumerate(run.ports)),
+        *(_publish_wamp(run, port, "plain", 2) for port in run.ports[1:]),  # no stored event orders these
     )
     try:
         await asyncio.sleep(seconds / 2)
@@ -212,7 +215,7 @@ async def _hop(run: Run, seconds: float, disturb: Callable[[], None]) -> None:
         hopping += [asyncio.create_task(each.hop()) for each in sleepers]
         subscribers += sleepers
         lasts = [(name, numbers[-1]) for name, numbers in run.sent.items() if numbers]
-        await until(lambda: all(last in each.got[name] for each in subscribers for name, last in lasts), PATIENCE_S / 2)
+        await until(lambda: all(last in each.got[name] for each in subscribers for name, last in lasts), _LAST_S)
         run.faults.extend(repr(each.exception()) for each in hopping if each.done())
         for each in subscribers:
             run.faults.extend(f"{each.name}: {fault}" for fault in faults_of(run.sent, each.got, each.qos))
@@ -231,10 +234,10 @@ def hop(
     seconds: float,
     disturb: Callable[[], None] = lambda: None,
     *,
-    pause_s: float = 0.03,
+    load: int = 1,
 ) -> dict[str, Any]:
     """Run the clients for this time, and until `disturb` has returned in its thread. Return figures and `faults`."""
-    run = Run(ports, seed, pause_s)
+    run = Run(ports, seed, load)
     asyncio.run(_hop(run, seconds, disturb))
     return {"seed": seed, "messages": sum(map(len, run.sent.values())), **run.counts, "faults": run.faults}
 
@@ -274,7 +277,9 @@ def main() -> int:
             wait_until_ready(*cluster.start())
             proxy.set(Weather(delay_s=0.02, jitter_s=0.1), "b", "c")
             ways = {"restart": partial(restart_each, cluster), "drain": partial(drain, *cluster)}
-            result = hop([node.port for node in cluster], given.seed, given.seconds, ways.get(given.during, int))
+            result = hop(
+                [node.port for node in cluster], given.seed, given.seconds, ways.get(given.during, int), load=3
+            )
             print(json.dumps(result), flush=True)
     return int(bool(result["faults"]))
 

@@ -81,7 +81,7 @@ class Connection(asyncio.Protocol):
         self.version: Final = version
         self.on_packet = on_packet
         self.connack: Final[asyncio.Future[Reply | None]] = asyncio.get_running_loop().create_future()
-        self.closed: Final[asyncio.Future[None]] = asyncio.get_running_loop().create_future()
+        self.closed: Final[asyncio.Future[str]] = asyncio.get_running_loop().create_future()
         self.transport: asyncio.Transport
         self._unread = bytearray()
 
@@ -89,8 +89,8 @@ class Connection(asyncio.Protocol):
         """Connect, and return CONNACK, or None if there is none. `options` are those of `connect_packet`."""
         try:
             await asyncio.get_running_loop().create_connection(lambda: self, "127.0.0.1", port)
-        except OSError:
-            self.connection_lost(None)
+        except OSError as error:
+            self.connection_lost(error)
         self.send(mqtt.connect_packet(client_id, self.version, **options))
         return await asyncio.wait_for(self.connack, PATIENCE_S)
 
@@ -130,9 +130,9 @@ class Connection(asyncio.Protocol):
             self.on_packet(found)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        for future in (self.connack, self.closed):
-            if not future.done():
-                future.set_result(None)
+        if not self.connack.done():
+            self.connack.set_result(None)
+        self.closed.set_result(type(exc).__name__ if exc else "closed")
 
 
 async def until(is_met: Callable[[], object], timeout_s: float = PATIENCE_S) -> bool:

@@ -144,7 +144,7 @@ def test_sessions_move_between_the_workers_of_a_standalone_node(fresh_node):
     accept_mqtt(node)
     node.settings["node"]["workers"] = 2
     node.launch().wait_until_serving()
-    assert mqtt_hops.hop([node.port], 2, 2.0, pause_s=0.1)["faults"] == []
+    assert mqtt_hops.hop([node.port], 2, 2.0)["faults"] == []
     with connect(node.port) as watcher, ExitStack() as stack:
         watcher.subscribe("status")
         for number in range(8):

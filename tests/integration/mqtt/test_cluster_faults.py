@@ -202,7 +202,7 @@ def test_hopping_clients_lose_nothing_in_a_drain_and_a_rolling_restart(nodes, pr
         mqtt_hops.restart_each(nodes)
 
     proxy.set(Weather(delay_s=0.01, jitter_s=0.03), "b", "c")
-    assert mqtt_hops.hop([node.port for node in nodes], 1, 2.0, disturb, pause_s=0.15)["faults"] == []
+    assert mqtt_hops.hop([node.port for node in nodes], 1, 2.0, disturb)["faults"] == []
 
 
 @pytest.mark.parametrize(

@@ -65,7 +65,7 @@ class Run(many_retained.Run):
         longest = max(times, default=0.0)
         self.longest_s = max(self.longest_s, longest)
         print(
-            f"{name:66} {longest * 1000:5.0f} ms {self._cpu_s() - cpu_s:7.2f} s {self.memory() / 1e6:6.0f} MB",
+            f"{name:78} {longest * 1000:5.0f} ms {self._cpu_s() - cpu_s:7.2f} s {self.memory() / 1e6:6.0f} MB",
             flush=True,
         )
 
@@ -209,12 +209,14 @@ def worst_input(share: float) -> Iterator[tuple[str, bytes]]:
     )
     own = subscribe(["#"])
     yield "100 messages with 1,000 user properties", own + publish("a", user=[("name", "value")] * 1000) * 100
+    yield f"the same filter {many} times", subscribe(["+"] * many)
+    yield f"native JSON with {19 * many} objects", own + publish("json/x", b'{"args":[%b1]}' % (b"{}, " * 19 * many))
     for topic, kind in (("value", "value"), ("json/x", "native")):
         for name, text in (("numbers", b"1,"), ("objects", b"{},"), ("escapes", b'"\\u0000AA==",')):
             body = text * (size // len(text))
             yield f"{kind} JSON with {size} bytes of {name}", own + publish(topic, b'{"args":[%b1]}' % body)
         yield f"{kind} JSON with {size} levels", own + publish(topic, b"[" * size)
-    yield f"native CBOR with {size // 4} numbers", own + publish("cbor/x", b"\xa1\x64args\x9f%b\xff" % bytes(size // 4))
+    yield f"native CBOR with {19 * many} numbers", own + publish("cbor/x", b"\xa1\x64args\x9f%b\xff" % bytes(19 * many))
     floods = {
         "PINGREQ": packet(mqtt.PINGREQ),
         "PUBLISH": publish("a"),
@@ -265,7 +267,7 @@ def main() -> int:
     parser.add_argument("--share", type=float, default=1.0, help="of the full sizes")
     options, longest_s = parser.parse_args(), 0.0
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    print(f"{'':66}  longest       CPU    memory")
+    print(f"{'':78}  longest       CPU    memory")
     for part in options.parts:
         with tempfile.TemporaryDirectory() as folder:
             longest_s = max(longest_s, measure(Path(folder), part, options.voters, options.share))

@@ -36,6 +36,8 @@ from wampha.transport.websocket.protocol import WebSocketConnection
 _CONNECT_BYTES_MAX: Final = 384 * KIB  # room for its five longest fields
 _KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
 _ONE_BYTE: Final = 128
+_CHEAP_S: Final = 25e-6  # for one packet; `PORTION` of these take 50 ms
+_RECEIVERS_PER_S: Final = 400_000  # so a connection pauses after 50 ms for the packets of one read
 _PLAIN: Final = PUBLISH << 4  # the first byte of a PUBLISH with QoS 0 that is not retained
 
 
@@ -176,10 +178,14 @@ class MqttConnection(ClientConnection):
 
     def _deliver(self, packet: Packet) -> None:
         assert self.session is not None, "input flows only while there is a session"
+        now = self.service.clock.now
+        began = now()
         try:
             self.session.receive(packet)
         except RetryLater as later:
             self._wait_with(packet, later)
+        if (took_s := now() - began) > _CHEAP_S:  # a few bytes can cause much work, such as a long topic's alias
+            self.service.write_batcher.reached(int(took_s * _RECEIVERS_PER_S))
 
     def _retry_pending(self) -> bool:
         packet, self._kept = self._kept, None

@@ -11,7 +11,7 @@ import msgspec
 from wampha.auth.steps import CallProcedure, ProcedureResult
 from wampha.config.mqtt import PayloadMapping
 from wampha.errors import ProtocolViolation
-from wampha.limits import Limits
+from wampha.limits import KIB, Limits
 from wampha.messages import validation
 from wampha.messages.loading import NUL_ESCAPE, load_untrusted, reason_of
 from wampha.messages.model import NO_OPTIONS, Options, Publish, Uncarried
@@ -25,6 +25,8 @@ from wampha.transport.output.frames import Serializer
 _BRACKETS: Final = (b"{", b"[")
 _BACKSLASH: Final = ord("\\")  # searching for one byte is ten times as fast as searching for several
 _SHORT_JSON_BYTES: Final = 4000  # such a text cannot have an integer that is too long for Python
+_NATIVE_ELEMENTS_MAX: Final = 200_000  # converting them takes about 0.1 s
+_COMPARED_BYTES: Final = 128 * KIB  # a longer native payload is kept without a test if that is needed
 _HEADER_ELEMENTS: Final = 10  # at most, in a PUBLISH without options
 # The first two bytes of a MessagePack list with one string or binary value -> the offset of its content
 _CONTENT_AT: Final = {
@@ -138,18 +140,24 @@ class Native(Value):
         self._limits: Final = limits
 
     def decode(self, data: bytes) -> Decoded:
+        decoded = self.parse(data)
+        # Subscribers must not see the lists of receivers.
+        if not data or decoded.options or 2 * len(data) >= self._limits.message_bytes_max:
+            return decoded
+        is_same = len(data) <= _COMPARED_BYTES and self.encode(decoded.payload) == data
+        return decoded if is_same else Decoded(decoded.payload, original=data)
+
+    def parse(self, data: bytes) -> Decoded:
+        """Convert a payload like `decode`, but never keep its bytes."""
         if not data:
             return DELETION
         family, limits = self._family, self._limits
-        if validation.exceeds(family, data, limits.message_elements_max):
-            raise _invalid(f"it has more than {limits.message_elements_max} elements")
+        if validation.exceeds(family, data, elements_max := min(limits.message_elements_max, _NATIVE_ELEMENTS_MAX)):
+            raise _invalid(f"it has more than {elements_max} elements; use the type value for such payloads")
         try:
-            decoded = _from_object(load_untrusted(family, data, depth_max=limits.nesting_depth_max + 1), self._parsers)
+            return _from_object(load_untrusted(family, data, depth_max=limits.nesting_depth_max + 1), self._parsers)
         except (ValueError, TypeError, RecursionError, Untranscodable, cbor2.CBORError) as error:
             raise _invalid(f"it is not valid {family.name}: {reason_of(error)}") from None
-        # Subscribers must not see the lists of receivers.
-        is_kept = not decoded.options and 2 * len(data) < limits.message_bytes_max
-        return Decoded(decoded.payload, original=data) if is_kept and self.encode(decoded.payload) != data else decoded
 
     def encode(self, payload: Payload) -> bytes:
         args, kwargs = _arguments(payload)

@@ -19,7 +19,7 @@ from wampha.mqtt.wire.packets import FAILURE, Filter, Reason, Refused
 from wampha.names.uri import EXACT, MATCHES
 from wampha.state.stored_event import StoredEvent
 
-_PORTION: Final = 200  # WAMP requests per event-loop iteration
+_PORTION: Final = 200  # WAMP requests per event-loop iteration, and unanswered ones
 _SHARING_MAX: Final = 256  # a session's filters on one WAMP subscription; each event is compared with all of them
 _SELECTIVE: Final = 3  # in place of a QoS: a filter has options, or matches less than its subscription
 _ALWAYS, _IF_NEW = 0, 1  # Retain Handling
@@ -112,17 +112,19 @@ class Subscriber:
 
     def _select(self, message: Message) -> None:
         """Do the work of `append` for any filters, by comparing the message with each."""
-        qos, as_published, identifiers = -1, False, ()  # type: int, bool, tuple[int, ...]
+        qos, as_published, identifiers = -1, False, list[int]()
         for route in message.routes:
-            actives = self._by_route.get(route.id)
-            for each, patterns in actives.values() if actives else ():
+            if not (actives := self._by_route.get(route.id)):
+                continue
+            self._wamp.host.outbox.reached(len(actives))
+            for each, patterns in actives.values():
                 if (each.no_local and message.origin == self._origin) or not patterns.accepts(message.uri):
                     continue
                 qos, as_published = max(qos, each.qos), as_published or each.retain_as_published
                 if each.identifier:
-                    identifiers += (each.identifier,)
+                    identifiers.append(each.identifier)
         if qos >= 0:
-            self._outgoing.add(message, min(qos, message.qos), as_published and message.retain, identifiers)
+            self._outgoing.add(message, min(qos, message.qos), as_published and message.retain, tuple(identifiers))
 
     def on_retained(self, found: Sequence[StoredEvent]) -> None:
         if found and self._granted is not None:
@@ -132,7 +134,8 @@ class Subscriber:
         uri, wanted = stored.event.topic, active.filter
         if not (active.patterns.accepts(uri) and self._wamp.may_receive(uri)):
             return None
-        message = self._wamp.translator.retained(stored)
+        if (message := self._wamp.translator.retained(stored)) is None:
+            return None
         return Copy(message, min(wanted.qos, message.qos), True, (wanted.identifier,) if wanted.identifier else ())
 
     # ---- requests
@@ -155,7 +158,8 @@ class Subscriber:
             raise Refused("shared subscriptions are not supported", Reason.SHARED_UNSUPPORTED)
         filters_max = self._wamp.session.bounds.subscriptions
         if len(self._routes) + len(self._pending) >= filters_max and wanted.text not in self._routes:
-            raise Refused(f"the session has reached its limit of {filters_max} subscriptions", Reason.QUOTA_EXCEEDED)
+            message = f"the session has {filters_max} subscriptions; raise limits.session_subscriptions_max"
+            raise Refused(message, Reason.QUOTA_EXCEEDED)
 
     def _prepare(self, request: _Request, place: int, wanted: Filter) -> None:
         is_new = wanted.text not in self._routes and wanted.text not in self._asked
@@ -197,6 +201,8 @@ class Subscriber:
         for _ in range(_PORTION):
             if not self._unsent:
                 return
+            if len(self._pending) - len(self._unsent) >= _PORTION:
+                raise RetryLater(self)
             self._wamp.request(self._unsent[0])
             del self._unsent[0]
         self._wamp.host.clock.call_later(0, self._wamp.host.outbox.unblock, self)
@@ -206,6 +212,8 @@ class Subscriber:
         part, self._granted = self._pending.pop(answer.request, None), None
         if part is None:
             return
+        if self._unsent and len(self._pending) - len(self._unsent) <= _PORTION // 2:
+            self._wamp.host.outbox.unblock(self)
         request = part.request
         try:
             if isinstance(answer, Error):
@@ -226,7 +234,7 @@ class Subscriber:
             return
         if text not in actives:
             if len(actives) >= _SHARING_MAX:
-                message = f"more than {_SHARING_MAX} filters with + and # have the same beginning"
+                message = f"more than {_SHARING_MAX} filters with + and # have the same beginning; use fewer, wider ones"
                 raise Refused(message, Reason.QUOTA_EXCEEDED)
             self._routes.setdefault(text, []).append(route)
         actives[text] = self._granted = part.active

@@ -27,7 +27,7 @@ from wampha.state.stored_event import StoredEvent
 
 _Found = TypeVar("_Found")
 _CACHED_MAX: Final = 20_000  # topics per direction; a full cache is cleared
-_OWN_TOPICS: Final = ("$SYS/", "$share/")
+_OWN_TOPICS: Final = ("$SYS.", "$share.")
 # (QoS above 0, retain) -> PUBLISH.Options
 _OPTIONS: Final = {
     (acknowledge, retain): {
@@ -88,9 +88,9 @@ class Translator:
         topic = self.published.get(raw)
         if topic is None:
             name = topic_name(raw)
-            if name.startswith(_OWN_TOPICS):
-                raise Refused("clients cannot publish below $SYS or $share", Reason.NOT_AUTHORIZED)
             uri = self.naming.uri_of(name)
+            if uri.startswith(_OWN_TOPICS):
+                raise Refused("clients cannot publish below $SYS or $share", Reason.NOT_AUTHORIZED)
             try:
                 self.realm.uris.check(uri)
                 check_not_reserved(uri)
@@ -132,9 +132,11 @@ class Translator:
             message.routes = self._ledger.tables.routes[self.realm.name].match(uri)
         return message
 
-    def retained(self, stored: StoredEvent) -> Message:
-        """Translate a retained event. The time since its publication counts towards its expiry."""
-        event = stored.event
+    def retained(self, stored: StoredEvent) -> Message | None:
+        """Translate a retained event, unless it is deleted. The time since its publication counts for its expiry."""
+        event, archive = stored.event, self._ledger.tables.kept.of(self.realm.name)
+        if archive is None or not archive.retained.of(event.topic):
+            return None
         message = self._message(event.topic, event.publication, details_of(event), payload_of(event))
         if message.expires_at is not None:
             message.expires_at -= max(0, self._host.clock.wall_ms() - event.time_ms) / 1000
@@ -170,7 +172,7 @@ class Translator:
     def _apply_extras(self, message: Message, detail: Any) -> bytes | None:
         """Give the message its QoS and properties. Return the bytes that the publisher claims to have sent, if any."""
         extras, message.properties = extras_of(detail)
-        message.size += len(message.properties)
+        message.size += len(message.properties) + len(extras.payload or b"")
         message.origin = extras.origin
         if extras.qos is not None:
             message.qos = extras.qos
@@ -208,7 +210,7 @@ def _is_source(data: bytes, payload: Payload, mapping: Value | Dynamic) -> bool:
     if not isinstance(mapping, Native):
         return not data and not payload.count
     try:
-        return mapping.decode(data).payload == payload
+        return mapping.parse(data).payload == payload
     except (Refused, Untranscodable):
         return False
 

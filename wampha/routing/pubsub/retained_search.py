@@ -42,8 +42,11 @@ class RetainedSearch:
         self._count_max: Final = count_max
         self.omitted = 0  # matching topics that the limit has left out
 
-    def steps(self) -> Generator[None, None, list[StoredEvent]]:
-        """Search, and return the events from old to new. They are up to date only until the next log entry."""
+    def steps(self, *, may_be_deleted: bool = False) -> Generator[None, None, list[StoredEvent]]:
+        """Search, and return the events from old to new. They are up to date only until the next log entry.
+
+        With `may_be_deleted`, skip the last check, which takes long for many events. The caller must then do it.
+        """
         began = searched = self._ledger.applied
         step = _CHANGES_PER_STEP
         yield from self._search(self._view())
@@ -51,7 +54,7 @@ class RetainedSearch:
             after, searched = searched, self._ledger.applied
             yield from self._add_changes(self._view(), after, step)
             step *= 2
-        if searched != began:
+        if searched != began and not may_be_deleted:
             table = self._table()
             current = (self._visible(events) for topic in self._found if (events := table.of(topic)))
             self._found = {stored.event.topic: stored for stored in current if stored is not None}
@@ -78,11 +81,15 @@ class RetainedSearch:
             yield
         heapify(sources)
         found: list[tuple[int, int, str, StoredEvent]] = []  # a heap with the oldest event first
+        all_fit = left <= self._count_max
         while sources:
             _, _, number, last, events, part = sources[0]
             if len(found) == self._count_max and (last.index, last.place) < found[0][:2]:
                 break
-            if (stored := self._visible(part.get(last.event.topic))) is not None:
+            stored = self._visible(part.get(last.event.topic))
+            if stored is not None and all_fit:  # this keeps their order, so the last step sorts them quickly
+                self._found[stored.event.topic] = stored
+            elif stored is not None:
                 heappush(found, (stored.index, stored.place, stored.event.topic, stored))
                 if len(found) > self._count_max:
                     heappop(found)
@@ -95,7 +102,7 @@ class RetainedSearch:
             if not left % _STEP_EVENTS:
                 yield
         self.omitted += left
-        self._found = {topic: stored for _, _, topic, stored in found}
+        self._found.update((topic, stored) for _, _, topic, stored in found)
 
     def _add_changes(self, view: View, after: int, step: int) -> Iterator[None]:
         """Add the topics that got an event after the log index `after`. Yield after each `step` topics."""
@@ -107,6 +114,7 @@ class RetainedSearch:
                 looked_at += 1
                 topic = last.event.topic
                 if matches(topic) and (stored := self._visible(part.get(topic))) is not None:
+                    self._found.pop(topic, None)
                     self._found[topic] = stored
             if len(self._found) > 2 * self._count_max:
                 self._trim()

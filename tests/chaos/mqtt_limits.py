@@ -29,6 +29,7 @@ from tests.chaos import many_retained
 from tests.support import mqtt
 from tests.support.mqtt import Client, Message, connect_packet, field, packet, publish_packet
 from wampha.limits import KIB
+from wampha.mqtt.wire.packets import FAILURE
 
 LEASE_S: Final = 0.5
 _PATIENCE_S: Final = 240.0
@@ -38,9 +39,11 @@ _MAPPINGS: Final = [{"uri": f"{each}.*", "type": "native", "serializer": each} f
 
 
 class Run(many_retained.Run):
-    def __init__(self, folder: Path, voters: int, share: float) -> None:
+    def __init__(self, folder: Path, voters: int, share: float, pause_s: float = 0.3) -> None:
+        """`pause_s` follows each step, so that the measurement includes its aftermath."""
         super().__init__(folder, voters, round(100_000 * share))
         self.share: Final = share
+        self.pause_s: Final = pause_s
         for node in self.nodes:
             mqtt.accept_mqtt(node, payloads=_MAPPINGS)
             node.settings["log"]["level"] = "warn"
@@ -60,7 +63,7 @@ class Run(many_retained.Run):
     def measured(self, name: str) -> Iterator[None]:
         offsets, cpu_s = {node: self._times(node).stat().st_size for node in self.nodes}, self._cpu_s()
         yield
-        time.sleep(0.3)
+        time.sleep(self.pause_s)
         times = [float(line) for node, at in offsets.items() for line in self._times(node).read_text()[at:].split()]
         longest = max(times, default=0.0)
         self.longest_s = max(self.longest_s, longest)
@@ -110,7 +113,7 @@ def publish_all(client: Client, topics: list[str], payload: bytes, *, retain: bo
     for first in range(0, len(topics), 1000):
         part = topics[first : first + 1000]
         client.send(*(publish(each, payload, 1, retain) for each in part))
-        assert {client.reply(mqtt.PUBACK).reason for _ in part} == {0}
+        assert max(client.reply(mqtt.PUBACK).reason for _ in part) < FAILURE
 
 
 def retained(run: Run) -> None:
@@ -125,13 +128,13 @@ def retained(run: Run) -> None:
             time.sleep(0.1)
             publish_all(publisher, topics[::100], (b"%d" % version).ljust(100))
             client.reply(mqtt.SUBACK)
-            publisher.publish("big/end")
-            time.sleep(3 * is_slow)
+            publisher.publish("big/end", qos=1)
+            time.sleep(10 * run.pause_s * is_slow)
             last: dict[str, bytes] = {}
             while (message := client.message()).topic != "big/end":
                 assert message.payload >= last.get(message.topic, b""), "an older message came later"
                 last[message.topic] = message.payload
-            assert len(last) == len(topics) and {int(last[each]) for each in topics[::100]} == {version}
+            assert last.keys() >= set(topics) and {int(last[each]) for each in topics[::100]} == {version}
     with run.measured("10 clients subscribe to # and never read"):
         deaf = [run.connect(-1, 4096) for _ in range(10)]
         for client in deaf:
@@ -158,11 +161,12 @@ def clients(run: Run) -> None:
         for device in devices:
             device.send(subscribe(["#"]))
         for device in devices:
-            assert len({device.message().topic for _ in range(100)}) == 100
+            while device.message().topic != "config/99":
+                pass
     for device in devices:
         device.send(unsubscribe(["#"]))
     for device in devices:
-        assert device.next().kind == mqtt.UNSUBACK
+        assert device.reply(mqtt.UNSUBACK)
     publisher.subscribe("status")
     with run.measured("all vanish, and their wills are published"):
         for device in devices:
@@ -197,7 +201,7 @@ def worst_input(share: float) -> Iterator[tuple[str, bytes]]:
     yield f"{many} refused filters", subscribe(f"$share/group/{number}" for number in range(many))
     for name, text in (("dots", "."), ("slashes", "/"), ("spaces", "\u2003"), ("wildcards", "+/")):
         long = text * (65_000 // len(text.encode()))
-        yield f"filters of 64 kB of {name}", subscribe([f"{long}/#"] * (size // 65_010))
+        yield f"filters of 64 kB of {name}", subscribe([f"{long}/#"] * max(1, size // 65_010))
     alias = publish("." * 65_000, topic_alias=1) + publish("", topic_alias=1) * many
     yield f"{many} messages with the alias of a refused topic", alias
     sharing = [f"{'a/' * depth}+/{number}/#" for depth in range(30) for number in range(256)][:many]

@@ -7,12 +7,14 @@ import http.client
 import socket
 import ssl
 from collections.abc import Callable, Iterator
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
 import pytest
 
+from tests.support import mqtt
 from tests.support.longpoll import LongPollClient
 from tests.support.nodes import (
     ALL_RIGHTS,
@@ -24,7 +26,7 @@ from tests.support.nodes import (
     client_settings,
     free_ports,
 )
-from tests.support.rawclients import RawClient
+from tests.support.rawclients import RawClient, WebSocketClient, ws_frame
 from tests.support.uncollected import Uncollected
 from tests.support.wampclient import (
     ABORT,
@@ -84,13 +86,16 @@ class Collected:
             },
         ]
         self.node: Final = NodeProcess(folder, "garbage", port, settings)
+        dynamic = {"uri": "dynamic.*", "type": "dynamic", "decoder": "absent.decode", "encoder": "absent.encode"}
+        payloads = [{"uri": "native.*", "type": "native"}, dynamic]
+        mqtt.accept_mqtt(self.node, realm=META_REALM, payloads=payloads)
         self._uncollected: Final = Uncollected(self.node)
 
-    def check(self, do: Callable[[], object], *, staying: int = 0) -> None:
+    def check(self, do: Callable[[], object], *, staying: int = 0, times: int = TIMES) -> None:
         """Run `do` several times and check that no cycles remain. `staying` clients stay connected meanwhile."""
         do()
         self._uncollected.garbage(staying)
-        for _ in range(TIMES):
+        for _ in range(times):
             do()
         assert self._uncollected.garbage(staying) == {}
 
@@ -284,6 +289,104 @@ def test_a_long_poll_session_leaves_no_cyclic_garbage(collected: Collected, fare
             assert client.post("send", [HELLO])[0] == HTTPStatus.BAD_REQUEST
             assert client.receive()[0] == ABORT
         client.post("close")
+
+    collected.check(live)
+
+
+WILL: Final = mqtt.Message("will", b"gone", 1, True, {"will_delay": 1})
+Connect = Callable[..., mqtt.Client]
+
+
+def mqtt_disconnect(open_client: Connect) -> None:
+    open_client(will=WILL).disconnect()
+
+
+def mqtt_vanish_with_unacknowledged_messages(open_client: Connect) -> None:
+    with open_client(will=WILL, receive_maximum=1) as client:
+        for number in range(3):
+            client.publish(f"garbage/{number}", "x", 1, retain=True)
+        client.subscribe("garbage/#", "+/+/#", options=2)
+        client.send(mqtt.publish_packet(5, mqtt.Message("garbage", b"x", 2, id=9)))
+        client.reply(mqtt.PUBREC)
+
+
+def mqtt_break_the_protocol(open_client: Connect) -> None:
+    for data in (b"\xf0\0", mqtt.connect_packet("again"), mqtt.publish_packet(5, mqtt.Message("+"))):
+        with open_client() as client:
+            client.send(data)
+            client.until_closed()
+
+
+def mqtt_be_refused(open_client: Connect) -> None:
+    open_client(authentication_method="none", reason=0x8C).close()
+    open_client(will=mqtt.Message("wamp"), reason=0x90).close()
+    open_client(will=mqtt.Message("native/x", b"?"), reason=0x99).close()
+    open_client(will=mqtt.Message("dynamic/x", b"?"), reason=0x88).close()
+
+
+def mqtt_have_requests_refused(open_client: Connect) -> None:
+    with open_client() as client:
+        assert [client.publish(topic, "?", 1) for topic in ("wamp", "native/x", "dynamic/x")] == [0x90, 0x99, 0x80]
+        assert client.subscribe("$share/a/b", "x" * 2000) == (0x9E, 0x8F)
+
+
+def mqtt_be_replaced(open_client: Connect) -> None:
+    with open_client("twice", will=WILL) as first, open_client("twice"):
+        first.until_closed()
+
+
+def mqtt_come_back_and_start_clean(open_client: Connect) -> None:
+    for _ in range(2):
+        with open_client("kept", clean=False, session_expiry=60, will=WILL) as client:
+            client.subscribe("kept", options=1)
+            client.publish("kept", "x", 1)
+    open_client("kept").disconnect()
+
+
+def mqtt_leave_before_connack(open_client: Connect) -> None:
+    with open_client("early") as client, mqtt.Client(client.socket.getpeername()[1]) as early:
+        early.send(mqtt.connect_packet("early", will=WILL), mqtt.packet(mqtt.PINGREQ))
+
+
+MQTT_WAYS: Final = [
+    mqtt_disconnect,
+    mqtt_vanish_with_unacknowledged_messages,
+    mqtt_break_the_protocol,
+    mqtt_be_refused,
+    mqtt_have_requests_refused,
+    mqtt_be_replaced,
+    mqtt_come_back_and_start_clean,
+    mqtt_leave_before_connack,
+]
+
+
+@pytest.mark.parametrize("live", MQTT_WAYS, ids=lambda way: way.__name__)
+def test_an_mqtt_session_leaves_no_cyclic_garbage(collected: Collected, live: Callable[[Connect], None]) -> None:
+    collected.check(lambda: live(partial(mqtt.connect, collected.node.port)))
+
+
+def test_an_mqtt_session_that_the_node_ends_leaves_no_cyclic_garbage(collected: Collected) -> None:
+    port = collected.node.port
+
+    def live() -> None:
+        with mqtt.connect(port, keep_alive=1, will=WILL) as silent, mqtt.Client(port) as unconnected:
+            with mqtt.connect(port, session_expiry=1, will=WILL) as expiring:
+                expiring.subscribe("garbage/#", options=1)
+            assert silent.until_closed() and not unconnected.until_closed()
+        with mqtt.connect(port, session_expiry=60) as killed, collected.node.session(realm=META_REALM) as killer:
+            killer.call("wamp.session.kill_all")
+            killed.until_closed()
+
+    collected.check(live, times=1)
+
+
+def test_an_mqtt_websocket_leaves_no_cyclic_garbage(collected: Collected) -> None:
+    def live() -> None:
+        for last in (b"", mqtt.packet(mqtt.DISCONNECT), b"\xf0\0"):
+            with WebSocketClient(collected.node.port) as client:
+                client.shake_hands(subprotocols="mqtt")
+                client.send(ws_frame(mqtt.connect_packet("") + last, 2))
+                client.read_frame()
 
     collected.check(live)
 

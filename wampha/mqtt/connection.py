@@ -161,7 +161,9 @@ class MqttConnection(ClientConnection):
 
     def _too_large(self, size: int) -> Violation:
         self.service.counters.add("messages_too_large")
-        message = f"a packet has {size} bytes, and the limit is {self._bytes_max} (mqtt.packet_bytes_max)"
+        setting = "mqtt.packet_bytes_max" if self._bytes_max == self._acceptor.packet_bytes_max else "message_bytes_max"
+        advice = f"raise {setting}" if self._bytes_max == self.packet_bytes_max else "no CONNECT may have more"
+        message = f"a packet has {size} bytes, and the limit is {self._bytes_max}; {advice}"
         return Violation(message, Reason.PACKET_TOO_LARGE)
 
     def _connect(self, head: int, body: bytes) -> None:
@@ -223,6 +225,10 @@ class MqttConnection(ClientConnection):
         elif self.session is None:
             self._opening_age += 1
             if self._opening_age > self.service.deadlines.opening and self.service.deadlines.may_abort():
+                cause = "no complete CONNECT arrived in time (limits.opening_timeout_s)"
+                self.service.audit.record(
+                    "mqtt_refused", {"peer": self.describe(), "request": "CONNECT", "cause": cause}
+                )
                 self._force_close_for("opening_timeouts", None)
         else:
             self._check_keep_alive(self.session)

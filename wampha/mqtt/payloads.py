@@ -191,12 +191,12 @@ class Dynamic:
 
     def decode(self, uri: str, topic: str, data: bytes, done: Callable[[Decoded | Refused], None]) -> None:
         def answered(result: ProcedureResult) -> None:
-            outcome: Decoded | Refused
             try:
-                outcome = _from_object(_returned(self._decoder, result), self._parsers)
+                decoded = _from_object(_returned(self._decoder, result), self._parsers)
             except Refused as refused:
-                outcome = refused
-            done(outcome)
+                done(Refused(str(refused), refused.reason))  # without the traceback, which would form a cycle
+            else:
+                done(decoded)
 
         self._call(CallProcedure(self._realm, self._decoder, (uri, topic, data)), answered)
 

@@ -234,7 +234,9 @@ class Subscriber:
             return
         if text not in actives:
             if len(actives) >= _SHARING_MAX:
-                message = f"more than {_SHARING_MAX} filters with + and # have the same beginning; use fewer, wider ones"
+                message = (
+                    f"more than {_SHARING_MAX} filters with + and # have the same beginning; use fewer, wider ones"
+                )
                 raise Refused(message, Reason.QUOTA_EXCEEDED)
             self._routes.setdefault(text, []).append(route)
         actives[text] = self._granted = part.active

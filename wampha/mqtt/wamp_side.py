@@ -40,6 +40,8 @@ class _RefusedByRouter(Refused):
 
 def reason_of(error: str, *, invalid_uri: Reason) -> Reason:
     """Return the reason code for a WAMP error."""
+    if not error.startswith(("wamp.", "wampha.")):  # a payload check's own error, which a repetition would get again
+        return Reason.PAYLOAD_INVALID
     return invalid_uri if error == InvalidUri.uri else _REASONS.get(error, Reason.UNSPECIFIED)
 
 
@@ -89,7 +91,7 @@ class WampSide:
             raise RetryLater(self)
         (outcome,), self._decoding = self._decoding[1], None
         if isinstance(outcome, Refused):
-            raise outcome
+            raise Refused(str(outcome), outcome.reason)  # a new one, because this frame refers to `outcome`
         return outcome
 
     def _on_decoded(self, outcomes: list[Decoded | Refused], outcome: Decoded | Refused) -> None:

@@ -96,9 +96,9 @@ class UriRules:
         except UnicodeEncodeError:
             raise InvalidUri("The URI contains characters that cannot be encoded as UTF-8.") from None
         if size > self._bytes_max:
-            raise InvalidUri(f"The URI has {size} bytes; at most {self._bytes_max} are accepted.")
+            raise InvalidUri(f"The URI has {size} bytes; at most {self._bytes_max} are accepted (uri_bytes_max).")
         if uri.count(".") >= self._components_max:
-            raise InvalidUri(f"The URI has more than {self._components_max} components.")
+            raise InvalidUri(f"The URI has more than {self._components_max} components (uri_components_max).")
         if grammar[match].fullmatch(uri) is None:
             raise InvalidUri(
                 f"{uri!r} is not a valid URI for matching policy {match!r}: {_syntax_error(grammar, uri)}."

@@ -145,7 +145,8 @@ class ProtocolDetector(OpeningConnection):
         if count := self._service.unexpected_tls.due():
             self._log.warn(
                 "refused {count} connection(s) that begin with TLS (wss://), the last from {peer}; this listener "
-                "has no `tls` section, so connect with ws:// or rs://",
+                "has no `tls` section, so connect with {schemes}",
+                schemes="ws:// or rs://" if self._factory.other is None else "ws://, rs:// or mqtt://",
                 count=count,
                 peer=address_of(self.transport),
             )

@@ -181,7 +181,7 @@ class TestamentApi:
         if testament.is_retained:
             bytes_max = min(bytes_max, limits.kept_event_bytes_max - OVERHEAD_BYTES)
         if weight > bytes_max:
-            self._refuse(f"A testament is limited to {bytes_max} bytes; this one has {weight}.")
+            self._refuse(f"A testament is limited to {bytes_max} bytes (testament_bytes_max); this one has {weight}.")
         loads = session.testaments.values()
         if sum(load.count for load in loads) >= limits.session_testaments_max:
             self._refuse(f"A session is limited to {limits.session_testaments_max} testaments.")
@@ -189,9 +189,10 @@ class TestamentApi:
             self._refuse(f"A session's testaments are limited to {limits.session_testaments_bytes_max} bytes together.")
         used = self._ledger.tables.session_table.load(session.realm)
         if used.count >= limits.realm_testaments_max:
-            self._refuse(f"A realm is limited to {limits.realm_testaments_max} testaments.")
+            self._refuse(f"A realm is limited to {limits.realm_testaments_max} testaments (realm_testaments_max).")
         if used.bytes + weight > limits.realm_testaments_bytes_max:
-            self._refuse(f"A realm's testaments are limited to {limits.realm_testaments_bytes_max} bytes together.")
+            total = limits.realm_testaments_bytes_max
+            self._refuse(f"A realm's testaments are limited to {total} bytes together (realm_testaments_bytes_max).")
 
     def _refuse(self, message: str) -> None:
         self._counters.add("testaments_refused")

@@ -1,0 +1,118 @@
+"""The limits on what an MQTT client can make grow, and on the work for one read."""
+
+from __future__ import annotations
+
+from itertools import count
+
+import pytest
+
+from tests.chaos.mqtt_limits import publish, subscribe
+from tests.support.mqtt import CONNACK, DISCONNECT, SUBACK, Message, Reply, connect_packet, packet, variable
+from tests.support.mqtt_node import MqttNode
+from wampha.limits import KIB, Limits
+from wampha.messages.model import Publish
+from wampha.messages.payload import Payload
+from wampha.mqtt import translator
+from wampha.mqtt.wire.strings import STRING_BYTES_MAX
+
+
+def test_a_packet_is_refused_by_its_length_alone():
+    node = MqttNode(options={"packet_bytes_max": KIB})
+    with node.connect() as client:
+        client.publish("a", bytes(KIB - 7))
+        assert client.pending() == []
+        client.send(b"\x30" + variable(KIB - 2))
+        assert client.until_closed() == [Reply(DISCONNECT, reasons=(0x95,))]
+
+
+def test_connect_has_a_lower_limit_with_room_for_its_longest_fields():
+    node, longest = MqttNode(), "x" * STRING_BYTES_MAX
+    with node.client() as client:
+        client.send(
+            connect_packet(longest, will=Message(longest, longest.encode()), username=longest, password=longest)
+        )
+        assert client.reply(CONNACK).reason != 0x95
+    with node.client() as client:
+        client.send(b"\x10" + variable(384 * KIB))
+        client.until_closed()
+    assert "393216" in node.audited("mqtt_refused")[-1]["cause"]
+
+
+def test_the_caches_of_topics_are_limited(monkeypatch):
+    monkeypatch.setattr(translator, "_CACHED_MAX", 10)
+    with MqttNode().connect() as client:
+        client.subscribe("#")
+        for number in range(25):
+            client.publish(f"topic/{number}")
+            assert client.message().topic == f"topic/{number}"
+        names = client.socket.transport.protocol.session.group
+        assert len(names.published) <= 10 and len(names._delivered) <= 10
+
+
+def test_the_longest_uri_is_the_longest_topic_and_longer_properties_are_left_out():
+    node = MqttNode(Limits(uri_bytes_max=STRING_BYTES_MAX))
+    with node.connect() as client:
+        client.subscribe("#")
+        options = {"_mqtt": {"content_type": "x" * (STRING_BYTES_MAX + 1)}}
+        node.core.join().receive(Publish(1, options, "x" * STRING_BYTES_MAX, Payload.of(["x"])))
+        assert client.message() == Message("x" * STRING_BYTES_MAX, b"x")
+
+
+def test_sessions_above_the_limit_end_with_their_connection():
+    node = MqttNode(options={"kept_sessions_max": 1})
+    for name in "ab":
+        node.connect(name, session_expiry=60).disconnect()
+    assert "raise mqtt.kept_sessions_max" in node.audited("mqtt_refused")[-1]["cause"]
+    assert [node.connect(name, clean=False).connack.present for name in "ab"] == [True, False]
+
+
+def test_a_slow_subscriber_skips_deleted_retained_messages_and_gets_live_ones_last():
+    node = MqttNode()
+    with node.connect() as publisher, node.connect() as client:
+        for name in "abc":
+            publisher.publish(name, "old", 1, retain=True)
+        client.socket.transport.full()
+        client.send(subscribe(["#"]))
+        node.pass_time(0.1)
+        publisher.publish("a", "new", 1, retain=True)
+        publisher.publish("b", "", 1, retain=True)
+        client.socket.transport.drained()
+        assert [client.message()[:2] for _ in range(4)] == [("a", b"old"), ("c", b"old"), ("a", b"new"), ("b", b"")]
+
+
+def test_a_session_has_a_limited_number_of_unanswered_subscriptions():
+    node = MqttNode()
+    with node.connect() as client:
+        node.core.ledger.hold = True
+        client.send(subscribe(f"topic/{number}" for number in range(1000)))
+        node.rest()
+        (session,) = node.core.router.session_manager.sessions.values()
+        assert len(session.pending_requests) <= 200
+        node.core.ledger.hold = False
+        node.core.ledger.commit()
+        assert client.reply(SUBACK).reasons == (0,) * 1000
+
+
+def test_packets_that_take_long_pause_their_connection():
+    node = MqttNode()
+    with node.connect() as client:
+        node.service.clock.now = map((0.01).__mul__, count()).__next__
+        client.send(packet(12) * 100)
+        assert len(client.socket.taken()) < 2 * 10
+        node.rest()
+        assert len(client.socket.taken()) > 2 * 90
+
+
+@pytest.mark.parametrize(
+    ("clients", "filters", "qos"), [(1, [f"+/{number}/#" for number in range(256)], 0), (10, ["a/+"], 1)]
+)
+def test_costly_deliveries_pause_their_publisher(clients, filters, qos):
+    node = MqttNode()
+    subscribers = [node.connect() for _ in range(clients)]
+    for each in subscribers:
+        each.subscribe(*filters, options=qos)
+    with node.connect() as publisher:
+        publisher.send(publish("a/1", qos=qos) * 1500)
+        assert node.core.counters.snapshot()["publications"] < 750
+        node.rest()
+        assert node.core.counters.snapshot()["publications"] == 1500

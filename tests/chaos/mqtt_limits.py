@@ -42,11 +42,17 @@ class Run(many_retained.Run):
     def __init__(self, folder: Path, voters: int, share: float, pause_s: float = 0.3) -> None:
         """`pause_s` follows each step, so that the measurement includes its aftermath."""
         super().__init__(folder, voters, round(100_000 * share))
+        self._sockets: Final[list[socket.socket]] = []
         self.share: Final = share
         self.pause_s: Final = pause_s
         for node in self.nodes:
             mqtt.accept_mqtt(node, payloads=_MAPPINGS)
             node.settings["log"]["level"] = "warn"
+
+    def stop(self) -> None:
+        super().stop()
+        for each in self._sockets:
+            each.close()
 
     def scaled(self, number: int) -> int:
         return max(1, round(number * self.share))
@@ -73,7 +79,7 @@ class Run(many_retained.Run):
         )
 
     def client(self, node: int = 0, buffer_bytes: int = 0) -> Client:
-        line = socket.socket()
+        self._sockets.append(line := socket.socket())
         if buffer_bytes:
             line.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
         line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -161,6 +167,7 @@ def clients(run: Run) -> None:
         for device in devices:
             device.send(subscribe(["#"]))
         for device in devices:
+            device.reply(mqtt.SUBACK)
             while device.message().topic != "config/99":
                 pass
     for device in devices:

@@ -10,6 +10,7 @@ from typing import Final
 
 import pytest
 
+from wampha.config.mqtt import MqttSettings
 from wampha.limits import Limits
 
 ROOT: Final = Path(__file__).parents[2]
@@ -33,6 +34,7 @@ def test_every_entry_names_tests_that_exist(section: str) -> None:
 
 def test_every_setting_is_listed() -> None:
     assert set(LISTED["settings"]) == set(Limits.model_fields)
+    assert {name for name in MqttSettings.model_fields if "_max" in name} <= set(LISTED["mqtt"])
 
 
 def test_every_limiting_constant_is_listed() -> None:

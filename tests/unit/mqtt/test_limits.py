@@ -116,3 +116,39 @@ def test_costly_deliveries_pause_their_publisher(clients, filters, qos):
         assert node.core.counters.snapshot()["publications"] < 750
         node.rest()
         assert node.core.counters.snapshot()["publications"] == 1500
+
+
+def test_a_message_above_the_clients_maximum_packet_size_is_dropped():
+    node = MqttNode()
+    with node.connect(maximum_packet_size=100) as small, node.connect(maximum_packet_size=2**32 - 1) as large:
+        for client in (small, large):
+            client.subscribe("a")
+        large.publish("a", bytes(100))
+        assert (len(large.pending()), small.pending()) == (1, [])
+    assert "Maximum Packet Size" in node.audited("mqtt_undelivered")[0]["cause"]
+
+
+def test_retain_handling_has_three_values():
+    with MqttNode().connect() as client:
+        assert client.subscribe("a", options=0x20) == (0,)
+        client.send(subscribe(["a"], 0x30))
+        assert client.until_closed()[0].kind == DISCONNECT
+
+
+def test_topic_aliases_are_limited_in_both_directions():
+    with MqttNode(options={"topic_aliases_max": 2}).connect(topic_alias_maximum=100) as client:
+        client.subscribe("#")
+        for topic in "abc":
+            client.publish(topic, topic_alias=2)
+        assert [each.properties for each in client.pending()] == [{"topic_alias": 1}, {"topic_alias": 2}, None]
+        client.publish("a", topic_alias=3)
+        assert client.until_closed() == [Reply(DISCONNECT, reasons=(0x94,))]
+
+
+def test_a_session_waits_no_longer_than_the_listener_allows():
+    node = MqttNode(options={"session_expiry_max_s": 2})
+    node.connect("a", session_expiry=60).disconnect(session_expiry=600)
+    node.pass_time(1.5)
+    assert node.core.router.sessions() == 1
+    node.pass_time(1)
+    assert node.core.router.sessions() == 0

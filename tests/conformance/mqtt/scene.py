@@ -69,7 +69,7 @@ class Scene(ExitStack):
     # ---- messages
 
     def received(self, subscriber: Client, publisher: Client | None = None) -> list[Message]:
-        """Return and acknowledge the messages that arrive before a final one from `publisher`. This needs no timeout."""
+        """Return and acknowledge the messages that arrive before a final one from `publisher`."""
         last, found = f"last-{self.name}-{next(self._numbers)}", []
         subscriber.subscribe(last, options=1)
         (publisher or self.connect()).publish(last, qos=1)

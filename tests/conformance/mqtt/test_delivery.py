@@ -17,6 +17,14 @@ def test_qos_1_is_acknowledged_and_its_identifier_is_free_again(scene):
     assert [each.duplicate for each in scene.received(subscriber, client)] == [False, False]
 
 
+def test_puback_reports_a_topic_without_subscribers(scene5):
+    client = scene5.connect()
+    for reason in (0x10, 0):
+        client.send(scene5.publish_packet(qos=1))
+        assert client.reply(PUBACK).reason == reason
+        scene5.subscriber()
+
+
 def test_qos_0_is_not_acknowledged(scene):
     client = scene.subscriber()
     client.publish(scene.topic, "x")
@@ -113,7 +121,7 @@ def test_pubrel_is_repeated_in_place_of_its_message(scene):
         assert [client.reply(PUBREL) for _ in identifiers] == [Reply(PUBREL, each) for each in identifiers]
         assert client.pending() == []
         client = scene.resume()
-    for each in identifiers:
+    for _ in identifiers:
         client.acknowledge(PUBCOMP, client.reply(PUBREL).id)
     client.disconnect()
     assert scene.received(scene.resume()) == []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.conformance.mqtt.scene import AS_PUBLISHED, IF_NEW, NO_LOCAL, NO_RETAINED, payloads
-from tests.support.mqtt import PUBACK, SUBACK, UNSUBACK, Message, Reply
+from tests.support.mqtt import SUBACK, UNSUBACK, Message, Reply
 
 ALIAS_INVALID = 0x94
 # A filter, and the topics that it matches. N is the scene's name.
@@ -156,14 +156,6 @@ def test_messages_have_their_subscription_identifiers(scene5):
     client.subscribe(scene5.topic, options=NO_RETAINED)
     publisher.publish(scene5.topic)
     assert identifiers() == [2**28 - 1]
-
-
-def test_puback_reports_a_topic_without_subscribers(scene5):
-    client = scene5.connect()
-    for reason in (0x10, 0):
-        client.send(scene5.publish_packet(qos=1, topic=f"$test/{scene5.name}"))
-        assert client.reply(PUBACK).reason == reason
-        scene5.subscriber(f"$test/{scene5.name}")
 
 
 # ---- retained messages

@@ -7,6 +7,7 @@ READY := .venv/.ready
 LOCKS := packaging/requirements
 JS := tests/integration/js
 JS_CLIENT := clients/js
+NODE_RED := tests/integration/mqtt/node_red
 INBOX := examples/inbox
 INBOX_PACKAGES := $(JS_CLIENT)/dist/node.js $(INBOX)/node_modules/.package-lock.json .venv-inbox/.ready
 CHAOS := kills workers availability partitions pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers borrowed power recovery
@@ -126,6 +127,10 @@ reliability: $(READY) ## write the recorded figures into tests/chaos/RESULTS.md 
 	@$(BIN)/python -m tests.chaos.report
 	@$(BIN)/python -m bench.scenarios.page
 
+.PHONY: test-node-red
+test-node-red: $(READY) $(NODE_RED)/node_modules/.package-lock.json ## run Node-RED's MQTT nodes against a cluster (installs 300 npm packages)
+	$(BIN)/python -m pytest $(NODE_RED)/flows.py
+
 .PHONY: pairs
 pairs: $(READY) ## restart clusters node by node under a load that uses each pair of features
 	$(BIN)/python -m tests.pairs
@@ -169,7 +174,8 @@ venv: $(READY) ## install the router and the development tools into .venv
 
 clean: ## remove everything that was built
 	rm -rf .venv .venv-fuzz .venv-inbox .venv-release .venv-scenarios .venv-websocket .fuzz build dist docs/_build *.egg-info .mypy_cache .pytest_cache \
-		.ruff_cache .hypothesis $(JS)/node_modules $(JS_CLIENT)/node_modules $(JS_CLIENT)/dist $(INBOX)/node_modules $(INBOX)/dist
+		.ruff_cache .hypothesis $(JS)/node_modules $(JS_CLIENT)/node_modules $(JS_CLIENT)/dist $(INBOX)/node_modules $(INBOX)/dist \
+		$(NODE_RED)/node_modules
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 	rm -f twisted/plugins/dropin.cache
 
@@ -221,7 +227,7 @@ tools: $(READY) .venv-websocket/.ready debian-tools
 	@$(MAKE) --no-print-directory promtool
 
 debian-tools: # in sequence, because apt-get holds a lock
-	@for each in chaos-tools container-tools browser systemd; do $(MAKE) --no-print-directory $$each || exit 1; done
+	@for each in chaos-tools container-tools browser systemd mosquitto-clients; do $(MAKE) --no-print-directory $$each || exit 1; done
 
 # Install the brokers that the scenarios compare with. The results page notes a missing one.
 scenario-tools: chaos-tools
@@ -282,6 +288,13 @@ systemd:
 	else \
 		echo "the test of the systemd unit will be skipped; on Debian, as root: apt-get install systemd"; \
 	fi
+
+# Install mosquitto_pub and mosquitto_sub. Without them, their tests are skipped, also in CI.
+.PHONY: mosquitto-clients
+mosquitto-clients:
+	@command -v mosquitto_sub >/dev/null || { [ "$$(id -u)" = 0 ] && apt-get update -qq \
+		&& apt-get install -y -qq --no-install-recommends mosquitto-clients >/dev/null; } \
+		|| echo "tests with Mosquitto's clients will be skipped; on Debian, as root: apt-get install mosquitto-clients"
 
 # Install a browser for the dashboard tests. Without it, they are skipped (CI fails).
 .PHONY: browser screenshot

@@ -84,8 +84,9 @@ config:
   # `show_clients`: list clients on the dashboard; `auth`: require a login for it
   monitoring: {}
 
-# Client ports by name, each for WebSocket and RawSocket. Required: `port`, `auth` (docs/guide/authentication.md).
-# Optional: `enabled`, `protocols`, `compression`, `tls` (default: `tls.enabled`), `nodePort`, `servicePort`,
+# Client ports by name, each for WebSocket and RawSocket, unless `protocols` says otherwise, as in `[mqtt]`.
+# Required: `port`, `auth` (docs/guide/authentication.md).
+# Optional: `enabled`, `protocols`, `mqtt`, `compression`, `tls` (default: `tls.enabled`), `nodePort`, `servicePort`,
 # `appProtocol` (some gateways need `kubernetes.io/ws`), `trusted_proxies` (docs/guide/proxies.md). The default allows
 # anonymous clients; disable that with `auth.anonymous.enabled: false`
 listeners:

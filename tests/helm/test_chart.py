@@ -611,6 +611,40 @@ def test_every_value_is_in_the_schema_and_the_other_way_round() -> None:
             assert section["properties"].keys() == given[name].keys(), name
 
 
+# ---- MQTT
+
+MQTT: Final = yaml.safe_load(next(text for text in README_VALUES if "mqtts:" in text))
+
+
+def test_mqtt_listeners_are_in_the_service_the_network_policy_and_the_notes() -> None:
+    objects = render(MQTT)
+    ports = find(objects, "Service", f"{RELEASE}-wampha")["spec"]["ports"]
+    assert {each["name"]: each["port"] for each in ports} == {"mqtt": 1883, "mqtts": 8883, "wamp": 8080}
+    (policy,) = of_kind(objects, "NetworkPolicy")
+    assert [each["port"] for each in policy["spec"]["ingress"][1]["ports"]] == ["mqtt", "mqtts", "wamp"]
+    urls = re.findall(r"(\w+)://router-wampha\.infra\.svc\.cluster\.local:(\d+)", notes(MQTT))
+    assert urls == [("mqtt", "1883"), ("mqtts", "8883"), ("ws", "8080")]
+
+
+def test_helm_test_uses_no_listener_that_has_only_mqtt() -> None:
+    listeners = {**MQTT["listeners"], "wamp": {"enabled": False}}
+    web = {"port": 8081, "auth": {"anonymous": {"role": "anonymous"}}}
+    (pod,) = of_kind(render({**MQTT, "listeners": {**listeners, "web": web}}), "Pod")
+    assert pod["spec"]["containers"][0]["env"][0]["value"].endswith(":8081/ws")
+    assert of_kind(render({**MQTT, "listeners": listeners}), "Pod") == []
+    assert "helm test" not in notes({**MQTT, "listeners": listeners})
+
+
+def test_the_logins_of_mqtt_clients_are_checked_like_the_others() -> None:
+    def values(role: str) -> dict[str, Any]:
+        mqtt = {"port": 1883, "protocols": ["mqtt"], "auth": {}, "mqtt": {"auth": {"anonymous": {"role": role}}}}
+        return {"listeners": {"wamp": {"enabled": False}, "mqtt": mqtt}}
+
+    assert "Anyone can join" in notes(values("anonymous"))
+    with pytest.raises(Refused, match=r'listeners\.mqtt\.mqtt\.auth\.anonymous has the role "lamp"'):
+        render(values("lamp"))
+
+
 # ---- notes
 
 

@@ -24,6 +24,7 @@ import pytest
 from tests.helm.balancer import Balancer, Target
 from tests.helm.containers import START_S, Container, Network, run_once
 from tests.helm.images import ROOT, build
+from tests.support import mqtt
 from tests.support.longpoll import LongPollClient
 from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
 from tests.support.plugins import rules
@@ -49,6 +50,7 @@ CA_FILE: Final = "/etc/ssl/certs/ca-certificates.crt"
 PATIENCE_S: Final = 2 * START_S  # a dozen Python processes start at once
 JOINS: Final = {"realm": "realm1", "role": ALL_RIGHTS["name"]}
 OPEN: Final = {"anonymous": {"role": ALL_RIGHTS["name"]}}
+WITH_MQTT: Final = {"protocols": ["websocket", "rawsocket", "mqtt"], "mqtt": {"realm": "realm1"}}
 TEXTS: Final = {"windows-1252": "5 €", "iso-8859-2": "Łódź", "koi8-r": "мир", "shift_jis": "世界", "gb2312": "你好"}
 LARGE: Final = b"0123456789" * 300_000  # the node unpacks a file of this size into /tmp
 PAGE: Final = b"<p>page</p>"
@@ -100,7 +102,7 @@ def settings(plain: str, secure: str) -> dict[str, Any]:
             {"name": "asked", "roles": [{"name": ALL_RIGHTS["name"], "authorizer": "wampha.plugin.rules.authorize"}]},
         ],
         "listeners": [
-            {"endpoint": "tcp:8080", "auth": {**OPEN, "ticket": ticket}, "paths": paths(plain, secure)},
+            {"endpoint": "tcp:8080", "auth": {**OPEN, "ticket": ticket}, "paths": paths(plain, secure), **WITH_MQTT},
             {"endpoint": "tcp:8443", "auth": OPEN, "tls": {"certificate": "localhost.pem", "key": "localhost.key"}},
         ],
         "monitoring": {"endpoint": "ssl:9180:privateKey=/etc/wampha/localhost.key:certKey=/etc/wampha/localhost.pem"},
@@ -268,6 +270,15 @@ def test_a_plug_in_decides_and_may_trap(node: Node) -> None:
                 with pytest.raises(AnsweredError):
                     asked.publish(f"test.!{mark}")
             asked.publish("test.allowed")
+
+
+def test_a_kept_mqtt_session_gets_a_wamp_event(node: Node, session: Session) -> None:
+    with mqtt.connect(node.port, "lamp", 4, clean=False) as device:
+        device.subscribe("lamp/set", options=1)
+        device.disconnect()
+    session.publish("lamp.set", ["ON"])
+    with mqtt.connect(node.port, "lamp", 4, clean=False) as device:
+        assert device.message().payload == b"ON"
 
 
 # ---- components and HTTPS clients

@@ -187,11 +187,14 @@ others are not ready. Argument: (dict "root" $ "live" the existing StatefulSet).
 {{- range $name, $listener := .Values.listeners -}}
 {{- if include "wampha.isThere" (dict "root" $ "listener" $listener) -}}
 {{- $auth := $listener.auth | default dict -}}
-{{- if not (or (omit $auth "anonymous") (include "wampha.letsAnybodyIn" (dict "listener" $listener))) -}}
+{{- $mqtt := $listener.mqtt | default dict -}}
+{{- if not (or (omit $auth "anonymous") (include "wampha.letsAnybodyIn" (dict "listener" $listener)) $mqtt.auth) -}}
 {{- fail (printf "listeners.%s has no authentication method, so no client could join. Add one, for example listeners.%s.auth: {anonymous: {role: %s}}" $name $name (first $roles | default "guest")) -}}
 {{- end -}}
+{{- range $path, $section := dict $name $listener (printf "%s.mqtt" $name) $mqtt -}}
+{{- $auth := $section.auth | default dict -}}
 {{- $given := dict -}}
-{{- if include "wampha.letsAnybodyIn" (dict "listener" $listener) }}{{ $_ := set $given "anonymous" (get $auth.anonymous "role") }}{{ end -}}
+{{- if include "wampha.letsAnybodyIn" (dict "listener" $section) }}{{ $_ := set $given "anonymous" (get $auth.anonymous "role") }}{{ end -}}
 {{- range $method, $key := dict "ticket" "principals" "wampcra" "users" "scram" "principals" "cryptosign" "principals" "tls" "principals" -}}
 {{- range $authid, $principal := (get (get $auth $method | default dict) $key) | default dict -}}
 {{- $_ := set $given (printf "%s.%s.%s" $method $key $authid) (get ($principal | default dict) "role") -}}
@@ -199,7 +202,8 @@ others are not ready. Argument: (dict "root" $ "live" the existing StatefulSet).
 {{- end -}}
 {{- range $where, $role := $given -}}
 {{- if and (kindIs "string" $role) (not (has $role $roles)) (not (has "" $roles)) -}}
-{{- fail (printf "listeners.%s.auth.%s has the role %q, but the roles of config.realms are: %s" $name $where $role ($roles | uniq | join ", ")) -}}
+{{- fail (printf "listeners.%s.auth.%s has the role %q, but the roles of config.realms are: %s" $path $where $role ($roles | uniq | join ", ")) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

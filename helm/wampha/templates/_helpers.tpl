@@ -92,11 +92,16 @@ These return "true" or nothing for (dict "root" $ "listener" l): the listener is
 {{ int (.servicePort | default .port) }}
 {{- end -}}
 
-{{/* The listener for `helm test` and the notes: test.listener if it is enabled, otherwise the first enabled one. */}}
+{{/* "true" if a listener accepts WAMP clients. */}}
+{{- define "wampha.speaksWamp" -}}
+{{- if or (not .protocols) (without .protocols "mqtt") }}true{{ end -}}
+{{- end -}}
+
+{{/* The listener for `helm test` and the notes: test.listener if it is enabled and speaks WAMP, otherwise the first such one. */}}
 {{- define "wampha.testListener" -}}
 {{- $names := list -}}
 {{- range $name, $listener := .Values.listeners -}}
-{{- if include "wampha.isThere" (dict "listener" $listener) }}{{ $names = append $names $name }}{{ end -}}
+{{- if and (include "wampha.isThere" (dict "listener" $listener)) (include "wampha.speaksWamp" $listener) }}{{ $names = append $names $name }}{{ end -}}
 {{- end -}}
 {{ has .Values.test.listener $names | ternary .Values.test.listener (first $names | default "") }}
 {{- end -}}

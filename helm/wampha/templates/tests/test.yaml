@@ -1,5 +1,6 @@
 {{- $full := include "wampha.fullname" . -}}
-{{- $listener := get .Values.listeners (include "wampha.testListener" .) | default (dict "port" 0) -}}
+{{- $listener := get .Values.listeners (include "wampha.testListener" .) -}}
+{{- if $listener -}}
 {{- $encrypted := include "wampha.isEncrypted" (dict "root" . "listener" $listener) -}}
 {{- $kind := has "websocket" ($listener.protocols | default (list "websocket")) | ternary "ws" "rs" -}}
 {{- $scheme := printf "%s%s" $kind (ternary "s" "" (eq $encrypted "true")) -}}
@@ -81,3 +82,4 @@ spec:
       secret: {secretName: {{ .Values.test.certificateSecret | quote }}, defaultMode: {{ include "wampha.secretMode" . }}}
     {{- end }}
   {{- end }}
+{{- end }}

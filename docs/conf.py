@@ -24,4 +24,5 @@ root_doc = "docs/index"
 include_patterns = ["*.md", ".github/*.md", "docs/index.md", "docs/guide/*.md", "docs/development/*.md"]
 include_patterns += ["helm/wampha/*.md", "bench/*.md", "tests/*.md", "tests/*/*.md", "wampha/*/*.md"]
 include_patterns += ["clients/*/README.md", "examples/inbox/README.md", "tests/conformance/mqtt/README.md"]
+include_patterns += ["examples/mqtt/README.md"]
 exclude_patterns = [".venv*", ".*_cache", "docs/_build", "**/node_modules", "build", "dist"]

@@ -13,13 +13,14 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
 from examples import nodes
 from tests.support import warm
 from tests.support.commands import commands
+from tests.support.mqtt import accept_mqtt
 from tests.support.nodes import Cluster, error_lines, eventually
 from tests.support.ports import fixed_ports, free_ports
 from tests.support.wampclient import Session
@@ -224,3 +225,20 @@ def test_killed_cluster_leaves_no_node_behind(module: Callable[..., tuple[subpro
     pids = processes_of(wait_for(output, "Ctrl-C stops all nodes"))
     process.kill()
     eventually(lambda: all(map(gone, pids)), LIMIT_S, "all nodes have ended")
+
+
+def test_the_mqtt_lamp_gets_the_command_that_it_has_missed(fresh_node: Callable[..., Any], tmp_path: Path) -> None:
+    node = fresh_node()
+    accept_mqtt(node)
+    node.launch().wait_until_serving()
+    lamp, backend, folder = tmp_path / "lamp.out", tmp_path / "backend.out", ROOT / "examples" / "mqtt"
+    device = [sys.executable, str(folder / "device.py"), "kitchen", f"127.0.0.1:{node.port}"]
+    with running([sys.executable, str(folder / "backend.py"), node.url], backend), node.session() as caller:
+        with running(device, lamp):
+            wait_for(backend, "lamps.kitchen.status online")
+            assert caller.call("com.example.switch", ["kitchen", "on"]) == [["sent"]]
+            wait_for(backend, "lamps.kitchen.state {'on': True}")
+        wait_for(backend, "lamps.kitchen.status offline")
+        caller.call("com.example.switch", ["kitchen", "off"])
+        with running(device, lamp):
+            wait_for(backend, "lamps.kitchen.state {'on': False}")

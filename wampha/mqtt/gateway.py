@@ -13,8 +13,12 @@ from wampha.mqtt.queue_budget import QueueBudget
 from wampha.mqtt.translator import Translator
 from wampha.mqtt.wamp_side import WampSide
 from wampha.routing.realms.realm import Realm
+from wampha.routing.sessions.session import Session
+from wampha.state.session_updates import Modify
 
 _PROBLEM_S: Final = 300.0
+_MARKING_S: Final = 1.0  # a session that is replaced at once rarely needs the detail `offline`, and its log entry
+_OFFLINE: Final = {"offline": True}
 _FULL: Final = (
     "has too many MQTT sessions that wait for their clients, and ends further ones; raise mqtt.kept_sessions_max"
 )
@@ -31,6 +35,7 @@ class Gateway:
         hand_over: Callable[[Any, Callable[[], None]], bool],  # `HandOvers.start`
     ) -> None:
         self._translators: Final[WeakValueDictionary[Realm, Translator]] = WeakValueDictionary()  # while in use
+        self._unmarked: list[Session] = []  # they have just gone offline
         self.host: Final = host
         self.settings: Final = settings
         self.endpoint: Final = endpoint
@@ -53,3 +58,14 @@ class Gateway:
         self.host.counters.problems.report("mqtt_sessions_full", _FULL, for_s=_PROBLEM_S)
         self.host.audit.record("mqtt_refused", {**wamp.fields(), "request": "keep", "cause": f"This node {_FULL}."})
         return False
+
+    def mark_offline(self, session: Session) -> None:
+        """Soon add the detail `offline` for `wamp.session.get`. It stays, since a client returns to a new session."""
+        if not self._unmarked:
+            self.host.clock.call_later(_MARKING_S, self._mark)
+        self._unmarked.append(session)
+
+    def _mark(self) -> None:
+        sessions, self._unmarked = self._unmarked, []
+        if marks := [Modify(each.realm, each.id, _OFFLINE) for each in sessions if each.open]:
+            self.host.router.session_manager.session_registry.session_updates.report(*marks)

@@ -312,6 +312,7 @@ class MqttSession(RouterClient):
         self.publisher.detach()
         self.gateway.host.audit.record("detached", {**self.wamp.fields(), **ending.audit_fields()})
         self.peer = ClientAddress("offline", "", self.peer.transport, self.peer.serializer)
+        self.gateway.mark_offline(self.wamp.session)
         now = self._clock.now()
         self.expires_at, self.will_due_at = now + self.expiry_s, now + self.will_delay_s
         self._timers = (self._clock.call_later(self.expiry_s, self._end, NOT_RESUMED),)

@@ -50,7 +50,7 @@ class Site:
         self.ports = {node.name: self._listen(node) for node in self.cluster}
 
     def _listen(self, node: NodeProcess) -> dict[str, int]:
-        node.settings["cluster"]["election_timeout_s"] = 1.0
+        node.settings["cluster"]["election_timeout_s"] = 2.0
         accept_mqtt(node)
         login = {"ticket": {"principals": {USER: {"ticket": PASSWORD, "role": ALL_RIGHTS["name"]}}}}
         node.settings["listeners"][0]["auth"] |= login

@@ -81,7 +81,7 @@ def test_a_connected_client_shows_its_id_and_version(site, wampha):
         assert "CLIENT ID" not in wampha("sessions", str(backend.id)).out
         assert re.search(r"kitchen\.\.set +wildcard .* Kitchen-Lamp \(b\)", wampha("topics", "kitchen").out)
         ((details,),) = backend.call("wamp.session.get", [row["session"]])
-        assert details["session_key"] == "Kitchen-Lamp"
+        assert details["session_key"] == "Kitchen-Lamp" and "offline" not in details
         assert details["transport"].items() >= {"type": "mqtt", "protocol": "5.0"}.items()
 
 
@@ -93,6 +93,8 @@ def test_an_offline_session_shows_its_queue_and_can_be_killed(site, wampha):
     assert "sleeper" in wampha("sessions", "offline").out
     shown = wampha("session", str(row["session"])).out
     assert all(re.search(each, shown) for each in ("Client ID +sleeper", "Address +offline", "Queued messages +3"))
+    with site.cluster["c"].session() as backend:
+        eventually(lambda: backend.call("wamp.session.get", [row["session"]])[0][0].get("offline"), START_S, "offline")
     assert wampha("kill", str(row["session"])).code == 0
     with connect(site.cluster["b"].port, "sleeper", 4, clean=False) as device:
         assert not device.connack.present and device.pending() == []

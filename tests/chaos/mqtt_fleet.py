@@ -194,9 +194,8 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     failed = False
     for trial in given.trials:
-        with tempfile.TemporaryDirectory() as folder:
-            if given.logs:
-                folder = tempfile.mkdtemp(prefix=trial, dir=given.logs)  # noqa: PLW2901 - it outlives the trial
+        with tempfile.TemporaryDirectory() as name:
+            folder = tempfile.mkdtemp(prefix=trial, dir=given.logs or name)
             result = _run(Path(folder), trial, given.devices, election_timeout_s=given.election_timeout_s)
         print(json.dumps(result), flush=True)
         failed |= bool(result["wrong"])

@@ -267,9 +267,10 @@ def main() -> int:
     parser.add_argument("--during", choices=("restart", "drain"))
     parser.add_argument("--workers", type=int, default=1)
     parser.add_argument("--mutant", choices=MUTANTS)
+    parser.add_argument("--logs", metavar="DIRECTORY", help="keep the logs there")
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as name, Proxy() as proxy:
-        folder, lines = Path(name), proxy if given.workers == 1 else None
+        folder, lines = Path(tempfile.mkdtemp(dir=given.logs or name)), proxy if given.workers == 1 else None
         with mqtt_cluster(folder, proxy=lines, workers=given.workers, election_timeout_s=2.0) as cluster:
             for node in cluster if given.mutant else ():
                 node.prefix[:] = [sys.executable, str(Path(__file__).with_name("mqtt_mutants.py"))]

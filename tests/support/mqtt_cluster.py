@@ -7,6 +7,7 @@ import contextlib
 import os
 import signal
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
@@ -15,6 +16,7 @@ from tests.chaos.proxy import Proxy
 from tests.support import mqtt
 from tests.support.mqtt import CONNACK, Message, Reply
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.ports import free_ports
 
 PATIENCE_S: Final = 60.0
 _LOOPBACK: Final[Any] = SimpleNamespace(inside=contextlib.nullcontext)
@@ -27,12 +29,13 @@ def mqtt_cluster(folder: Path, *, proxy: Proxy | None = None, workers: int = 1, 
     With `proxy`, the links have the lines ("b", "a"), ("c", "a") and ("c", "b").
     """
     cluster = Cluster(folder)
+    cluster.peer_ports.update(zip(cluster.voters, free_ports(3 * workers)[::workers], strict=True))  # one per worker
     for node in cluster:
         mqtt.accept_mqtt(node)
         (run_dir := folder / f"{node.name}.run").mkdir()
         node.settings["node"] |= {"workers": workers, "run_dir": str(run_dir)}
         node.settings["realms"] = [{"name": REALM, "roles": [ALL_RIGHTS]}]
-        node.settings["cluster"] |= section
+        node.settings["cluster"] = cluster.cluster_settings(node.name) | section
         for voter in node.settings["cluster"]["voters"] if proxy else ():
             if proxy and voter["name"] < node.name:  # the node with the larger name dials
                 line = proxy.add(
@@ -60,7 +63,12 @@ def wait_until_ready(*nodes: NodeProcess) -> None:
     """Wait until the nodes serve and vote, so that another one may fail."""
     for node in nodes:
         node.wait_until_serving()
-        eventually(lambda node=node: node.status()["ready"], START_S, "a ready node", node.log)  # type: ignore[misc]
+        eventually(partial(_is_ready, node), START_S, "a ready node", node.log)
+
+
+def _is_ready(node: NodeProcess) -> bool:
+    status = node.status()  # of any worker, and only the first one votes
+    return bool(status["name"] == node.name and status["ready"])
 
 
 def stop(node: NodeProcess) -> None:

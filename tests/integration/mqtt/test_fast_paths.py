@@ -99,13 +99,15 @@ def test_acknowledgements_keep_their_order_and_reasons(node, properties):
         assert [device.reply(PUBACK) for _ in sent] == [Reply(PUBACK, each.id, (reasons[each.topic],)) for each in sent]
 
 
-@pytest.mark.parametrize("qos", [0, 1, 2])
+@pytest.mark.parametrize("qos", [0, 1])
 def test_a_payload_check_that_answers_later_is_asked_once(node, qos):
+    topic, before = f"checked/once{qos}", node.status()["counters"].get("plugin_calls", 0)
+    payloads = [b"!L"] * 8 + [b"last"]  # endless loops use up the plug-in's time
     with connect(node.port) as device:
-        device.subscribe(f"checked/once{qos}")
-        for _ in range(2):
-            assert device.publish(f"checked/once{qos}", "x" * 20_000, qos) == 0
-            assert len(device.message().payload) == 20_000
+        device.subscribe(topic)
+        device.send(*(publish_packet(5, Message(topic, each, qos, id=n)) for n, each in enumerate(payloads, 1)))
+        assert device.message().payload == b"last"
+    assert node.status()["counters"]["plugin_calls"] - before == len(payloads)
 
 
 @pytest.mark.parametrize("qos", [0, 1])

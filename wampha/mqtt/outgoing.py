@@ -107,14 +107,16 @@ class Outgoing:
 
     # ---- queueing
 
-    def add(self, message: Message, qos: int, retain: bool, identifiers: tuple[int, ...]) -> None:
+    def add(self, message: Message, qos: int, retain: bool, identifiers: tuple[int, ...]) -> Channel | None:
+        """Send or queue a message. Return the channel if it has taken a shared frame, which needs an empty queue."""
         if not qos:
             channel = self._channel
             if channel is None:
-                return
+                return None
             if not (self._queue or self.holds or retain or identifiers) and channel.write_plain(message):
-                return
+                return channel
         self.append(Copy(message, qos, retain, identifiers))
+        return None
 
     def append(self, entry: _Entry) -> None:
         """Queue an entry. One entry may exceed the limit, so that a client that keeps up gets messages of any size."""

@@ -309,6 +309,7 @@ class MqttSession(RouterClient):
             return
         self._enter(State.OFFLINE)
         self.outgoing.detach()
+        self.subscriber.detach()
         self.publisher.detach()
         self.gateway.host.audit.record("detached", {**self.wamp.fields(), **ending.audit_fields()})
         self.peer = ClientAddress("offline", "", self.peer.transport, self.peer.serializer)

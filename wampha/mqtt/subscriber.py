@@ -10,6 +10,7 @@ import attrs
 
 from wampha.errors import RetryLater
 from wampha.messages.model import NO_OPTIONS, Error, Subscribe, Subscribed, Unsubscribe
+from wampha.mqtt.channel import Channel
 from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.outgoing import Outgoing
 from wampha.mqtt.retained import RetainedBatch
@@ -18,6 +19,7 @@ from wampha.mqtt.wamp_side import WampSide, refusal_of
 from wampha.mqtt.wire.packets import FAILURE, Filter, Reason, Refused
 from wampha.names.uri import EXACT, MATCHES
 from wampha.state.stored_event import StoredEvent
+from wampha.state.tables import Route
 
 _PORTION: Final = 200  # WAMP requests per event-loop iteration, and unanswered ones
 _SHARING_MAX: Final = 256  # a session's filters on one WAMP subscription; each event is compared with all of them
@@ -69,7 +71,7 @@ class Subscriber:
 
     __slots__ = (
         *("_asked", "_by_route", "_granted", "_last_publication", "_origin", "_outgoing", "_pending", "_plans"),
-        *("_routes", "_unsent", "_unused", "_wamp"),
+        *("_direct", "_direct_routes", "_routes", "_unsent", "_unused", "_wamp"),
     )
 
     def __init__(self, wamp: WampSide, outgoing: Outgoing, origin: int) -> None:
@@ -86,6 +88,9 @@ class Subscriber:
         self._origin: Final = origin
         self._granted: _Active | None = None  # by the last SUBSCRIBED, which its retained events follow
         self._last_publication = 0
+        # The last message went straight to this channel. So can the next one with the same routes and QoS 0.
+        self._direct: Channel | None = None
+        self._direct_routes: tuple[Route, ...] = ()
 
     def filters(self) -> list[Filter]:
         return [self._by_route[routes[0]][text].filter for text, routes in self._routes.items()]
@@ -101,14 +106,20 @@ class Subscriber:
         if message.publication == self._last_publication:  # through another subscription
             return
         self._last_publication = message.publication
-        qos = -1
+        direct = self._direct
+        if direct and message.routes == self._direct_routes and not message.qos and direct.write_plain(message):
+            return
+        qos, self._direct, self._direct_routes = -1, None, message.routes
         for route in message.routes:
             if (plan := self._plans.get(route.id, -1)) > qos:
                 qos = plan
         if qos == _SELECTIVE:
             self._select(message)
         elif qos >= 0:
-            self._outgoing.add(message, message.qos and min(qos, message.qos), False, ())
+            self._direct = self._outgoing.add(message, message.qos and min(qos, message.qos), False, ())
+
+    def detach(self) -> None:
+        self._direct = None
 
     def _select(self, message: Message) -> None:
         """Do the work of `append` for any filters, by comparing the message with each."""
@@ -128,6 +139,7 @@ class Subscriber:
 
     def on_retained(self, found: Sequence[StoredEvent]) -> None:
         if found and self._granted is not None:
+            self._direct = None
             self._outgoing.append(RetainedBatch(found, self._granted.filter.qos, partial(self._copy, self._granted)))
 
     def _copy(self, active: _Active, stored: StoredEvent) -> Copy | None:
@@ -191,6 +203,7 @@ class Subscriber:
         return bool(routes)
 
     def _plan(self, route: int) -> None:
+        self._direct = None
         if actives := self._by_route[route]:
             self._plans[route] = _SELECTIVE if len(actives) > 1 else next(iter(actives.values())).plan
         else:

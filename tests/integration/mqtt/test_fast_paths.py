@@ -153,3 +153,38 @@ def test_overlapping_filters_give_one_copy_with_the_highest_qos(node, flags):
         assert received() == [0, 0, 0]
         device.unsubscribe(f"{root}/#")
         assert received() == []
+
+
+def test_a_message_with_qos_0_never_passes_a_queued_one(node):
+    with connect(node.port) as sender, connect(node.port, receive_maximum=1) as device:
+        device.subscribe("queued", options=1)
+        for number, qos in enumerate((0, 0, 1, 0, 1, 0, 0)):
+            sender.publish("queued", str(number), qos)
+        sender.pending()
+        first = device.pending()
+        assert [each.payload for each in first] == [b"0", b"1", b"2", b"3"]
+        device.acknowledge(PUBACK, first[2].id)
+        assert [each.payload for each in device.pending()] == [b"4", b"5", b"6"]
+
+
+def test_a_changed_filter_applies_to_the_next_message(node):
+    with connect(node.port) as device, connect(node.port) as other:
+        other.subscribe("changed")  # the route stays
+        for subscribes, identifier in ((True, 0), (True, 7), (True, 0), (False, 0)):
+            if subscribes:
+                device.subscribe("changed", **({"subscription_id": identifier} if identifier else {}))
+            else:
+                device.unsubscribe("changed")
+            for _ in range(2):
+                device.publish("changed", "x")
+            expected = Message("changed", b"x", properties={"subscription_id": [identifier]} if identifier else None)
+            assert device.pending() == [expected] * 2 * subscribes
+
+
+def test_a_slow_client_gets_its_messages_in_order(node):
+    sent = [Message("slow", bytes((number,)) * 100_000) for number in range(100)]
+    with connect(node.port) as sender, connect(node.port) as device:
+        device.subscribe("slow")
+        sender.send(*(publish_packet(5, each) for each in sent))
+        sender.pending()
+        assert all(device.message() == each for each in sent)

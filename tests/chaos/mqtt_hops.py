@@ -54,6 +54,7 @@ class Run:
         self.pause_s: Final = 0.15 / load  # between a publisher's bursts
         self.counts: Final[Counter[str]] = Counter()
         self.faults: Final[list[str]] = []
+        self.connections: Final[list[Connection]] = []
         self.is_over = False
         self._padding = _QUEUED_BYTES
 
@@ -91,6 +92,7 @@ class Hopper:
         async with asyncio.timeout(PATIENCE_S):
             while self.connection is None:
                 connection = Connection(self._version, lambda _: None)
+                self._run.connections.append(connection)
                 connection.on_packet = partial(self._on_packet, connection)
                 await connection.open(self._chance.choice(self._run.ports), self.name, clean=False, session_expiry=600)
                 if self.connection is None:
@@ -223,9 +225,10 @@ async def _hop(run: Run, seconds: float, disturb: Callable[[], None]) -> None:
         run.is_over = True
         for task in hopping:
             task.cancel()
-        for each in (*publishers, *subscribers):
-            if each.connection is not None:
-                each.connection.abort()
+        await asyncio.gather(*hopping, publishing, return_exceptions=True)
+        for connection in run.connections:
+            connection.abort()
+        await asyncio.sleep(0)
 
 
 def hop(

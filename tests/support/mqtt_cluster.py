@@ -118,7 +118,7 @@ class Connection(asyncio.Protocol):
 
     def abort(self) -> None:
         self.on_packet = lambda _: None
-        if not self.closed.done():
+        if hasattr(self, "transport"):
             self.transport.abort()
 
     def connection_made(self, transport: Any) -> None:

@@ -112,7 +112,7 @@ class HandOvers:
         timeout_s = self._host.limits.decide_timeout_s
         try:
             await self._moves.waiting.until(lambda: session.state is not State.OPENING, timeout_s)
-            async with self._moves.offers:
+            with await self._moves.offers.take():
                 session.stop_timers()  # the new node publishes the will, or else the session's end does
                 nodes = deque(self._others())
                 nodes.rotate(next(self._turns))

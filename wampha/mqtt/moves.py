@@ -27,8 +27,9 @@ from wampha.routing.sessions.session import Session
 from wampha.state.commands import Owner
 from wampha.state.session_table import SessionRow
 
-_ASKING_MAX: Final = 200  # pending questions; other parts of the node need the rest of `limits.gathers_max`
-_OFFERS_MAX: Final = 200  # pending hand-overs, in addition
+# Each kind of work below has at most this many questions pending; the node needs the rest of `limits.gathers_max`.
+# Further clients wait without a timeout. If all began at once, all would finish late, or time out together.
+_ASKING_MAX: Final = 300
 _TAKERS_MAX: Final = 4  # new sessions that copy one queue at once, such as a hand-over and the returning client
 _INPUT_S: Final = 0.2  # time for the old connection's unhandled input
 _SETTLE_S: Final = 1.0  # time for the holder's claim or publications to finish
@@ -113,16 +114,17 @@ class Moves:
         self._host: Final = host
         self._queries: Final = host.router.cluster_queries
         self._barrier: Final = FlushBarrier(ledger=host.ledger, cluster_queries=self._queries, clock=host.clock)
-        self._slots, self.offers = Slots(self.waiting, _ASKING_MAX), Slots(self.waiting, _OFFERS_MAX)
+        self.returns: Final = Slots(self.waiting, _ASKING_MAX)  # for clients that may have a kept session
+        self.offers: Final = Slots(self.waiting, _ASKING_MAX)  # for hand-overs to other nodes
+        self._clean_starts: Final = Slots(self.waiting, _ASKING_MAX)
         self._awaiting: list[Callable[[], None]] | None = None  # they wait for the next barrier; None if none runs
         self._queries.answer_later(Release, lambda *args: run(self._on_release(*args)), answers=Released)
         self._queries.answer_later(Fetch, lambda *args: run(self._on_fetch(*args)), answers=Piece | None)
 
     def reset(self) -> None:
         """Forget the pending questions. Called when the node is fenced, since they get no answer then."""
-        self._slots.abandon()
-        self.offers.abandon()
-        self._slots, self.offers = Slots(self.waiting, _ASKING_MAX), Slots(self.waiting, _OFFERS_MAX)
+        for slots in (self.returns, self.offers, self._clean_starts):
+            slots.reset()
         self._awaiting = None
 
     async def ask(self, owner: Owner, question: Question, extra_s: float = 0.0) -> QueryResult:
@@ -137,10 +139,6 @@ class Moves:
                 return result
         return QueryResult({}, ())
 
-    async def _ask_holder(self, holder: SessionRow, question: Question) -> QueryResult:
-        async with self._slots:
-            return await self.ask(holder.owner, question)
-
     # ---- the new session's side
 
     async def release(self, holder: SessionRow, *, clean: bool) -> KeptState | None:
@@ -148,15 +146,19 @@ class Moves:
 
         A clean start needs this too. The claim alone would overtake the holder's unread DISCONNECT and last messages.
         """
-        asked = defer.Deferred.fromCoroutine(self._ask_holder(holder, Release(holder.id)))
         if clean:
+            asked = defer.Deferred.fromCoroutine(self._release_for_clean_start(holder))
             await self.waiting.callback(partial(self._when_answered_or_late, asked))
             return None
-        result = await asked
+        result = await self.ask(holder.owner, Release(holder.id))
         answer: Released = result.answers.get(holder.owner, Released())
         if answer.is_busy or (result.missing and not result.unable):
             raise MoveFailed
         return answer.state
+
+    async def _release_for_clean_start(self, holder: SessionRow) -> None:
+        with await self._clean_starts.take():
+            await self.ask(holder.owner, Release(holder.id))
 
     def _when_answered_or_late(self, asked: defer.Deferred[Any], done: Callable[[], None]) -> None:
         timer = self._host.clock.call_later(_CLEAN_WAIT_S, done)
@@ -166,7 +168,7 @@ class Moves:
         """Return the holder's queued messages, including all that were published before this call."""
         copies, data, is_first, taker_id = list[Copy](), bytearray(), True, taker.wamp.session.id
         while True:
-            result = await self._ask_holder(holder, Fetch(holder.id, taker_id, is_first))
+            result = await self.ask(holder.owner, Fetch(holder.id, taker_id, is_first))
             piece: Piece | None = result.answers.get(holder.owner)
             if piece is None:
                 raise MoveFailed

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -51,16 +52,14 @@ class Opening:
 
         With `only`, it must continue the session with that id. `properties` are for CONNACK.
         """
-        session, timer = self._session, None
+        session = self._session
         try:
             await self._log_in(hello, password)
-            late = Refused("the cluster did not decide on the client id in time", Reason.SERVER_UNAVAILABLE)
-            timer = self._host.clock.call_later(self._host.limits.decide_timeout_s, session.close, late)
             await self._wait(self._waiting.until(self._may_take, _LEAVING_S))
-            self._holder()
-            testament = None if will is None else await self._testament(will)
-            session.will = None if testament is None else will
-            present = await self._take(testament, clean=clean, only=only)
+            is_move = self._holder() is not None and not (clean or only)  # the offering node limits hand-overs
+            with await self._moves.returns.take() if is_move else nullcontext():
+                self._check_open()
+                present = await self._take_in_time(will, clean=clean, only=only)
             session.wamp.translator.realm.restart_rate_limit(session.wamp.session)
             session.opened(present=present, properties=properties)
         except Refused as refused:
@@ -70,9 +69,16 @@ class Opening:
         except Exception:
             session.failed()
             raise
+
+    async def _take_in_time(self, will: Publish | None, *, clean: bool, only: int) -> bool:
+        late = Refused("the cluster did not decide on the client id in time", Reason.SERVER_UNAVAILABLE)
+        timer = self._host.clock.call_later(self._host.limits.decide_timeout_s, self._session.close, late)
+        try:
+            testament = None if will is None else await self._testament(will)
+            self._session.will = None if testament is None else will
+            return await self._take(testament, clean=clean, only=only)
         finally:
-            if timer is not None:
-                timer.cancel()
+            timer.cancel()
 
     async def _wait(self, awaited: Awaitable[_Result]) -> _Result:
         result = await awaited

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -76,25 +77,33 @@ class Waiting:
 
 
 class Slots:
-    """Limits the coroutines in an `async with` block. Twisted's semaphore would continue the others recursively."""
+    """Limits the coroutines in a `with await slots.take()` block. Twisted's semaphore would recurse."""
 
     def __init__(self, waiting: Waiting, count: int) -> None:
         self._queue: Final[deque[Callable[[], None]]] = deque()
         self._waiting: Final = waiting
+        self._count: Final = count
         self._free = count
+        self._resets = 0
 
-    async def __aenter__(self) -> None:
+    async def take(self) -> ExitStack:
+        slot, resets = ExitStack(), self._resets
         if self._free:
             self._free -= 1
         else:
             await self._waiting.callback(self._queue.append)
+        slot.callback(self._release, resets)
+        return slot
 
-    async def __aexit__(self, *_: object) -> None:
+    def _release(self, resets: int) -> None:
+        if resets != self._resets:
+            return
         if self._queue:
             self._queue.popleft()()
         else:
             self._free += 1
 
-    def abandon(self) -> None:
-        """Never continue the coroutines that wait now."""
+    def reset(self) -> None:
+        """Free all slots, and never continue the coroutines that wait now."""
         self._queue.clear()
+        self._free, self._resets = self._count, self._resets + 1

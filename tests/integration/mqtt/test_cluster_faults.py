@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 
@@ -58,18 +58,20 @@ def retained(node, wanted):
 
 
 def connect_at_once(ports, name, **options):
-    """Connect with one client id at all ports. Return the only connection that lives, and the messages that it has."""
+    """Connect with one client id at all ports. Return the only connection that lives."""
     clients, alive = [Client(port) for port in ports], []
     for client in clients:
         client.send(connect_packet(name, **options))
-    connacks = [client.reply(CONNACK) for client in clients]
-    for client, connack in zip(clients, connacks, strict=True):
-        client.connack = connack
+    for client in clients:
+        with suppress(EOFError):  # it was replaced before its CONNACK
+            client.connack = client.reply(CONNACK)
+    for client in clients:
         try:
-            alive.append((client, client.pending()))
+            client.pending()
+            alive.append(client)
         except (EOFError, OSError, AssertionError):  # the last: DISCONNECT came instead of PINGRESP
             client.close()
-    assert len(alive) == 1, connacks
+    assert len(alive) == 1
     return alive[0]
 
 
@@ -80,7 +82,7 @@ def test_one_of_several_connections_with_a_client_id_lives(nodes, options):
     with ExitStack() as stack:
         former = stack.enter_context(connect(a, name, **options))
         for each in [(a, b), (b, c), ports, (c, c, a)] * 4:
-            client, _ = connect_at_once(each, name, **options)
+            client = connect_at_once(each, name, **options)
             stack.enter_context(client)
             assert client.connack.present == bool(options)
             assert [reply.reason for reply in former.until_closed()] == [0x8E]
@@ -93,7 +95,7 @@ def test_two_nodes_can_copy_a_long_queue_at_once(nodes):
         device.subscribe("hoard", options=1)
         for number in range(100):
             sender.publish("hoard", bytes([number]) * 50_000, 1)
-        connect_at_once((b.port, c.port), "hoarder", receive_maximum=1, **KEPT)[0].close()
+        connect_at_once((b.port, c.port), "hoarder", receive_maximum=1, **KEPT).close()
         with connect(a.port, "hoarder", **KEPT) as returned:
             assert [returned.message().payload[0] for _ in range(100)] == list(range(100))
             assert returned.pending() == []

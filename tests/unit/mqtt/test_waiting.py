@@ -29,7 +29,7 @@ def test_slots_admit_a_few_coroutines_and_the_rest_follow_in_order_and_in_portio
     slots = Slots(waiting, 2)
 
     async def work(number):
-        async with slots:
+        with await slots.take():
             entered.append(number)
             loop.stand_still(0.001)
             if number < 2:  # the others don't wait, as after the death of the node that they would ask
@@ -44,3 +44,23 @@ def test_slots_admit_a_few_coroutines_and_the_rest_follow_in_order_and_in_portio
         loop.iterate()
         assert len(entered) - before < 10
     assert entered == list(range(3000))
+
+
+def test_a_reset_frees_the_slots_of_coroutines_that_may_never_finish():
+    loop, entered, wakes = Loop(), [], []
+    waiting = Waiting(loop)
+    slots = Slots(waiting, 1)
+
+    async def work(name):
+        with await slots.take():
+            entered.append(name)
+            await waiting.callback(wakes.append)
+
+    run(work("stuck"))
+    run(work("dropped"))
+    slots.reset()
+    run(work("new"))
+    run(work("next"))
+    wakes[0]()
+    loop.iterate()
+    assert entered == ["stuck", "new"]

@@ -22,6 +22,7 @@ from typing import Any
 from bench import mqtt_operations, stored_counts
 from bench.errors import run_program
 from bench.operations import Operation, TurnedNode, operations
+from wampha.mqtt import connection as mqtt_connection
 from wampha.observe.status import reactor_lag
 
 PART_MIN = 0.04  # smaller shares are not listed
@@ -148,8 +149,8 @@ def run(argv: Sequence[str]) -> int:
     parser.add_argument("--mqtt", action="store_true", help="accept MQTT clients, and add their operations")
     parser.add_argument("--functions", type=int, default=0, metavar="N", help="with --stored, also list N functions")
     options = parser.parse_args(argv)
-    if not options.times:  # counting slows the node down, and it would record its iterations as long ones
-        reactor_lag._SHORT_S = math.inf  # type: ignore[misc]
+    if not options.times:  # counting slows the node down, and it would treat its iterations and packets as long ones
+        reactor_lag._SHORT_S = mqtt_connection._CHEAP_S = math.inf  # type: ignore[misc]
     if options.stored:
         print(*stored_counts.rows(options.functions), sep="\n")
         return 0

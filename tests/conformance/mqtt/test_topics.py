@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import permutations
+
 from tests.conformance.mqtt.scene import AS_PUBLISHED, IF_NEW, NO_LOCAL, NO_RETAINED, payloads
 from tests.support.mqtt import SUBACK, UNSUBACK, Message, Reply
 
@@ -87,12 +89,12 @@ def test_a_message_has_the_lower_qos(scene):
 
 
 def test_overlapping_filters_give_the_highest_qos(scene):
-    for pairs in ((("/x", 0), ("/#", 2)), (("/x", 2), ("/#", 0)), (("/+", 1), ("/#", 2))):
-        client = scene.connect()
-        for text, qos in pairs:
-            client.subscribe(scene.name + text, options=qos)
+    for low, high in permutations(("/x", "/+", "/#", "/+/#"), 2):
+        client = scene.subscriber(scene.name + low, options=0)
+        client.subscribe(scene.name + high, options=2)
         client.publish(scene.topic, qos=2)
         assert max(each.qos for each in scene.received(client, client)) == 2
+        client.disconnect()
 
 
 def test_the_same_filter_replaces_its_subscription(scene):

@@ -119,8 +119,8 @@ class Fleet:
             self.collect()
         for client in (self.publisher, *self.watchers):
             assert client.pending() == []
-        status = self.node.extension.status()["mqtt"]
-        assert (status["online"], status["offline"], status["queued_bytes"]) == (3, 0, 0), status
+        gauges = self.node.extension.gauges()
+        assert gauges == {"mqtt_connected_sessions": 3, "mqtt_offline_sessions": 0, "mqtt_queued_bytes": 0}, gauges
         assert self.node.core.router.sessions() == 3 + len(self.seats)
         objects = reachable(self)
         self._objects = self._objects or objects

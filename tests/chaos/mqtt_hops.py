@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.chaos.mass import join_at
-from tests.chaos.proxy import Proxy, Weather
+from tests.chaos.proxy import FAIR, Proxy, Weather
 from tests.support.commands import commands
 from tests.support.mqtt import CONNACK, PUBACK, PUBCOMP, PUBREC, PUBREL, SUBACK, Message, Reply
 from tests.support.mqtt_cluster import PATIENCE_S, Connection, gauge, mqtt_cluster, stop, until, wait_until_ready
@@ -38,6 +38,7 @@ from tests.support.wampclient import PUBLISH, ConnectionEndedError
 
 MUTANTS: Final = ("no-barrier-before-subscribing", "no-barrier-before-copying", "no-barrier-after-copying")
 _LAST_S: Final = 30.0  # for the last messages to arrive
+_SLOW: Final = Weather(delay_s=0.02, jitter_s=0.1)
 _WINDOW: Final = 20  # a publisher's unfinished messages
 _FILTERS: Final = ("hops/+/0", "hops/+/1/#", "hops/+/1", "hops/+/2")  # two of them overlap
 _QUEUED_BYTES: Final = 3 * 1024 * 1024  # the padding of the first messages
@@ -245,10 +246,16 @@ def hop(
     return {"seed": seed, "messages": sum(map(len, run.sent.values())), **run.counts, "faults": run.faults}
 
 
-def restart_each(cluster: Cluster) -> None:
+def restart_each(cluster: Cluster, proxy: Proxy, weather: Weather) -> None:
+    """Restart the nodes in turn. The link between b and c has this weather, except while a node rejoins.
+
+    Far from its leader, a node gets no lease while the log grows without a pause (protocol rule 13).
+    """
     for node in cluster:
         stop(node)
+        proxy.set(FAIR)
         wait_until_ready(node.launch())
+        proxy.set(weather, "b", "c")
 
 
 def drain(*nodes: NodeProcess) -> None:
@@ -279,8 +286,8 @@ def main() -> int:
                 node.prefix[:] = [sys.executable, str(Path(__file__).with_name("mqtt_mutants.py"))]
                 node.environment["MUTANT"] = given.mutant
             wait_until_ready(*cluster.start())
-            proxy.set(Weather(delay_s=0.02, jitter_s=0.1), "b", "c")
-            ways = {"restart": partial(restart_each, cluster), "drain": partial(drain, *cluster)}
+            proxy.set(_SLOW, "b", "c")
+            ways = {"restart": partial(restart_each, cluster, proxy, _SLOW), "drain": partial(drain, *cluster)}
             result = hop(
                 [node.port for node in cluster], given.seed, given.seconds, ways.get(given.during, int), load=3
             )

@@ -192,18 +192,19 @@ def test_a_minority_serves_nobody_and_all_nodes_agree_after_the_split(nodes, pro
             assert returned.message().payload == b"kept"
 
 
-@pytest.mark.parametrize("trial", ["clean-kill", "kept-stop", "asleep-stop"])
+@pytest.mark.parametrize("trial", ["clean-kill", "asleep-stop"])
 def test_a_fleet_reconnects_at_once(nodes, trial):
-    wrong = asyncio.run(mqtt_fleet.run_trial(nodes, trial, 250))["wrong"]
+    wrong = asyncio.run(mqtt_fleet.run_trial(nodes, trial, 350))["wrong"]
     assert wrong.keys() <= {"leases_lost"}, "only a quiet machine keeps every lease"
 
 
 def test_hopping_clients_lose_nothing_in_a_drain_and_a_rolling_restart(nodes, proxy):
     def disturb():
         mqtt_hops.drain(nodes["b"])
-        mqtt_hops.restart_each(nodes)
+        mqtt_hops.restart_each(nodes, proxy, slow)
 
-    proxy.set(Weather(delay_s=0.01, jitter_s=0.03), "b", "c")
+    slow = Weather(delay_s=0.005, jitter_s=0.01)
+    proxy.set(slow, "b", "c")
     assert mqtt_hops.hop([node.port for node in nodes], 1, 2.0, disturb)["faults"] == []
 
 

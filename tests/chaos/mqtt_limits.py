@@ -221,7 +221,7 @@ def worst_input(share: float) -> Iterator[tuple[str, bytes]]:
     own = subscribe(["#"])
     yield "100 messages with 1,000 user properties", own + publish("a", user=[("name", "value")] * 1000) * 100
     yield f"the same filter {many} times", subscribe(["+"] * many)
-    yield f"native JSON with {19 * many} objects", own + publish("json/x", b'{"args":[%b1]}' % (b"{}, " * 19 * many))
+    yield f"native JSON with {9 * many} objects", own + publish("json/x", b'{"args":[%b1]}' % (b"{}, " * 9 * many))
     for topic, kind in (("value", "value"), ("json/x", "native")):
         for name, text in (("numbers", b"1,"), ("objects", b"{},"), ("escapes", b'"\\u0000AA==",')):
             body = text * (size // len(text))

@@ -87,6 +87,8 @@ class Translator:
         """Look up the topic of a PUBLISH. Raise Violation if MQTT forbids it, and Refused if it has no WAMP name."""
         topic = self.published.get(raw)
         if topic is None:
+            if len(raw) > (bytes_max := self._host.limits.uri_bytes_max):  # an alias repeats it almost for free
+                raise Refused(f"the topic has more than {bytes_max} bytes (uri_bytes_max)", Reason.TOPIC_INVALID)
             name = topic_name(raw)
             uri = self.naming.uri_of(name)
             if uri.startswith(_OWN_TOPICS):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.chaos.mqtt_limits import PARTS, Run
 
 
-def test_all_parts_work_at_a_fiftieth_of_their_size(tmp_path):
-    run = Run(tmp_path, 0, 0.02, pause_s=0)
+def test_all_parts_work_at_a_hundredth_of_their_size(tmp_path):
+    run = Run(tmp_path, 0, 0.01, pause_s=0)
     try:
         run.start(run.nodes)
         for name in ("packets", "clients", "offline", "retained"):

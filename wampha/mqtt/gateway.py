@@ -15,7 +15,10 @@ from wampha.mqtt.wamp_side import WampSide
 from wampha.routing.realms.realm import Realm
 from wampha.routing.sessions.session import Session
 from wampha.state.session_updates import Modify
+from wampha.system.memory import exempt_survivors
 
+_MANY_SESSIONS: Final = 5000  # a full collection takes about 30 ms per 1,000
+_EXEMPTED_SESSIONS: Final = 1000  # at once
 _PROBLEM_S: Final = 300.0
 _MARKING_S: Final = 1.0  # a session that is replaced at once rarely needs the detail `offline`, and its log entry
 _OFFLINE: Final = {"offline": True}
@@ -44,12 +47,19 @@ class Gateway:
         self.budget: Final = QueueBudget(settings.queues_bytes_max)
         self.online = 0
         self.offline = 0
+        self._opened = 0
 
     def translator(self, realm: Realm) -> Translator:
         found = self._translators.get(realm)
         if found is None:
             found = self._translators[realm] = Translator(self.host, self.settings, realm)
         return found
+
+    def on_opened(self) -> None:
+        """Keep a large fleet's sessions from the garbage collector, which would block the node for seconds."""
+        self._opened += 1
+        if not self._opened % _EXEMPTED_SESSIONS and self.online + self.offline >= _MANY_SESSIONS:
+            self.host.clock.call_later(0, exempt_survivors)
 
     def may_keep(self, wamp: WampSide) -> bool:
         """Return True if one more session may wait for its client. Otherwise, report that."""

@@ -40,25 +40,28 @@ class QueueBudget:
         self.size = 0
 
     def add(self, queue: Queue, entry: Copy | RetainedBatch) -> None:
-        self._queues[queue] = None
-        self._count(queue, entry, 1)
+        if not queue.size:
+            self._queues[queue] = None
+        if isinstance(entry, RetainedBatch):
+            queue.size += entry.size
+            self.size += entry.size
+            return
+        message, size = entry.message, size_of(entry)
+        queue.size += size
+        self.size += size - _MESSAGE_BYTES - message.size if message.holders else size
+        message.holders += 1
 
     def remove(self, queue: Queue, entry: Copy | RetainedBatch) -> None:
-        self._count(queue, entry, -1)
+        if isinstance(entry, RetainedBatch):
+            queue.size -= entry.size
+            self.size -= entry.size
+        else:
+            message, size = entry.message, size_of(entry)
+            message.holders -= 1
+            queue.size -= size
+            self.size -= size - _MESSAGE_BYTES - message.size if message.holders else size
         if not queue.size:
             del self._queues[queue]
-
-    def _count(self, queue: Queue, entry: Copy | RetainedBatch, sign: int) -> None:
-        if isinstance(entry, RetainedBatch):
-            own, shared = entry.size, 0
-        else:
-            message = entry.message
-            own, shared = _COPY_BYTES + _IDENTIFIER_BYTES * len(entry.identifiers), _MESSAGE_BYTES + message.size
-            if not (message.holders and message.holders + sign):  # the first holder comes, or the last one goes
-                self.size += sign * shared
-            message.holders += sign
-        queue.size += sign * (own + shared)
-        self.size += sign * own
 
     def enforce(self) -> None:
         """If the total exceeds the limit, halve the longest queues until there is room again."""

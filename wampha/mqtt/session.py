@@ -147,6 +147,7 @@ class MqttSession(RouterClient):
         """Send CONNACK, or go offline at once if there is no connection."""
         self.on_login, self.is_claiming = None, False
         self._enter(State.ONLINE)
+        self.gateway.on_opened()
         if any(each.no_local for each in self.subscriber.filters()):
             self.publisher.origin = self._origin()
         if self.connection is None:

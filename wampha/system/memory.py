@@ -27,6 +27,15 @@ def tune_collector() -> None:
     gc.set_threshold(20_000, 10, 10)
 
 
+def exempt_survivors() -> None:
+    """Collect the young objects, and exempt all others from later collections. Reference counts still free them.
+
+    Call this rarely, while many long-lived objects are created. Any of them that later ends in a cycle is never freed.
+    """
+    gc.collect(1)
+    gc.freeze()
+
+
 @contextmanager
 def uncollected() -> Iterator[None]:
     """Pause the garbage collector in a `with` block. It would repeatedly walk a large structure that is being built."""

@@ -79,8 +79,7 @@ class WriteBatcher:
         self._reached += receivers
         if self._reached > _RECEIVERS_MAX and self._source is not None:
             source, self._source = self._source, None
-            source.stop_flow()
-            self.resume_later(source)
+            self.end_portion(source)
 
     def has_few_clients(self) -> bool:
         """Return True if at most four clients have queued output."""

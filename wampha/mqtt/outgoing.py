@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final, Protocol
 
@@ -28,6 +28,7 @@ from wampha.mqtt.wire.packets import (
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.slices import Job
+from wampha.state.stored_event import StoredEvent
 
 _AT_ONCE_BYTES: Final = 32 * KIB  # more waits for its turn among the node's long jobs
 _PORTION_BYTES: Final = 256 * KIB  # per turn: about 4 ms
@@ -117,6 +118,12 @@ class Outgoing:
                 return channel
         self.append(Copy(message, qos, retain, identifiers))
         return None
+
+    def add_retained(
+        self, found: Sequence[StoredEvent], qos: int, copy_of: Callable[[StoredEvent], Copy | None]
+    ) -> None:
+        since = next((each.since for each in self._queue if type(each) is RetainedBatch), self._host.ledger.applied)
+        self.append(RetainedBatch(found, qos, copy_of, since))
 
     def append(self, entry: _Entry) -> None:
         """Queue an entry. One entry may exceed the limit, so that a client that keeps up gets messages of any size."""

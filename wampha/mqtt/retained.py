@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final
 
 from wampha.mqtt.message import Copy
-from wampha.state.stored_event import StoredEvent
+from wampha.state.stored_event import StoredEvent, weight
 
 _BATCH_BYTES: Final = 500
 _REFERENCE_BYTES: Final = 8
@@ -16,14 +16,22 @@ _REFERENCE_BYTES: Final = 8
 class RetainedBatch:
     """A queue entry that refers to events in the replicated table."""
 
-    __slots__ = ("_copy_of", "_found", "_taken", "qos", "size")
+    __slots__ = ("_copy_of", "_found", "_taken", "qos", "since", "size")
 
     id: Final = 0  # like a `Copy` that was never sent
 
-    def __init__(self, found: Sequence[StoredEvent], qos: int, copy_of: Callable[[StoredEvent], Copy | None]) -> None:
-        """`copy_of` returns None for an event that the subscriber must not get. `qos` is the subscription's."""
+    def __init__(
+        self, found: Sequence[StoredEvent], qos: int, copy_of: Callable[[StoredEvent], Copy | None], since: int
+    ) -> None:
+        """`copy_of` returns None for an event that the subscriber must not get. `qos` is the subscription's.
+
+        Events after the log index `since` count in full. So the batches of a queue keep at most one version of the
+        table in memory for free, even if its events are replaced.
+        """
+        newer = takewhile(lambda stored: stored.index > since, reversed(found))
         self.qos: Final = qos
-        self.size: Final = _BATCH_BYTES + _REFERENCE_BYTES * len(found)
+        self.since: Final = since
+        self.size: Final = _BATCH_BYTES + _REFERENCE_BYTES * len(found) + sum(weight(each.event) for each in newer)
         self._found: Final = found
         self._copy_of: Final = copy_of
         self._taken = 0

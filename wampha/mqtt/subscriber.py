@@ -13,7 +13,6 @@ from wampha.messages.model import NO_OPTIONS, Error, Subscribe, Subscribed, Unsu
 from wampha.mqtt.channel import Channel
 from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.outgoing import Outgoing
-from wampha.mqtt.retained import RetainedBatch
 from wampha.mqtt.topics import Patterns
 from wampha.mqtt.wamp_side import WampSide, refusal_of
 from wampha.mqtt.wire.packets import FAILURE, Filter, Reason, Refused
@@ -140,7 +139,7 @@ class Subscriber:
     def on_retained(self, found: Sequence[StoredEvent]) -> None:
         if found and self._granted is not None:
             self._direct = None
-            self._outgoing.append(RetainedBatch(found, self._granted.filter.qos, partial(self._copy, self._granted)))
+            self._outgoing.add_retained(found, self._granted.filter.qos, partial(self._copy, self._granted))
 
     def _copy(self, active: _Active, stored: StoredEvent) -> Copy | None:
         uri, wanted = stored.event.topic, active.filter

@@ -6,6 +6,8 @@ import json
 
 import pytest
 
+from tests.fuzz.corpus import kept
+from tests.fuzz.mqtt import payload_seeds
 from tests.support.mqtt import DISCONNECT, Message, Reply, accept_mqtt, connect
 from tests.support.nodes import START_S, Cluster, eventually
 from tests.support.wampclient import EVENT
@@ -71,6 +73,20 @@ def test_a_wamp_event_becomes_one_payload(nodes, arguments, payload, serializer)
         backend.publish("command.lamp", *arguments)
         got = device.message().payload
         assert (got if isinstance(payload, bytes) else json.loads(got)) == payload
+
+
+@pytest.mark.parametrize("topic", ["value/exact", "raw/exact", "native/exact"])
+def test_another_node_gives_mqtt_subscribers_the_exact_bytes_live_and_retained(nodes, topic):
+    inputs = [each[1:] for each in (*payload_seeds(), *kept("mqtt-payload")) if each[1:] and b"exclude" not in each]
+    with connect(nodes[0].port) as device, connect(nodes[1].port) as live, connect(nodes[2].port, version=4) as late:
+        live.subscribe(topic)
+        late.subscribe(topic)
+        for payload in inputs:
+            if device.publish(topic, payload, 1, retain=True) == 0:
+                assert live.message().payload == late.message().payload == payload
+                late.subscribe(topic)
+                assert late.message() == Message(topic, payload, retain=True)
+        device.publish(topic, "", 1, retain=True)
 
 
 def test_an_acknowledged_event_has_qos_1(nodes):

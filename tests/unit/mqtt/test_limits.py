@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from tests.chaos.mqtt_limits import publish, subscribe
+from tests.chaos.mqtt_limits import publish, subscribe, unsubscribe
 from tests.support.mqtt import CONNACK, DISCONNECT, SUBACK, Message, Reply, connect_packet, packet, variable
 from tests.support.mqtt_node import MqttNode
 from wampha.limits import KIB, Limits
@@ -162,3 +162,14 @@ def test_only_a_large_fleet_is_exempted_from_the_garbage_collector(monkeypatch):
     for _ in range(7):
         node.connect()
     assert exempted == [4, 6]
+
+
+def test_replaced_retained_messages_count_towards_the_queue_that_keeps_them():
+    node = MqttNode(Limits(client_queue_bytes_max=64 * KIB))
+    with node.connect() as client, node.connect() as publisher:
+        client.socket.transport.full()
+        for _ in range(10):
+            publisher.publish("a", bytes(20 * KIB), 1, retain=True)
+            client.send(subscribe(["a"]), unsubscribe(["a"]))
+            node.pass_time(0.1)
+    assert "raise limits.client_queue_bytes_max" in node.audited("mqtt_undelivered")[0]["cause"]

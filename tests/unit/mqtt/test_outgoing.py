@@ -37,8 +37,8 @@ class World:
         return Message("t", field("t"), number, b"%d " % number + bytes(size), size=size)
 
     def batch(self, length, qos, size=0):
-        messages = [self.message(size) for _ in range(length)]
-        return RetainedBatch(messages, qos, lambda message: Copy(message, qos, True, ()))
+        found = [SimpleNamespace(index=0, message=self.message(size)) for _ in range(length)]
+        return RetainedBatch(found, qos, lambda stored: Copy(stored.message, qos, True, ()), 0)
 
 
 class Device:

@@ -321,7 +321,8 @@ def mqtt_be_refused(open_client: Connect) -> None:
     open_client(authentication_method="none", reason=0x8C).close()
     open_client(will=mqtt.Message("wamp"), reason=0x90).close()
     open_client(will=mqtt.Message("native/x", b"?"), reason=0x99).close()
-    open_client(will=mqtt.Message("dynamic/x", b"?"), reason=0x88).close()
+    with pytest.raises(EOFError):
+        open_client(will=mqtt.Message("dynamic/x", b"?"))
 
 
 def mqtt_have_requests_refused(open_client: Connect) -> None:

@@ -85,6 +85,15 @@ class Opening:
         self._check_open()
         return result
 
+    def _answer(self, start: Callable[[Callable[..., None]], object]) -> Awaitable[Any]:
+        """Wait for a callback, or for the session's end. The router then drops it, and the slot would stay taken."""
+
+        def begin(done: Callable[..., None]) -> None:
+            self._session.on_ended = done
+            start(done)
+
+        return self._waiting.callback(begin)
+
     def _check_open(self) -> None:
         if self._session.state is State.ENDED or (self._session.queue and not self._session.wamp.session.open):
             raise _Ended
@@ -101,9 +110,9 @@ class Opening:
             self._session.on_login = on_answer
             self._session.handler.receive(message)
 
-        answer = await self._wait(self._waiting.callback(partial(send, hello)))
+        answer = await self._wait(self._answer(partial(send, hello)))
         if isinstance(answer, Challenge):
-            await self._wait(self._waiting.callback(partial(send, answer_to_challenge(password))))
+            await self._wait(self._answer(partial(send, answer_to_challenge(password))))
 
     async def _testament(self, will: Publish) -> Testament | None:
         """Convert the will. Before MQTT 5.0, a client connects without a will that it could never publish."""
@@ -182,7 +191,7 @@ class Opening:
             self._keys.claim, wamp, session.client_id, testament=testament, expected=expected, silent=silent
         )
         session.is_claiming = True
-        error = await self._wait(self._waiting.callback(claim))
+        error = await self._wait(self._answer(claim))
         holder = self._keys.holder(wamp.realm, session.client_id)
         if error is not None and (holder is None or holder.id != wamp.id):
             session.is_claiming = False
@@ -196,7 +205,7 @@ class Opening:
         if state.filters:
             session.wamp.translator.realm.lift_rate_limit(session.wamp.session)  # it could take minutes
             await self._wait(moves.arrival(holder))  # of the events that the client got at the old node
-            answered = self._waiting.callback(partial(session.subscriber.subscribe, state.filters))
+            answered = self._answer(partial(session.subscriber.subscribe, state.filters))
             await self._wait(self._retrying(session.subscriber.send_requests))
             failures = {each for each in await self._wait(answered) if each >= FAILURE}
             # A filter takes up to two subscriptions. A lowered limit must not lock the client out.

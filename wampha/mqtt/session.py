@@ -93,6 +93,7 @@ class MqttSession(RouterClient):
         self.will_due_at = 0.0  # while OFFLINE
         self.is_claiming = False  # the log may already name it as the holder of its client id
         self.on_login: Callable[[Any], None] | None = None  # gets CHALLENGE and WELCOME
+        self.on_ended: Callable[[], None] | None = None  # wakes its opening
         self.on_settled: Callable[[bool], None] | None = None  # gets True when it goes offline, or False if it ends
         self.export: Any = None  # the progress of the new sessions that copy its queue (`moves.py`)
         self._clock: Final = gateway.host.clock
@@ -145,7 +146,7 @@ class MqttSession(RouterClient):
 
     def opened(self, *, present: bool, properties: Properties) -> None:
         """Send CONNACK, or go offline at once if there is no connection."""
-        self.on_login, self.is_claiming = None, False
+        self.on_login, self.on_ended, self.is_claiming = None, None, False
         self._enter(State.ONLINE)
         self.gateway.on_opened()
         if any(each.no_local for each in self.subscriber.filters()):
@@ -350,7 +351,9 @@ class MqttSession(RouterClient):
             return
         self._enter(State.ENDED)
         self.stop_timers()
-        self.on_login = self.group = None
+        if self.on_ended is not None:
+            self.on_ended()
+        self.on_login = self.on_ended = self.group = None
         if self.queue is not None:
             self.publisher.detach()
         self._clock.call_soon(partial(self._leave, ending))  # the router may be iterating over its sessions

@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
+from twisted.internet import defer
+
 from tests.support.core import FakeClock
+from wampha.mqtt.opening import Opening
+from wampha.mqtt.session import MqttSession, State
 from wampha.mqtt.waiting import Slots, Waiting, run
+from wampha.routing.sessions.end_reasons import LOST
 
 
 class Loop(FakeClock):
@@ -64,3 +71,14 @@ def test_a_reset_frees_the_slots_of_coroutines_that_may_never_finish():
     wakes[0]()
     loop.iterate()
     assert entered == ["stuck", "new"]
+
+
+def test_an_opening_finishes_when_its_session_ends_although_the_router_never_answers():
+    loop = Loop()
+    session = Mock(state=State.OPENING)
+    opening = Opening(session, Mock(waiting=Waiting(loop)))
+    finished = defer.Deferred.fromCoroutine(opening.run("HELLO", will=None))
+    MqttSession._end(session, LOST)
+    session.state = State.ENDED
+    loop.iterate()
+    assert finished.called

@@ -173,3 +173,14 @@ def test_replaced_retained_messages_count_towards_the_queue_that_keeps_them():
             client.send(subscribe(["a"]), unsubscribe(["a"]))
             node.pass_time(0.1)
     assert "raise limits.client_queue_bytes_max" in node.audited("mqtt_undelivered")[0]["cause"]
+
+
+def test_a_paused_publisher_continues_only_after_the_next_poll():
+    node = MqttNode()
+    with node.connect() as subscriber, node.connect() as publisher:
+        subscriber.subscribe(*(f"+/{number}/#" for number in range(256)))
+        node.pass_time(0.2)
+        publisher.send(publish("a/1") * 500)
+        before = node.core.counters.snapshot()["publications"]
+        node.turn()  # a real reactor runs these timers before it polls again
+        assert node.core.counters.snapshot()["publications"] == before < 500

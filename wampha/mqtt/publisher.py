@@ -10,7 +10,9 @@ import msgspec
 
 from wampha.errors import RetryLater
 from wampha.messages import model
+from wampha.messages.payload import Payload
 from wampha.mqtt.channel import Channel
+from wampha.mqtt.message import DETAIL
 from wampha.mqtt.payloads import Value
 from wampha.mqtt.translator import PLAIN_OPTIONS
 from wampha.mqtt.wamp_side import WampSide, refusal_of
@@ -28,6 +30,7 @@ from wampha.mqtt.wire.packets import (
 )
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.ports import Cancellable
+from wampha.state.stored_event import OVERHEAD_BYTES
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
 _SUCCESS: Final = 0  # cheaper than the member of `Reason`
@@ -41,6 +44,7 @@ class _Receipt(msgspec.Struct, gc=False):
     id: int
     reason: int | None = None  # None until the router has answered
     topic: bytes = b""
+    uri: str = ""
 
 
 class Publisher:
@@ -126,12 +130,20 @@ class Publisher:
         topic = self._topics.get(raw) or wamp.translator.topic(raw)
         decoded = wamp.decoded(topic, packet)
         options = wamp.translator.options(packet, decoded, self.origin)
+        if packet.retain and packet.qos and self._is_only_delivered(decoded.payload):
+            extras = {**options.get(DETAIL, {}), "qos": packet.qos}
+            options = {**options, "acknowledge": False, DETAIL: extras}
         return model.Publish(wamp.request_id(), options, topic.uri, decoded.payload)
+
+    def _is_only_delivered(self, payload: Payload) -> bool:
+        """Return True for a payload that is too large to retain, if the client could not be told of a refusal."""
+        is_too_large = len(payload.data) + OVERHEAD_BYTES > self._wamp.translator.realm.retention.event_bytes_max
+        return is_too_large and self.channel is not None and self.channel.version != V5
 
     def _request(self, request: model.Publish, receipt: _Receipt | None) -> None:
         self._retried = None
         if receipt is not None:
-            self._pending[request.request] = receipt
+            self._pending[request.request], receipt.uri = receipt, request.topic
             if receipt.kind == PUBREC:
                 self.received.add(receipt.id)
         try:
@@ -142,6 +154,9 @@ class Publisher:
             if receipt is not None and receipt.kind == PUBREC:
                 self.received.discard(receipt.id)
             raise
+        if receipt is not None and not request.options["acknowledge"]:
+            del self._pending[request.request]
+            receipt.reason = _SUCCESS
 
     def _unaliased(self, packet: Publish) -> bytes:
         alias = packet.properties["topic_alias"]
@@ -159,20 +174,19 @@ class Publisher:
             return
         if isinstance(answer, model.Error):
             self._refuse(receipt.topic, receipt, refusal_of(answer, invalid_uri=Reason.TOPIC_INVALID))
-        elif receipt.kind == PUBACK and self._is_unheard(receipt.topic):
+        elif receipt.kind == PUBACK and self._is_unheard(receipt.uri):
             receipt.reason = Reason.NO_SUBSCRIBERS
         else:
             receipt.reason = _SUCCESS
         if self._receipts:
             self._send_receipts()
 
-    def _is_unheard(self, topic: bytes) -> bool:
+    def _is_unheard(self, uri: str) -> bool:
         """Return True if the client's PUBACK can say that no node has a subscription for this topic, and none has."""
         if self.channel is None or self.channel.version != V5:
             return False
-        translator = self._wamp.translator
-        routes = self._wamp.host.ledger.tables.routes.get(translator.realm.name)
-        return routes is None or not routes.match(translator.topic(topic).uri)
+        routes = self._wamp.host.ledger.tables.routes.get(self._wamp.session.realm)
+        return routes is None or not routes.match(uri)
 
     def _refuse(self, topic: bytes, receipt: _Receipt | None, refused: Refused) -> None:
         """Report a message that was not published. Before MQTT 5.0, only a close can make the client repeat it."""

@@ -130,6 +130,20 @@ def test_a_retained_will_precedes_the_next_connections_messages(nodes):
         assert watcher.pending() == []
 
 
+@pytest.mark.parametrize("qos", [1, 2])
+def test_a_message_too_large_to_retain_is_refused_or_else_delivered(nodes, qos):
+    topic, large = f"large/{qos}", b"x" * 70_000
+    with connect(nodes[0].port) as new, connect(nodes[0].port, version=4) as old, connect(nodes[1].port) as watcher:
+        new.publish(topic, "outdated", 1, retain=True)
+        watcher.subscribe(topic, options=2)
+        assert watcher.message().payload == b"outdated"
+        assert new.publish(topic, large, qos, retain=True) == 0x83
+        old.publish(topic, large, qos, retain=True)
+        assert watcher.message()[:3] == (topic, large, qos)
+        watcher.subscribe(topic)
+        assert watcher.pending() == []
+
+
 def test_a_kept_session_follows_its_client(nodes):
     a, b, c = nodes
     with connect(c.port) as sender:

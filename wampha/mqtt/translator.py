@@ -20,7 +20,7 @@ from wampha.mqtt.topics import Naming
 from wampha.mqtt.wire.packets import EXACTLY_ONCE, Publish, Reason, Refused
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX, binary, topic_name
 from wampha.names.patterns import PatternIndex
-from wampha.names.uri import check_not_reserved
+from wampha.names.uri import check_not_reserved, is_reserved
 from wampha.routing.pubsub.retention import details_of, payload_of
 from wampha.routing.realms.realm import Realm
 from wampha.state.stored_event import StoredEvent
@@ -132,6 +132,8 @@ class Translator:
         self._last = message = self._message(uri, event.publication, event.details, event.payload)
         if message.payload is not None or message.waiting is not None:
             message.routes = self._ledger.tables.routes[self.realm.name].match(uri)
+            if "wamp" in uri and is_reserved(uri):  # or each subscriber of `#` would examine every meta event
+                message.routes = tuple(route for route in message.routes if route.topic[:1] not in ("", "."))
         return message
 
     def retained(self, stored: StoredEvent) -> Message | None:

@@ -13,6 +13,7 @@ from wampha.limits import KIB, Limits
 from wampha.messages.model import Publish
 from wampha.messages.payload import Payload
 from wampha.mqtt import gateway, translator
+from wampha.mqtt.topics import Patterns
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX
 
 
@@ -184,3 +185,14 @@ def test_a_paused_publisher_continues_only_after_the_next_poll():
         before = node.core.counters.snapshot()["publications"]
         node.turn()  # a real reactor runs these timers before it polls again
         assert node.core.counters.snapshot()["publications"] == before < 500
+
+
+def test_subscribers_of_all_topics_do_not_examine_meta_events(monkeypatch):
+    node, examined = MqttNode(), []
+    with node.connect() as client, node.connect() as explicit:
+        client.subscribe("#", "+/+/+")
+        explicit.subscribe("wamp/session/on_join")
+        monkeypatch.setattr(Patterns, "accepts", lambda _, uri: examined.append(uri))
+        node.connect()
+        assert explicit.message().topic == "wamp/session/on_join"
+        assert examined == []

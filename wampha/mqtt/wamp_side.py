@@ -81,7 +81,9 @@ class WampSide:
     def decoded(self, topic: Topic, packet: Publish) -> Decoded:
         """Convert a packet's payload. Raises Refused, or RetryLater while the user's decoder works on it."""
         if not isinstance(topic.mapping, Dynamic):
-            return topic.mapping.decode(packet.payload)
+            decoded = topic.mapping.decode(packet.payload)
+            # The original bytes would show subscribers what a payload check has removed.
+            return Decoded(decoded.payload) if decoded.original and self._is_checked(topic.uri) else decoded
         if packet.retain and not packet.payload:
             return DELETION
         if self._decoding is None or self._decoding[0] is not packet:
@@ -93,6 +95,13 @@ class WampSide:
         if isinstance(outcome, Refused):
             raise Refused(str(outcome), outcome.reason)  # a new one, because this frame refers to `outcome`
         return outcome
+
+    def _is_checked(self, uri: str) -> bool:
+        fixed = self.session.permissions.fixed
+        try:
+            return fixed is not None and bool(fixed.require("publish", uri).checks)
+        except NotAuthorized:
+            return False
 
     def _on_decoded(self, outcomes: list[Decoded | Refused], outcome: Decoded | Refused) -> None:
         outcomes.append(outcome)

@@ -54,7 +54,7 @@ class Node(NodeProcess):
             return {
                 "endpoint": endpoint,
                 "protocols": ["websocket", "mqtt"],
-                "mqtt": {"realm": realm},
+                "mqtt": {"realm": realm, "payloads": [{"uri": "native", "type": "native"}]},
                 "auth": auth,
                 **more,
             }
@@ -184,6 +184,13 @@ def test_a_plug_in_checks_and_replaces_payloads(node, version, reason):
         client.publish("checked", "last")
         got = [client.message().payload for _ in range(3)]
         assert got == [b'{"args":["new"],"kwargs":{"k":1}}', b"good", b"last"]
+
+
+def test_subscribers_never_see_what_a_plug_in_has_replaced(node):
+    with node.user("checked") as client, node.session() as backend:
+        backend.subscribe("native")
+        client.publish("native", '{"args": ["!R", "private"]}')
+        assert backend.next(EVENT)[3:] == [{}, ["new"], {"k": 1}]
 
 
 def test_a_rate_limit_slows_a_publisher_and_loses_nothing(node):

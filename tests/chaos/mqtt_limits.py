@@ -183,7 +183,7 @@ def clients(run: Run) -> None:
 
 
 def offline(run: Run) -> None:
-    count, publisher, before = run.scaled(100_000), run.connect(-1), run.memory()
+    count, publisher, before = run.scaled(50_000), run.connect(-1), run.memory()
     with run.measured(f"{count} clients connect, subscribe to two topics, and leave their sessions"):
         for device in run.waves(count, lambda number: ("all", f"device/{number}"), session_expiry=3600):
             device.send(packet(mqtt.DISCONNECT))

@@ -91,7 +91,7 @@ class MqttSettings(Section):
         "waits this long. 0: keep no sessions",
     )
     kept_sessions_max: Divided[int] = Field(
-        100_000,
+        50_000,
         ge=1,
         description="maximum number of sessions that wait for their clients on one node; further sessions end with "
         "their connection",

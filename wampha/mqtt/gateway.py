@@ -47,7 +47,7 @@ class Gateway:
         self.budget: Final = QueueBudget(settings.queues_bytes_max)
         self.online = 0
         self.offline = 0
-        self._opened = 0
+        self._fewest = 0  # sessions, since they were last exempted from the garbage collector
 
     def translator(self, realm: Realm) -> Translator:
         found = self._translators.get(realm)
@@ -56,9 +56,14 @@ class Gateway:
         return found
 
     def on_opened(self) -> None:
-        """Keep a large fleet's sessions from the garbage collector, which would block the node for seconds."""
-        self._opened += 1
-        if not self._opened % _EXEMPTED_SESSIONS and self.online + self.offline >= _MANY_SESSIONS:
+        """Keep a large fleet's sessions from the garbage collector, which would block the node for seconds.
+
+        Do so only while the fleet grows, because each time some other objects become uncollectable too.
+        """
+        count = self.online + self.offline
+        self._fewest = min(self._fewest, count)
+        if count >= max(_MANY_SESSIONS, self._fewest + _EXEMPTED_SESSIONS):
+            self._fewest = count
             self.host.clock.call_later(0, exempt_survivors)
 
     def may_keep(self, wamp: WampSide) -> bool:

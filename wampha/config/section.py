@@ -33,11 +33,18 @@ def check_uri(uri: str, match: str = EXACT) -> str:
     """Return the URI or pattern unchanged. Raise ValueError if it breaks WAMP's URI rules."""
     if any(character.isspace() for character in uri):
         raise ValueError(f"{uri!r} is not a valid URI: it contains a space")
+    if uri == "#" or uri.endswith(("/#", ".#")):
+        raise ValueError(f'{uri!r} is not a valid URI; for everything below a name, write "{wamp_pattern(uri)}"')
     try:
         _URIS.check_pattern(match, uri)
     except InvalidUri as error:
         raise ValueError(str(error)) from None
     return uri
+
+
+def wamp_pattern(text: str) -> str:
+    """Return the pattern that a user probably means by a filter with slashes, `+` or `#`."""
+    return ".".join("*" if level in ("+", "#") else level for level in re.split("[/.]", text))
 
 
 def parse_stars(pattern: str) -> tuple[str, str]:

@@ -10,6 +10,7 @@ from wampha.config.mqtt import METHODS, MQTT
 from wampha.config.paths import WebSocketPath
 from wampha.config.proxies import PROXY_PROTOCOL
 from wampha.config.schema import ListenerSettings, Realm, Settings
+from wampha.config.section import wamp_pattern, with_stars
 from wampha.config.yaml_document import Document, PathInFile
 from wampha.names.patterns import matcher
 from wampha.names.uri import is_reserved
@@ -27,6 +28,20 @@ def check(document: Document, settings: Settings) -> None:
                 document.report(("listeners", index, *path), message)
             for path, message in (*_realm_warnings(listener, settings), *_proxy_warnings(listener)):
                 document.warn(("listeners", index, *path), message)
+    for path, message in _permission_warnings(settings):
+        document.warn(path, message)
+
+
+def _permission_warnings(settings: Settings) -> Iterator[tuple[PathInFile, str]]:
+    """Yield a warning for each permission that is written as an MQTT topic, and so never applies to one."""
+    for section in ("realms", "realm_templates"):
+        for index, realm in enumerate(getattr(settings, section)):
+            permissions = ((at, *each) for at, role in enumerate(realm.roles) for each in enumerate(role.permissions))
+            for at, place, permission in permissions:
+                if "/" in permission.uri:
+                    meant = wamp_pattern(with_stars(permission.match, permission.uri))
+                    message = f'has a slash, so it matches no MQTT topic; for those, write the WAMP name "{meant}"'
+                    yield (section, index, "roles", at, "permissions", place, "uri"), message
 
 
 def _errors(listener: ListenerSettings, settings: Settings) -> _Problems:

@@ -224,7 +224,9 @@ class Moves:
                 answer(Released(is_busy=True))
                 return
             await self.waiting.until(lambda: not session.has_input(), _INPUT_S)
-            session.close(Refused("another connection uses the client id", Reason.SESSION_TAKEN_OVER))
+            session.close(
+                Refused(f"another connection uses the client id {session.client_id!r}", Reason.SESSION_TAKEN_OVER)
+            )
             await self.waiting.callback(self._host.clock.call_soon)  # the session publishes its will or leaves
             if not await self.waiting.until(partial(self._is_settled, wamp), _SETTLE_S):
                 answer(Released(is_busy=True))

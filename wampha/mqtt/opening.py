@@ -15,6 +15,7 @@ from wampha.mqtt.session import MqttSession, State
 from wampha.mqtt.waiting import POLL_S
 from wampha.mqtt.wamp_side import reason_of
 from wampha.mqtt.wire.packets import FAILURE, NO_PROPERTIES, V5, Properties, Publish, Reason, Refused
+from wampha.routing.meta.session_keys import KEY_BYTES_MAX
 from wampha.state.session_table import SessionRow
 from wampha.state.session_updates import Testament
 
@@ -175,9 +176,13 @@ class Opening:
         session = self._session.wamp.session
         try:
             self._keys.check(session, self._session.client_id)
+        except NotAuthorized:
+            message = "a session of another user has this client id; use another id, or end it with `wampha kill`"
+            raise Refused(message, Reason.CLIENT_ID_INVALID) from None
+        except InvalidArgument:
+            raise Refused(f"the client id has more than {KEY_BYTES_MAX} bytes", Reason.CLIENT_ID_INVALID) from None
         except WampError as error:
-            is_final = isinstance(error, NotAuthorized | InvalidArgument)
-            raise Refused(str(error), Reason.CLIENT_ID_INVALID if is_final else Reason.SERVER_UNAVAILABLE) from None
+            raise Refused(str(error), Reason.SERVER_UNAVAILABLE) from None
         return self._keys.holder(session.realm, self._session.client_id)
 
     def _expected(self, holder: SessionRow | None, state: KeptState | None) -> int:

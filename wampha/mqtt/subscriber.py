@@ -177,10 +177,12 @@ class Subscriber:
         retained = wanted.retain_handling == _ALWAYS or (wanted.retain_handling == _IF_NEW and is_new)
         active = _Active(wanted, self._wamp.translator.naming.patterns_of(wanted.text))
         self._asked[wanted.text] = None
-        for part in active.patterns.parts:
+        *optional, decisive = active.patterns.parts
+        # Asking for the forbidden parent of `a/#` would log a denial, although the filter is granted.
+        for part in (*(each for each in optional if self._wamp.may_receive(each[1])), decisive):
             request_id = self._wamp.request_id()
             request.unanswered += 1
-            self._pending[request_id] = _Part(request, place, active, part is active.patterns.parts[-1])
+            self._pending[request_id] = _Part(request, place, active, part is decisive)
             self._unsent.append(Subscribe(request_id, _OPTIONS[part[0], retained] or NO_OPTIONS, part[1]))
 
     def unsubscribe(self, texts: Sequence[str]) -> list[int]:

@@ -125,3 +125,24 @@ def test_workers_share_the_limits_for_kept_sessions(tmp_path: Path) -> None:
     whole = load(write(tmp_path, {"auth": OPEN, "mqtt": {"kept_sessions_max": 100, "queues_bytes_max": 2**30}}))
     share = divided(whole, 4).listeners[0].mqtt
     assert (share.kept_sessions_max, share.queues_bytes_max) == (25, 2**28)
+
+
+def permitting(uri: str) -> dict[str, Any]:
+    return {
+        "realms": [
+            {"name": "home", "roles": [{"name": "device", "permissions": [{"uri": uri, "allow": {"publish": True}}]}]}
+        ]
+    }
+
+
+@pytest.mark.parametrize(("uri", "meant"), [("home/lamp", "home.lamp"), ("home/+/x", "home.*.x"), ("home/*", "home.*")])
+def test_a_permission_with_an_mqtt_topic_gets_a_warning(tmp_path: Path, uri: str, meant: str) -> None:
+    (warning,) = examine(write(tmp_path, {"auth": OPEN}, **permitting(uri))).warnings
+    assert "permissions[0].uri" in str(warning) and f'"{meant}"' in str(warning)
+
+
+@pytest.mark.parametrize(("uri", "meant"), [("home/#", "home.*"), ("home.#", "home.*"), ("#", "*")])
+def test_an_mqtt_filter_is_refused_with_its_wamp_pattern(tmp_path: Path, uri: str, meant: str) -> None:
+    with pytest.raises(ConfigError) as raised:
+        load(write(tmp_path, {"auth": OPEN}, **permitting(uri)))
+    assert f'write "{meant}"' in str(raised.value)

@@ -147,6 +147,7 @@ class Opening:
             holder = self._holder()
             if only and (holder is None or holder.id != only):
                 raise Refused("the session has ended or moved meanwhile", Reason.SERVER_UNAVAILABLE)
+            clean = clean or (holder is not None and not self._may_continue(holder))
             try:
                 state = None if holder is None else await self._wait(self._moves.release(holder, clean=clean))
                 if holder is not None and state is not None and not await self._copy(holder, state):
@@ -163,6 +164,11 @@ class Opening:
                 if state is not None and holder is not None and holder.owner != self._host.ledger.owner:
                     self._host.counters.add("mqtt_sessions_moved")
                 return state is not None
+
+    def _may_continue(self, holder: SessionRow) -> bool:
+        """Return True if the session may get the holder's messages. Those may be only for the holder's role."""
+        session = self._session.wamp.session
+        return session.grant.verified or session.authrole == holder.authrole
 
     def _may_take(self) -> bool:
         self._check_open()

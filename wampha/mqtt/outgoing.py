@@ -171,9 +171,9 @@ class Outgoing:
         return count
 
     def recall(self, may_receive: Callable[[str], bool]) -> int:
-        """Remove the unsent messages whose URI the session may no longer receive. Return their number."""
+        """Remove the queued messages whose URI the session may no longer receive, also repeats. Return their number."""
         self.send_soon()
-        return self._remove(lambda entry: type(entry) is Copy and not entry.id and not may_receive(entry.message.uri))
+        return self._remove(lambda entry: type(entry) is Copy and not may_receive(entry.message.uri))
 
     # ---- moving to another session
 

@@ -14,7 +14,7 @@ from tests.support import mqtt
 from tests.support.mqtt import PUBACK, Message, connect, publish_packet
 from tests.support.nodes import ALL_RIGHTS, NodeProcess, free_ports
 from tests.support.plugins import rules
-from tests.support.wampclient import ERROR, EVENT, INVOCATION
+from tests.support.wampclient import ERROR, EVENT, INVOCATION, Session
 from wampha.certs import CA, Authority, write
 
 BOTH = {"publish": True, "subscribe": True}
@@ -42,6 +42,7 @@ class Node(NodeProcess):
         principals = {
             **{name: {"ticket": "password", "role": "device"} for name in DEVICES},
             **{role["name"]: {"ticket": "password", "role": role["name"]} for role in ROLES[2:]},
+            "lamp:1": {"ticket": "password", "role": "anonymous"},  # with its certificate, it is only a device
             "filtered": {"ticket": "password", "role": "reader", "realm": "filtered"},
             "writer": {"ticket": "password", "role": "anonymous", "realm": "filtered"},
         }
@@ -60,6 +61,7 @@ class Node(NodeProcess):
             }
 
         tls = {"certificate": "server.pem", "key": "server.key", "client_ca": "ca.pem"}
+        unverified = {"anonymous": {"role": "reader", "authid": "writer"}}
         proxies = {"addresses": ["127.0.0.1"], "header": "proxy-protocol"}
         settings = {
             "plugins": [{"name": "rules", "module": "rules.wasm"}],
@@ -69,7 +71,7 @@ class Node(NodeProcess):
             "listeners": [
                 listener(port, {**tickets, "anonymous": {"role": "anonymous"}}),
                 listener(self.encrypted, {"tls": {"principals": {"lamp:1": holder}}}, tls=tls),
-                listener(self.proxied, tickets, "filtered", trusted_proxies=proxies),
+                listener(self.proxied, {**tickets, **unverified}, "filtered", trusted_proxies=proxies),
             ],
         }
         super().__init__(folder, "a", port, settings)
@@ -228,3 +230,28 @@ def test_a_certificate_names_the_user(node):
     with node.with_certificate("known", client_id="aa:bb") as device:
         assert owns(device, "lamp:1") and not owns(device, "aa:bb")
     node.with_certificate("unknown", reason=0x86).close()
+
+
+KEPT = {"clean": False, "session_expiry": 60}
+
+
+def test_a_returning_client_gets_no_repeat_that_its_new_role_forbids(node):
+    with node.user("lamp:1", client_id="demoted", **KEPT) as before, node.session() as backend:
+        before.subscribe("vault", "devices/lamp:1/mail", options=1)
+        for topic in ("vault", "devices.lamp:1.mail"):
+            backend.publish(topic)
+            before.message(acknowledge=False)
+        before.unsubscribe("vault")
+    with node.with_certificate("known", client_id="demoted", **KEPT) as after:
+        assert after.connack.present
+        assert [each.topic for each in after.pending()] == ["devices/lamp:1/mail"]
+
+
+def test_an_unverified_name_gets_no_kept_session_of_another_role(node):
+    with node.through_proxy("writer", client_id="trusted", **KEPT) as owner:
+        owner.subscribe("orders", options=1)
+        owner.disconnect()
+    with Session(node.port, "websocket", "json", "filtered") as backend:
+        backend.publish("orders", ["secret"], eligible_authrole=["anonymous"])
+    with node.through_proxy(None, None, client_id="trusted", **KEPT) as other:
+        assert not other.pending() and not other.connack.present

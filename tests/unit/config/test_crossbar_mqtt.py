@@ -144,3 +144,13 @@ def test_an_invalid_value_is_reported_at_its_place_in_the_crossbar_file() -> Non
     auth = {"anonymous": {"type": "static"}, "tls": {"type": "static", "principals": principals}}
     missing = made(node(mqtt(auth=auth))).missing
     assert missing and all(line.startswith(f"{OPTIONS}.auth.tls") for line in missing)
+
+
+@pytest.mark.parametrize("others", [{}, {"auth": {"wampcra": {"users": {"a": {"secret": "b", "role": "device"}}}}}])
+def test_a_universal_port_starts_without_mqtt_if_its_only_login_is_invalid(tmp_path: Path, others: Any) -> None:
+    auth = {"tls": {"type": "static", "principals": {"a": {"certificate-sha1": "short", "role": "device"}}}}
+    transport = {"type": "universal", "endpoint": TCP, "rawsocket": others, "mqtt": mqtt(auth=auth)}
+    (tmp_path / "config.json").write_text(json.dumps(node(transport, realms=REALMS)))
+    loaded = examine(tmp_path / "config.json")
+    assert [each.protocols for each in loaded.settings.listeners] == [("rawsocket",)]
+    assert any("transports[0].mqtt.options: " in line and "MQTT is left out" in line for line in loaded.warnings)

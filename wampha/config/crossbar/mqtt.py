@@ -10,7 +10,7 @@ from pydantic import ValidationError
 
 from wampha.config.crossbar import authentication
 from wampha.config.crossbar.authentication import Known
-from wampha.config.crossbar.part import Part
+from wampha.config.crossbar.part import Notes, Part
 from wampha.config.mqtt import METHODS, MQTT, PayloadMapping
 from wampha.config.section import check_uri
 from wampha.names.uri import PREFIX
@@ -67,6 +67,17 @@ def convert(options: Part, known: Known) -> MqttEndpoint | None:
     if not _usable(auth):
         return None
     return MqttEndpoint(options, auth, {**({"realm": realm} if realm else {}), **_LIKE_CROSSBAR, "payloads": payloads})
+
+
+def remove_unusable(settings: dict[str, Any], notes: Notes) -> None:
+    """Remove MQTT from each shared port whose logins for MQTT were all invalid. The port's other clients still work."""
+    for index, listener in enumerate(settings["listeners"]):
+        others = [each for each in listener.get("protocols", ()) if each != MQTT]
+        if others and MQTT in listener and not _usable(listener[MQTT].get("auth", listener.get("auth", {}))):
+            source = notes.origins.source_path(settings, ("listeners", index, MQTT))
+            notes.skip(source, "has no valid login for MQTT clients; MQTT is left out", missing=True)
+            listener["protocols"] = others
+            del listener[MQTT]
 
 
 def _usable(auth: Mapping[str, Any]) -> dict[str, Any]:

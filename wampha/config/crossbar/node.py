@@ -10,6 +10,7 @@ import yaml
 from pydantic import ValidationError
 
 from wampha.config import consistency, error_messages
+from wampha.config.crossbar import mqtt
 from wampha.config.crossbar.authentication import Known
 from wampha.config.crossbar.components import Components
 from wampha.config.crossbar.endpoints import Relocation
@@ -196,6 +197,7 @@ def _remove_invalid(settings: dict[str, Any], notes: Notes) -> None:
         )
         notes.skip(notes.origins.source_path(settings, path), f"{message}; {which} is left out", missing=True)
         _remove(settings, guarded)
+        mqtt.remove_unusable(settings, notes)
     place = format_path(notes.origins.source_path(settings, path))
     raise ConfigError([*notes.lines(), f"{place}: {message}; too little of this configuration is usable"])
 

@@ -24,7 +24,7 @@ from wampha.mqtt.wire.packets import (
     Violation,
 )
 from wampha.mqtt.wire.reading import read_packet, version_of
-from wampha.mqtt.wire.strings import read_length
+from wampha.mqtt.wire.strings import ONE_BYTE, read_length
 from wampha.routing.sessions.end_reasons import Ending
 from wampha.system.sockets import client_address
 from wampha.transport.connection import OPEN, ClientConnection
@@ -35,7 +35,6 @@ from wampha.transport.websocket.protocol import WebSocketConnection
 
 _CONNECT_BYTES_MAX: Final = 384 * KIB  # room for its five longest fields
 _KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
-_ONE_BYTE: Final = 128
 _CHEAP_S: Final = 25e-6  # for one packet; `PORTION` of these take 50 ms
 _RECEIVERS_PER_S: Final = 400_000  # so a connection pauses after 50 ms for the packets of one read
 _PLAIN: Final = PUBLISH << 4  # the first byte of a PUBLISH with QoS 0 that is not retained
@@ -134,7 +133,7 @@ class MqttConnection(ClientConnection):
                 return at
             try:
                 size, body = data[at + 1], at + 2
-                if size >= _ONE_BYTE:
+                if size >= ONE_BYTE:
                     size, body = read_length(data, at)
             except IndexError:
                 self._lacking = 1

@@ -14,7 +14,7 @@ from wampha.mqtt.moves import KeptState, MoveFailed, Moves
 from wampha.mqtt.session import MqttSession, State
 from wampha.mqtt.waiting import POLL_S
 from wampha.mqtt.wamp_side import reason_of
-from wampha.mqtt.wire.packets import FAILURE, NO_PROPERTIES, V5, Properties, Publish, Reason, Refused
+from wampha.mqtt.wire.packets import FAILURE, NO_PROPERTIES, TEMPORARY, V5, Properties, Publish, Reason, Refused
 from wampha.routing.meta.session_keys import KEY_BYTES_MAX
 from wampha.state.session_table import SessionRow
 from wampha.state.session_updates import Testament
@@ -22,7 +22,6 @@ from wampha.state.session_updates import Testament
 _Result = TypeVar("_Result")
 _LEAVING_S: Final = 0.2  # the table may show a session of another user this long after its end
 _RETRY_MAX_S: Final = 0.3  # thousands of clients may wait until the holder's node is declared dead
-_TEMPORARY: Final = (Reason.UNSPECIFIED, Reason.QUOTA_EXCEEDED)
 
 
 class _Ended(Exception):
@@ -125,7 +124,7 @@ class Opening:
                 raise Refused(str(error), reason_of(error.uri, invalid_uri=Reason.TOPIC_INVALID)) from None
         except Refused as refused:
             wamp.report("will", will.topic.decode(), refused)
-            if refused.reason in _TEMPORARY or (connection is not None and connection.channel.version == V5):
+            if refused.reason in TEMPORARY or (connection is not None and connection.channel.version == V5):
                 raise
             return None
 
@@ -220,10 +219,7 @@ class Opening:
             await self._wait(self._retrying(session.subscriber.send_requests))
             failures = {each for each in await self._wait(answered) if each >= FAILURE}
             # A filter takes up to two subscriptions. A lowered limit must not lock the client out.
-            if (
-                failures.intersection(_TEMPORARY)
-                and 2 * len(state.filters) <= session.wamp.session.bounds.subscriptions
-            ):
+            if failures.intersection(TEMPORARY) and 2 * len(state.filters) <= session.wamp.session.bounds.subscriptions:
                 raise MoveFailed  # an authorizer may be reconnecting too
             if failures:
                 await self._reset()

@@ -34,6 +34,7 @@ _CONTENT_AT: Final = {
     **{bytes((0x91, head + step)): 2 + 2**step for head in (0xC4, 0xD9) for step in range(3)},
 }
 _PASSTHROUGH: Final = {BINARY: "mqtt"}
+_OF_THE_CALLEE: Final = ("wamp.error.runtime_error", "wamp.error.invalid_argument")
 _pack: Final = msgspec.msgpack.Encoder().encode
 _check_json: Final = msgspec.json.Decoder(msgspec.Raw).decode
 _split_json: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
@@ -110,13 +111,9 @@ class Value:
         if kwargs or len(args) > 1:
             return dump(JSON, {"args": args, "kwargs": kwargs} if args and kwargs else args or kwargs)
         value = args[0] if args else b""
-        return (
-            value.encode(errors="replace")
-            if type(value) is str
-            else value
-            if type(value) is bytes
-            else dump(JSON, value)
-        )
+        if type(value) is str:
+            return value.encode(errors="replace")
+        return value if type(value) is bytes else dump(JSON, value)
 
 
 def _arguments(payload: Payload) -> tuple[list[Any], dict[str, Any]]:
@@ -223,6 +220,3 @@ def _returned(procedure: str, result: ProcedureResult) -> Any:
     cause = f"{procedure} failed with {result.error}{f': {result.text}' if result.text else ''}"
     is_absent = result.error.startswith("wamp.error.") and result.error not in _OF_THE_CALLEE
     raise Refused(cause, Reason.UNSPECIFIED) if is_absent else _invalid(cause)
-
-
-_OF_THE_CALLEE: Final = ("wamp.error.runtime_error", "wamp.error.invalid_argument")

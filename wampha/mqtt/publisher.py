@@ -22,6 +22,7 @@ from wampha.mqtt.wire.packets import (
     PUBACK,
     PUBCOMP,
     PUBREC,
+    TEMPORARY,
     V5,
     Publish,
     Reason,
@@ -34,7 +35,6 @@ from wampha.state.stored_event import OVERHEAD_BYTES
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
 _SUCCESS: Final = 0  # cheaper than the member of `Reason`
-_TEMPORARY: Final = (Reason.UNSPECIFIED, Reason.QUOTA_EXCEEDED)
 
 
 class _Receipt(msgspec.Struct, gc=False):
@@ -69,10 +69,6 @@ class Publisher:
         self._excess_timer: Cancellable | None = None
         self.channel: Channel | None = None
         self.origin = 0  # the mark for its messages, once it has asked for No Local
-
-    @property
-    def is_waiting(self) -> bool:
-        return bool(self._pending)
 
     def restore(self, received: Iterable[int]) -> None:
         self.received = set(received)
@@ -195,7 +191,7 @@ class Publisher:
             return
         if receipt.kind == PUBREC:
             self.received.discard(receipt.id)
-        if self.channel is not None and self.channel.version != V5 and refused.reason in _TEMPORARY:
+        if self.channel is not None and self.channel.version != V5 and refused.reason in TEMPORARY:
             self._close(refused)
         else:
             receipt.reason = refused.reason

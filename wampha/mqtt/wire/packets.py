@@ -57,6 +57,7 @@ class Reason(enum.IntEnum):
 
 
 FAILURE: Final = 0x80  # reason codes from here on report a failure
+TEMPORARY: Final = (Reason.UNSPECIFIED, Reason.QUOTA_EXCEEDED)  # the same request may succeed later
 
 
 class Refused(WamphaError):

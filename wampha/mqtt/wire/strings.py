@@ -11,6 +11,7 @@ from typing import Final
 from wampha.mqtt.wire.packets import Garbled, Reason, Violation
 
 STRING_BYTES_MAX: Final = 65_535
+ONE_BYTE: Final = 128  # shorter packets state their length in one byte
 _MORE: Final = 0x80  # set in each byte of an integer but the last
 _SHIFTS: Final = (0, 7, 14, 21)
 _NONCHARACTERS: Final = "".join(chr(plane << 16 | last) for plane in range(17) for last in (0xFFFE, 0xFFFF))

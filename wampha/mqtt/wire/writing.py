@@ -21,7 +21,7 @@ from wampha.mqtt.wire.packets import (
     Reason,
 )
 from wampha.mqtt.wire.properties import write_properties
-from wampha.mqtt.wire.strings import integer
+from wampha.mqtt.wire.strings import ONE_BYTE, integer
 
 # The return codes of CONNACK before MQTT 5.0. It has none for other reasons.
 # For these reasons the node only closes the connection (3.1.4, 4.13). MQTT.js never reconnects after a refusing
@@ -35,14 +35,13 @@ _RETURN_CODES: Final = {
     Reason.BAD_CREDENTIALS: 4,
     Reason.NOT_AUTHORIZED: 5,
 }
-_ONE_BYTE: Final = 128  # shorter packets state their length in one byte
 _pack_ack: Final = struct.Struct("!BBH").pack
 PONG: Final = bytes((PINGRESP << 4, 0))
 
 
 def packet(head: int, body: bytes) -> bytes:
     size = len(body)
-    return b"%c%c%b" % (head, size, body) if size < _ONE_BYTE else b"%c%b%b" % (head, integer(size), body)
+    return b"%c%c%b" % (head, size, body) if size < ONE_BYTE else b"%c%b%b" % (head, integer(size), body)
 
 
 def connack(version: int, reason: Reason, *, present: bool = False, properties: Properties = NO_PROPERTIES) -> bytes:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, Final
 
 import cbor2
@@ -148,3 +150,14 @@ def test_the_logins_for_mqtt_apply_over_websocket_too(node: Node, password: str 
     with open_websocket(f"ws://127.0.0.1:{node.port}/ws", subprotocols=subprotocols) as socket:
         socket.send(mqtt.connect_packet("page", 4, username="fleet", password=password))
         assert socket.recv(START_S) == mqtt.packet(mqtt.CONNACK, bytes((0, reason)))
+
+
+def test_a_project_starts_although_another_broker_has_its_mqtt_port(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as broker:
+        port = broker.getsockname()[1]
+        endpoint = {"type": "tcp", "interface": "127.0.0.1", "port": port}
+        devices = {"type": "mqtt", "endpoint": endpoint, "options": {"realm": "realm1"}}
+        wamp = {"type": "universal", "endpoint": tcp(), "rawsocket": {}, "websocket": {"ws": {"type": "websocket"}}}
+        with running(tmp_path, Project(projects.node(wamp, devices))) as started, started.client():
+            (line,) = (line for line in started.log().splitlines() if f"tcp:{port}" in line)
+            assert "runs without this listener" in line

@@ -459,6 +459,11 @@ class ListenerSettings(Section):
         description="the protocols that clients may use: WAMP over WebSocket, WAMP over RawSocket, and MQTT over TCP "
         "and WebSocket",
     )
+    optional: bool = Field(
+        False,
+        description="start without this listener if its address cannot be bound, and report that; a node with several "
+        "workers still needs the address",
+    )
     tls: Tls | None = Field(
         None, description="TLS encryption (wss, https); without it, use TCP only on a trusted network"
     )

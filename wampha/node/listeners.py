@@ -87,6 +87,7 @@ class ClientListeners:
             connection_limit=self.connection_limit,
             serializers=self.serializers,
             certificates=access.certificates,
+            is_optional=listener.optional,
         )
 
     def _service(self, listener: ListenerSettings, point: AccessPoint, proxies: TrustedProxies | None) -> Service:
@@ -127,8 +128,8 @@ class ClientListeners:
         return BrowserCookies(auth.cookie, encrypted=encrypted, knows=self._knows_cookie, draw=self._rng.randbytes)
 
 
-def log_endpoints(settings: Settings) -> None:
-    for listener in settings.listeners:
+def log_endpoints(settings: Settings, ports: Sequence[Listener]) -> None:
+    for listener in (each for each, port in zip(settings.listeners, ports, strict=True) if port.is_bound):
         _log.info(
             "{name} accepts {protocols} clients at {endpoint}",
             name=settings.node.name,

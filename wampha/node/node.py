@@ -276,7 +276,7 @@ class Node:
         self.lifecycle.on_handed_over(self.links)
 
     def on_listening(self) -> None:
-        log_endpoints(self.settings)
+        log_endpoints(self.settings, self.client_listeners.configured)
         self.extensions.on_serving()
 
     def linked(self) -> bool:

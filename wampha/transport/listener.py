@@ -50,6 +50,8 @@ _MQTT_START: Final = re.compile(rb"\x10.{1,4}\0[\4\6]MQ", re.DOTALL)
 _NO_MQTT: Final = b"\x20\2\0\1"  # CONNACK: unacceptable protocol version
 _PROXY_STARTS: Final = (b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n")  # start of a PROXY header, versions 1 and 2
 
+_log = Logger(namespace="wampha.transport")
+
 
 class ConnectionFactory(typing.Protocol):
     """A factory for the protocol that takes over a connection once its kind is known."""
@@ -85,8 +87,6 @@ def hand_over(transport: Any, factory: ConnectionFactory, data: bytes, *, age: i
 @attrs.define(eq=False, repr=False, slots=False)
 class ProtocolDetector(OpeningConnection):
     """A protocol that detects a new connection's transport by its first byte (advanced profile, "RawSocket")."""
-
-    _log = Logger(namespace="wampha.transport")
 
     _service: Service
     _connection_limit: ConnectionLimit
@@ -143,7 +143,7 @@ class ProtocolDetector(OpeningConnection):
     def _refuse_tls(self) -> None:
         self._close_with(_NO_TLS)
         if count := self._service.unexpected_tls.due():
-            self._log.warn(
+            _log.warn(
                 "refused {count} connection(s) that begin with TLS (wss://), the last from {peer}; this listener "
                 "has no `tls` section, so connect with {schemes}",
                 schemes="ws:// or rs://" if self._factory.other is None else "ws://, rs:// or mqtt://",
@@ -161,7 +161,7 @@ class ProtocolDetector(OpeningConnection):
     def _log_unexpected_proxy(self) -> None:
         count = self._service.unexpected_proxies.due()
         if count:
-            self._log.warn(
+            _log.warn(
                 "refused {count} connection(s) that begin with a PROXY header, the last from {peer}; to accept that "
                 "proxy, list its address in this listener's trusted_proxies, with header: proxy-protocol",
                 count=count,
@@ -255,6 +255,7 @@ class Listener:
         serializers: Sequence[Serializer],
         certificates: Certificates | None = None,
         path_services: Mapping[str | None, Service] = MappingProxyType({}),
+        is_optional: bool = False,
     ) -> None:
         """`endpoint_string` is in the format of Twisted's `serverFromString`.
 
@@ -262,6 +263,7 @@ class Listener:
         clients themselves. All listeners share `serializers`, `descriptors` and `connection_limit`.
         """
         self._endpoint_string: Final = endpoint_string
+        self._is_optional: Final = is_optional
         self.service: Final = service
         self.path_services: Final = path_services
         self._services: Final = (service, *path_services.values())
@@ -304,6 +306,10 @@ class Listener:
         self._factory.for_http = choose
 
     @property
+    def is_bound(self) -> bool:
+        return self._port is not None
+
+    @property
     def address(self) -> IAddress:
         """Return the bound address, with the actual port if port 0 was configured."""
         assert self._port is not None, "listen() has not been called or has not succeeded"
@@ -312,7 +318,10 @@ class Listener:
 
     @defer.inlineCallbacks
     def listen(self) -> Any:
-        """Start listening. The Deferred fires when the port is bound, or fails with StartError."""
+        """Start listening. The Deferred fires when the port is bound, or fails with StartError.
+
+        An optional listener only reports an address that it cannot bind.
+        """
         try:
             endpoint = cast(Any, serverFromString)(self.service.reactor, with_backlog(self._endpoint_string))
         except (ValueError, TypeError) as problem:
@@ -320,8 +329,12 @@ class Listener:
         try:
             self._port = yield endpoint.listen(self._behind_proxies(self._encrypted()))
         except (CannotListenError, OSError) as problem:  # OSError comes from the lock file of a Unix socket
-            raise StartError(cannot_listen(self._endpoint_string, problem)) from None
-        self.service.new_connections.watch_port(self._port)
+            message = cannot_listen(self._endpoint_string, problem)
+            if not self._is_optional:
+                raise StartError(message) from None
+            _log.warn("{message}; the node runs without this listener until it restarts", message=message)
+        else:
+            self.service.new_connections.watch_port(self._port)
 
     def listen_on(self, bound: socket.socket) -> None:
         """Start listening on a socket from `bind_private`, instead of binding the endpoint."""

@@ -40,6 +40,7 @@ def test_a_plain_transport_admits_anonymous_clients_and_passes_payloads_through(
             "protocols": ["mqtt"],
             "mqtt": {"realm": "realm1", "dots": "separator", "packet_bytes_max": 2_097_155, "payloads": [REST]},
             "auth": {"anonymous": {"role": "anonymous"}, "reasons": "crossbar"},
+            "optional": True,
         },
         [],
     )
@@ -154,3 +155,17 @@ def test_a_universal_port_starts_without_mqtt_if_its_only_login_is_invalid(tmp_p
     loaded = examine(tmp_path / "config.json")
     assert [each.protocols for each in loaded.settings.listeners] == [("rawsocket",)]
     assert any("transports[0].mqtt.options: " in line and "MQTT is left out" in line for line in loaded.warnings)
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "cause"),
+    [({"port": "$DEVICES"}, "DEVICES is not set"), ({"tls": {"key": "a.key", "certificate": "a.pem"}}, "a.pem")],
+)
+def test_a_node_starts_without_a_transport_whose_endpoint_is_unusable(
+    tmp_path: Path, endpoint: Any, cause: str
+) -> None:
+    devices = {**mqtt(), "endpoint": {**TCP, "port": 1883, **endpoint}}
+    (tmp_path / "config.json").write_text(json.dumps(node({"type": "rawsocket", "endpoint": TCP}, devices)))
+    loaded = examine(tmp_path / "config.json", environment={})
+    assert [each.protocols for each in loaded.settings.listeners] == [("rawsocket",)]
+    assert any("transports[1]" in line and cause in line for line in loaded.warnings)

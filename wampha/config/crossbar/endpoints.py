@@ -36,13 +36,17 @@ class Relocation:
         return path if os.path.isabs(path) or path.startswith("$") else os.path.relpath(self.source / path, self.target)
 
 
-def endpoint(part: Part, relocation: Relocation) -> dict[str, Any] | None:
-    """Return a listener's `endpoint`, and any `tls` and `trusted_proxies`. Return None if the endpoint is unusable."""
+def endpoint(part: Part, relocation: Relocation, *, is_optional: bool = False) -> dict[str, Any] | None:
+    """Return a listener's `endpoint`, and any `tls` and `trusted_proxies`. Return None if the endpoint is unusable.
+
+    With `is_optional`, an error that would stop the node is only noted.
+    """
     kind = part.take("type", str)
     convert = _KINDS.get(kind or "")
     if convert is None:
         part.note(_ONION_ADVICE if kind == "onion" else f'an endpoint of type "{kind}" is not supported')
         return None
+    part.is_optional = is_optional
     result = convert(part, relocation)
     part.close()
     return result

@@ -130,7 +130,7 @@ class Transports:
         source = part.part("endpoint")
         found = list(convert(self, part))
         part.close()
-        result = endpoint(source, self._relocation) if source is not None else None
+        result = None if source is None else endpoint(source, self._relocation, is_optional=kind == "mqtt")
         entries = [each for each in found if isinstance(each, ClientEndpoint) and each.auth]
         sections = [each for each in found if isinstance(each, dict)]
         devices = next((each for each in found if isinstance(each, MqttEndpoint)), None)

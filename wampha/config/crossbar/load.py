@@ -41,15 +41,35 @@ def examine(
     sections: dict[str, Any] = {"node": {"drain": _DRAIN}, "monitoring": None, **(given or {})}
     node, remarks = _writable_data_dir(conversion.settings.get("node", {}), directory)
     sections["node"] = {**node, **sections["node"]}
-    document = _Converted(str(path), frozen({**conversion.settings, **sections}), files={path})
-    document.conversion = conversion
-    loaded = check(document, directory, converted=True)
+    loaded = _checked(path, directory, conversion, {**conversion.settings, **sections})
     remarks = (*remarks, *_added_limits(loaded.settings))
     return loaded._replace(
         private=loaded.private | PrivateFiles.named(directory / name for name in _OWN_FILES),
         warnings=(*loaded.warnings, *(f"{path}: {line}" for line in conversion.missing)),
         remarks=tuple(f"{path}: {line}" for line in (*ignored_file_remarks(path), *conversion.different, *remarks)),
     )
+
+
+def _checked(path: Path, directory: Path, conversion: Conversion, settings: Mapping[str, Any]) -> Loaded:
+    """Validate the settings. If they are valid only without their optional listeners, leave those out and warn."""
+
+    def validate(settings: Mapping[str, Any]) -> Loaded:
+        document = _Converted(str(path), frozen(settings), files={path})
+        document.conversion = conversion
+        return check(document, directory, converted=True)
+
+    try:
+        return validate(settings)
+    except ConfigError as error:
+        required = [each for each in settings["listeners"] if not each.get("optional")]
+        if len(required) in (0, len(settings["listeners"])):
+            raise
+        try:
+            loaded = validate({**settings, "listeners": required})
+        except ConfigError:
+            raise error from None
+        left_out = (f"{line}; the transports of type mqtt are left out" for line in error.problems)
+        return loaded._replace(warnings=(*left_out, *loaded.warnings))
 
 
 def _added_limits(settings: Settings) -> Iterator[str]:

@@ -42,7 +42,8 @@ class MqttEndpoint:
         origins.add(self.settings, source, {"payloads": (*source, "payload_mapping")})
         origins.add(self.auth, (*source, "auth"), {"tls": (*source, "auth", "tls")})  # not the endpoint's `tls`
         if is_alone:
-            listener["auth"] = self.auth
+            # Earlier releases skipped the transport, so another broker may have taken its port.
+            listener |= {"auth": self.auth, "optional": True}
         elif _usable(listener.get("auth", {})) != _usable(self.auth):
             self.settings["auth"] = self.auth
         if bytes_max := listener.get("limits", {}).get("message_bytes_max"):

@@ -56,6 +56,7 @@ class Part:
         self.path: Final = path
         self.notes: Final = notes  # shared by all parts
         self.lacks_secret = False  # True once `secret` has reported an unset variable
+        self.is_optional = False  # True if `fail` only adds a note
         self._data: Final = data
         self._taken: Final[set[str]] = set()
 
@@ -147,7 +148,10 @@ class Part:
 
     def fail(self, key: str, message: str) -> None:
         """Record an error for a key. The conversion continues, and raises ConfigError later with all such errors."""
-        self.notes.failures.append(f"{format_path((*self.path, key))}: {message}")
+        if self.is_optional:
+            self.skip(key, message, missing=True)
+        else:
+            self.notes.failures.append(f"{format_path((*self.path, key))}: {message}")
 
     def note(self, message: str, *, missing: bool = True) -> None:
         """Add a note that this whole section is omitted or changed. Pass `missing=False` if applications still work."""

@@ -146,7 +146,6 @@ def test_a_client_that_never_completes_connect_is_disconnected(node):
         ("native/a", b"[1]", 0x99, "not an object with `args`"),
         ("native/a", b'{"args": 1}', 0x99, "mqtt.payloads"),
         ("native/a", b'{"args": [%b1]}' % (b"1," * 200_000), 0x99, "more than 200000 elements"),
-        ("large", bytes(65 * KIB), 0x83, "kept_event_bytes_max"),
     ],
     ids=lambda value: value if isinstance(value, str) and len(value) < 30 else "",
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, Final, NamedTuple, Protocol, cast
 
 from twisted.internet import protocol
@@ -13,7 +13,6 @@ from wampha.mqtt.channel import Channel
 from wampha.mqtt.wire import writing
 from wampha.mqtt.wire.packets import (
     CONNECT,
-    PUBLISH,
     V4,
     VERSIONS,
     Connect,
@@ -33,11 +32,15 @@ from wampha.transport.output.frames import WEBSOCKET_BINARY, Serializer, whole_b
 from wampha.transport.output.write_batching import PORTION
 from wampha.transport.websocket.protocol import WebSocketConnection
 
+# A frequent packet's first byte -> a function that handles its body without parsing it, or returns False and does
+# nothing. After RetryLater, the packet comes again through `Receiver.receive`.
+Shortcuts = Mapping[int, Callable[[bytes], bool]]
+
 _CONNECT_BYTES_MAX: Final = 384 * KIB  # room for its five longest fields
 _KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
 _CHEAP_S: Final = 25e-6  # for one packet; `PORTION` of these take 50 ms
 _RECEIVERS_PER_S: Final = 400_000  # so a connection pauses after 50 ms for the packets of one read
-_PLAIN: Final = PUBLISH << 4  # the first byte of a PUBLISH with QoS 0 that is not retained
+_NO_SHORTCUTS: Final[Shortcuts] = {}
 
 
 class Receiver(Protocol):
@@ -69,17 +72,13 @@ class _Version(NamedTuple):
     SERIALIZER_ID: str
 
 
-def _declines(_: bytes) -> bool:
-    return False
-
-
 class MqttConnection(ClientConnection):
     """The part of a connection that is the same for TCP and WebSocket."""
 
     FRAMING: ClassVar[Callable[[bytes], bytes] | None] = None
 
     session: Receiver | None = None
-    publish_plain: Callable[[bytes], bool] = staticmethod(_declines)  # `Publisher.publish_plain`, from CONNACK on
+    shortcuts = _NO_SHORTCUTS  # until CONNACK
     channel: Channel
     keep_alive_s = 0
     _acceptor: Acceptor
@@ -145,14 +144,14 @@ class MqttConnection(ClientConnection):
                 self._lacking = after - end
                 return at
             try:
-                if data[at] == _PLAIN and self.publish_plain(data[body:after]):
+                if (shortcut := self.shortcuts.get(data[at])) and shortcut(data[body:after]):
                     pass
                 elif self._version:
                     self._deliver(read_packet(data[at], data[body:after], self._version))
                 else:
                     self._connect(data[at], data[body:after])
-            except RetryLater as later:  # from `publish_plain`
-                self._wait_with(read_packet(_PLAIN, data[body:after], self._version), later)
+            except RetryLater as later:  # from a shortcut
+                self._wait_with(read_packet(data[at], data[body:after], self._version), later)
             at = after
         if self.flowing:
             self.service.write_batcher.end_portion(self)
@@ -246,7 +245,7 @@ class MqttConnection(ClientConnection):
             self.session.on_drained()
 
     def ended(self) -> None:
-        session, self.session, self._unread, self.publish_plain = self.session, None, None, _declines
+        session, self.session, self._unread, self.shortcuts = self.session, None, None, _NO_SHORTCUTS
         vars(self).pop("channel", None)  # it forms a cycle with the outbox
         if session is not None:
             try:

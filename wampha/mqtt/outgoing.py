@@ -116,8 +116,27 @@ class Outgoing:
                 return None
             if not (self._queue or self.holds or retain or identifiers) and channel.write_plain(message):
                 return channel
-        self.append(Copy(message, qos, retain, identifiers))
+        copy = Copy(message, qos, retain, identifiers)
+        if not (qos and self._sends_at_once(copy)):
+            self.append(copy)
         return None
+
+    def _sends_at_once(self, copy: Copy) -> bool:
+        """Do the work of `append` and `send` for QoS 1 or 2, if nothing makes the message wait. Return True if so."""
+        channel, in_flight, message = self._channel, self._in_flight, copy.message
+        if channel is None or self._queue or self.holds or len(in_flight) + len(self.released) >= channel.in_flight_max:
+            return False
+        if message.payload is None or message.expires_at is not None or self.size > _AT_ONCE_BYTES or channel.is_slow:
+            return False
+        copy.id = self._free_id()
+        if not channel.write_copy(copy, 0.0, is_repeat=False):
+            copy.id = 0
+            return False
+        in_flight[copy.id] = copy
+        self._budget.add(self, copy)
+        self._budget.enforce()
+        self._host.outbox.reached(_RECEIVERS)
+        return True
 
     def add_retained(
         self, found: Sequence[StoredEvent], qos: int, copy_of: Callable[[StoredEvent], Copy | None]
@@ -270,6 +289,17 @@ class Outgoing:
             self._last_id = packet_id = self._last_id % PACKET_ID_MAX + 1
             if packet_id not in self._in_flight and packet_id not in self.released:
                 return packet_id
+
+    def acknowledge_plain(self, body: bytes) -> bool:
+        """Handle a PUBACK like `acknowledge`. Return False, and do nothing, if it has a reason or is unexpected."""
+        copy = self._in_flight.get(int.from_bytes(body)) if len(body) == 2 else None
+        if copy is None or copy.qos != 1:
+            return False
+        del self._in_flight[copy.id]
+        self._budget.remove(self, copy)
+        if self._queue:
+            self.send()
+        return True
 
     def acknowledge(self, packet: Ack) -> None:
         """Handle a PUBACK, PUBREC or PUBCOMP. Raise Violation if its message expects another of the three."""

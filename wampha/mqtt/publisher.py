@@ -14,7 +14,7 @@ from wampha.messages.payload import Payload
 from wampha.mqtt.channel import Channel
 from wampha.mqtt.message import DETAIL
 from wampha.mqtt.payloads import Value
-from wampha.mqtt.translator import PLAIN_OPTIONS
+from wampha.mqtt.translator import ACKNOWLEDGED_OPTIONS, PLAIN_OPTIONS
 from wampha.mqtt.wamp_side import WampSide, refusal_of
 from wampha.mqtt.wire.packets import (
     EXACTLY_ONCE,
@@ -98,6 +98,27 @@ class Publisher:
         except RetryLater:
             self._retried = request
             raise
+        return True
+
+    def publish_acknowledged(self, body: bytes) -> bool:
+        """Do the same as `publish_plain` for QoS 1, unless earlier packets await their acknowledgements."""
+        at = 2 + (body[0] << 8 | body[1]) if len(body) > 1 else 2
+        raw, packet_id, channel = body[2:at], int.from_bytes(body[at : at + 2]), self.channel
+        topic, at = self._topics.get(raw), at + 2
+        if topic is None or type(topic.mapping) is not Value or channel is None or self.origin or at > len(body):
+            return False
+        if self._receipts or not packet_id:
+            return False
+        if channel.version == V5:
+            if at == len(body) or body[at]:
+                return False
+            at += 1
+        receipt, payload = _Receipt(PUBACK, packet_id, None, raw), topic.mapping.arguments(body[at:])
+        self._request(model.Publish(self._wamp.request_id(), ACKNOWLEDGED_OPTIONS, topic.uri, payload), receipt)
+        if receipt.reason is None:
+            self._receipts.append(receipt)
+        elif self.channel is not None:
+            channel.write(ack(channel.version, PUBACK, packet_id, receipt.reason))
         return True
 
     def publish(self, packet: Publish) -> None:

@@ -26,6 +26,7 @@ from wampha.mqtt.outgoing import Outgoing
 from wampha.mqtt.publisher import Publisher
 from wampha.mqtt.subscriber import Subscriber
 from wampha.mqtt.wamp_side import WampSide
+from wampha.mqtt.wire import packets as wire
 from wampha.mqtt.wire import writing
 from wampha.mqtt.wire.packets import (
     PUBREL,
@@ -156,7 +157,11 @@ class MqttSession(RouterClient):
             return
         self.publisher.channel = channel = self.connection.channel
         if channel.write(writing.connack(channel.version, Reason.SUCCESS, present=present, properties=properties)):
-            self.connection.publish_plain = self.publisher.publish_plain
+            self.connection.shortcuts = {
+                wire.PUBLISH << 4: self.publisher.publish_plain,
+                wire.PUBLISH << 4 | 1 << 1: self.publisher.publish_acknowledged,
+                wire.PUBACK << 4: self.outgoing.acknowledge_plain,
+            }
             self.outgoing.attach(channel)
             self.gateway.host.outbox.unblock(self)
         else:

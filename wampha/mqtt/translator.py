@@ -39,6 +39,7 @@ _OPTIONS: Final = {
     for retain in (False, True)
 }
 PLAIN_OPTIONS: Final[Options] = _OPTIONS[False, False]
+ACKNOWLEDGED_OPTIONS: Final[Options] = _OPTIONS[True, False]
 
 
 class Topic(msgspec.Struct, frozen=True, gc=False):

@@ -9,6 +9,7 @@ from types import FrameType
 from typing import Any, Final
 
 from tests.fuzz.targets import Target
+from wampha.system.memory import uncollected
 
 KEPT_MAX: Final = 150  # inputs per target
 _FOLDER: Final = Path(__file__).with_name("corpus")
@@ -69,9 +70,10 @@ def arcs(check: Callable[[bytes], object], data: bytes) -> set[Arc]:
         return stepped
 
     before = sys.gettrace()
-    sys.settrace(called)
-    try:
-        check(data)
-    finally:
-        sys.settrace(before)
+    with uncollected():  # finalizing an earlier input's generators would count for this one
+        sys.settrace(called)
+        try:
+            check(data)
+        finally:
+            sys.settrace(before)
     return seen

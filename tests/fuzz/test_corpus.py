@@ -5,6 +5,7 @@ These tests use the same inputs each time, without coverage guidance. `python -m
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final
@@ -13,11 +14,12 @@ import pytest
 from twisted.logger import Logger, globalLogPublisher
 
 from tests.fuzz.clients import STRANGERS
-from tests.fuzz.corpus import kept, least
+from tests.fuzz.corpus import arcs, kept, least
 from tests.fuzz.mutation import mutations
 from tests.fuzz.records import recorded
 from tests.fuzz.targets import TARGETS, LoggedFailure, Target, Watch
 from wampha.state.commands import Lead, encode
+from wampha.system import memory
 
 MUTATIONS: Final = 250  # per target
 
@@ -78,3 +80,13 @@ def test_the_corpus_is_reduced_to_a_minimal_covering_set() -> None:
     chosen = least(TARGETS["log"], seeds=[b""], found=[*machine, *nonsense, b"\0"])
     assert len(chosen) < 5 and chosen[0] in nonsense
     assert len(set(machine).intersection(chosen)) == 1
+
+
+def test_an_input_gets_no_credit_for_the_garbage_of_earlier_ones() -> None:
+    unfinished = memory.uncollected.__wrapped__()  # its finalizer runs lines of wampha
+    next(unfinished)
+    gc.enable()
+    cycle = [unfinished]
+    cycle.append(cycle)
+    del unfinished, cycle
+    assert arcs(lambda _: [[] for _ in range(100_000)], b"") == set()

@@ -61,7 +61,7 @@ _IN_CONNACK: Final = dict.fromkeys(
     ),
     Reason.SERVER_UNAVAILABLE,
 )
-_IN_DISCONNECT: Final = {Reason.SERVER_UNAVAILABLE: Reason.SERVER_BUSY, Reason.BAD_CREDENTIALS: Reason.NOT_AUTHORIZED}
+_IN_DISCONNECT: Final = {Reason.BAD_CREDENTIALS: Reason.NOT_AUTHORIZED}
 
 
 class State(enum.Enum):

@@ -23,10 +23,10 @@ from wampha.mqtt.wire.packets import (
 from wampha.mqtt.wire.properties import write_properties
 from wampha.mqtt.wire.strings import ONE_BYTE, integer
 
-# The return codes of CONNACK before MQTT 5.0. It has none for other reasons.
 # For these reasons the node only closes the connection (3.1.4, 4.13). MQTT.js never reconnects after a refusing
 # CONNACK, and neither does libmosquitto 2.0.11 after DISCONNECT. Both do after a lost connection.
-_RETRY: Final = frozenset((Reason.SERVER_UNAVAILABLE, Reason.SERVER_BUSY, Reason.SHUTTING_DOWN))
+_RETRY: Final = frozenset((Reason.SERVER_UNAVAILABLE, Reason.SHUTTING_DOWN))
+# The return codes of CONNACK before MQTT 5.0. It has none for other reasons.
 _RETURN_CODES: Final = {
     Reason.SUCCESS: 0,
     Reason.UNSUPPORTED_VERSION: 1,

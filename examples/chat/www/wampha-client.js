@@ -1,4 +1,4 @@
-/*! @wampha/client 0.8.0
+/*! @wampha/client 0.9.0
 
 MIT License
 

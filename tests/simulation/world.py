@@ -176,6 +176,9 @@ class Host:
     def exchanges_voters(self, peer: str) -> bool:
         return True
 
+    def refusal_by(self, peer: str) -> str | None:
+        """Return None, because simulated nodes have no handshake."""
+
     # ---- the process
 
     def run(self, call: Callable[..., None], args: tuple[Any, ...] = (), timer: Timer | None = None) -> None:

@@ -147,6 +147,7 @@ class Links:
         self._current: Final[dict[tuple[str, Channel], Link]] = {}  # the current link for each peer and channel
         self._up: Final[dict[str, None]] = {}  # peers between `on_up` and `on_down`
         self._round_trips: Final[dict[str, RoundTrips]] = {}  # for each peer with an open control link
+        self.refusal_by: Final = self._refusals.refusal_by
         self.forward: Final = self._streams.forward  # bound directly, to save a call per message
         # A live view of the slow peers, whose queue has exceeded a quarter of `link_queue_bytes_max`.
         self.behind: Final[Collection[Owner]] = self._streams.behind
@@ -424,6 +425,8 @@ class Links:
             self._contacts.on_dial_request(error.name, link.host)
             return
         ours, name = isinstance(error, HandshakeRefused), link.handshake.claimed
+        if dialled:
+            self._refusals.record_answer(dialled, str(error))
         if dialled and not own.dials(own.name, dialled) and not _is_mismatch(error):
             return  # the expected answer to this node's dial request
         if isinstance(error, HandshakeRefused) and error.reason is Refusal.DIRECTION:

@@ -13,6 +13,11 @@ _QUIET_TICKS: Final = 120  # one minute between two log lines for the same host 
 _STRANGERS_MAX: Final = 256
 _RECENT_TICKS: Final = 40  # 20 s; a refused node has retried by then, even with a dial request
 _PERSISTENT_TICKS: Final = 3  # a node keeps retrying for longer than this, unlike a port scanner
+# These results of a dial suggest that the wanted node answered. The others come from another program, node or cluster.
+_FROM_PEER: Final = (
+    *(Refusal.VERSION, Refusal.CONFIGURATION, Refusal.DIRECTION, Refusal.TWIN),
+    *(Refusal.PROOF, Refusal.ENCRYPTION, Refusal.TLS, Refusal.CLIENT),
+)
 
 
 class _Refused(NamedTuple):
@@ -30,6 +35,7 @@ class RefusalLog:
         self._errors: Final[dict[str, str]] = {}  # dialled peer -> the last logged error
         self._strangers: Final[dict[tuple[str, Refusal | None], int]] = {}  # (host, reason) -> tick of the log line
         self._refusals: Final[dict[str, _Refused]] = {}  # by the peer's name, or else its host; oldest first
+        self._answered: Final[dict[str, int]] = {}  # dialled peer -> tick of its last answer that opened no link
         self._ticks = 0
 
     def tick(self) -> None:
@@ -38,6 +44,9 @@ class RefusalLog:
         for peer, refused in tuple(self._refusals.items()):
             if self._ticks - refused.last_tick >= _RECENT_TICKS:
                 del self._refusals[peer]
+        for peer, tick in tuple(self._answered.items()):
+            if self._ticks - tick >= _RECENT_TICKS:
+                del self._answered[peer]
 
     def log_error(self, name: str, message: str) -> None:
         """Log why dialling a peer failed, unless the previous attempt failed with the same message."""
@@ -66,6 +75,18 @@ class RefusalLog:
         """Return why either side refused a handshake with this peer, if that happened in the last 20 s, or None."""
         refused = self._refusals.get(name)
         return refused.message if refused else None
+
+    def record_answer(self, name: str, error: str) -> None:
+        """Remember that a dialled peer runs at its address, if the `error` of the failed handshake suggests that."""
+        if any(error.startswith(reason.value) for reason in _FROM_PEER):
+            self._answered[name] = self._ticks
+
+    def refusal_by(self, name: str) -> str | None:
+        """Return `recent_refusal`, but only if the peer has also answered at its own address in the last 20 s.
+
+        Any process can connect to this node and claim a name, so an incoming handshake alone proves nothing.
+        """
+        return self.recent_refusal(name) if name in self._answered else None
 
     def problems(self, omitted: Container[str]) -> Iterator[Problem]:
         """Yield a problem for `wampha status` for each peer whose handshakes keep being refused, by either side.

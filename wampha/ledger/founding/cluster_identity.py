@@ -35,6 +35,9 @@ class ControlLinks(RosterLinks, Protocol):
     def send_control(self, name: str, data: bytes, /) -> bool:
         """Queue a frame for a peer, and never call the ledger synchronously. Return False if it was not queued."""
 
+    def refusal_by(self, name: str, /) -> str | None:
+        """Describe the refused handshake with a peer that runs at its address but has no link, or return None."""
+
     def identity_changed(self) -> None:
         """Close and reconnect every link, so that peers learn this node's new incarnation or Raft state id."""
 

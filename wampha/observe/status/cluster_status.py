@@ -104,7 +104,9 @@ class ClusterStatus:
             "missing": missing,
             "nodes": [report for _, report in sorted(self._reports.items())],
         }
-        self._cached = merge_cluster_status(status) if has_workers((*self._reports, *missing)) else status
+        names = (*self._reports, *missing)
+        runs_workers = any("workers" in each for each in self._reports.values())  # the others may all be dead
+        self._cached = merge_cluster_status(status) if runs_workers or has_workers(names) else status
         self._cached_at = self._clock.now()
         callbacks, self._callbacks[:] = list(self._callbacks), []
         for callback in callbacks:

@@ -135,10 +135,12 @@ class Host:
 class World:
     """The nodes, their clients and the network."""
 
+    network_kind = Network
+
     def __init__(self, seed: int, voters: int = 3, observers: int = 1, **options: Any) -> None:
         self.chance = random.Random(seed)
         self.timeline = Timeline()
-        self.network = Network(self.timeline, self.chance)
+        self.network = self.network_kind(self.timeline, self.chance)
         self.history = h.History()
         self.options = Options(**options)
         self.voters = [f"v{number}" for number in range(voters)]

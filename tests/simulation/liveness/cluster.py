@@ -1,0 +1,202 @@
+"""A simulated cluster with workers, disks and all features, on a network that can block one channel of a link."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+from random import Random
+from typing import Any
+from unittest.mock import patch
+
+from tests.simulation.disks import STEP_S, Disk, SimulatedDirectory
+from tests.simulation.nodes.client import REALM
+from tests.simulation.nodes.network import LAN_S, Network
+from tests.simulation.nodes.sockets import Connector, Socket
+from tests.simulation.nodes.timeline import Timeline
+from tests.simulation.nodes.world import Host, World
+from wampha.config.schema import Settings
+from wampha.ledger.frames import VoterList
+from wampha.names.workers import node_of, worker_name
+from wampha.node import cluster as cluster_layer
+
+CHANNELS = ("control", "data")
+WAMP_PORT, MQTT_PORT = 8080, 1883
+ORDERED, ROOMS = "ordered", "room."
+TICKET = "a ticket of the simulation"
+Lane = tuple[str, str, str]  # (source, target, channel)
+
+
+class LaneNetwork(Network):
+    """A network that can also drop or reject the connections of a single channel between two members."""
+
+    def __init__(self, timeline: Timeline, chance: Random) -> None:
+        super().__init__(timeline, chance)
+        self._dropped: dict[Lane, list[tuple[Socket, str, Any]]] = {}  # lane -> the segments held back, in order
+        self._rejected: set[Lane] = set()
+
+    def block(self, lane: Lane, *, rejects: bool) -> None:
+        """Hold back the lane's segments. With `rejects`, reset its connections and refuse new ones instead."""
+        if not rejects:
+            self._dropped.setdefault(lane, [])
+        elif lane not in self._rejected:
+            self._rejected.add(lane)
+            self.reset_lane(lane)
+
+    def unblock_all(self) -> None:
+        dropped, self._dropped = self._dropped, {}
+        self._rejected.clear()
+        for held in dropped.values():
+            for segment in held:
+                self.segment(*segment)
+
+    def reset_lane(self, lane: Lane) -> None:
+        for socket in [each for each in self.sockets if _lane(each) == lane]:
+            for end in (socket, socket.peer):
+                self.timeline.after(self.chance.uniform(*LAN_S), end.refused)
+
+    def segment(self, socket: Socket, kind: str, data: Any = None) -> None:
+        held = self._dropped.get(_lane(socket)) if self._dropped else None
+        if held is None:
+            super().segment(socket, kind, data)
+        elif kind != "rst":
+            held.append((socket, kind, data))
+
+    def drop_held(self, socket: Socket) -> None:
+        super().drop_held(socket)
+        if held := self._dropped.get(_lane(socket)):
+            held[:] = [each for each in held if each[0] is not socket]
+
+    def _syn(self, connector: Connector, there: str) -> None:
+        here, channel = connector.process.name, _channel(connector)
+        if (here, there, channel) not in self._dropped and (there, here, channel) not in self._dropped:
+            super()._syn(connector, there)
+
+    def _answered(self, connector: Connector, port: Any) -> None:
+        lane = port and (connector.process.name, port.process.name, _channel(connector))
+        super()._answered(connector, None if lane in self._rejected else port)
+
+
+def _channel(connector: Connector) -> str:
+    """Return the channel that a node dials, or an empty string for a client's connection."""
+    opener = getattr(connector.factory, "_wrappedFactory", None)  # Twisted's endpoints wrap the node's factory
+    return opener._channel.value if opener else ""
+
+
+def _lane(socket: Socket) -> Lane:
+    return socket.here, socket.there, _channel(socket.connector or socket.peer.connector)
+
+
+class _Directory(SimulatedDirectory):
+    """A member's data directory. A slow disk needs `Cluster.disk_delays` for each operation."""
+
+    def __init__(self, world: Cluster, name: str) -> None:
+        super().__init__(world.disks[name], self, world.chance)  # type: ignore[arg-type]  # it is its own clock
+        self._world, self._name = world, name
+
+    @property
+    def time(self) -> float:
+        return self._world.timeline.time
+
+    def call_later(self, delay_s: float, call: Any, *args: Any) -> None:
+        self._world.timeline.after(max(delay_s, self._world.disk_delays.get(self._name, STEP_S)), call, *args)
+
+
+class _VoterFile:
+    """Keeps a member's list of voters on its simulated disk."""
+
+    def __init__(self, disk: Disk) -> None:
+        self._disk, self.loaded = disk, disk.voters
+
+    def save(self, voters: VoterList) -> None:
+        self._disk.voters = voters
+
+    def close(self) -> None:
+        """Do nothing, because `save` has already finished."""
+
+
+class Cluster(World):
+    """The members, of which those in `doubled` have a second worker. Each member is a machine of the network."""
+
+    network: LaneNetwork
+    network_kind = LaneNetwork
+
+    def __init__(
+        self, seed: int, *, voters: int, observers: int, doubled: int, election_timeout_s: float, stores: bool
+    ) -> None:
+        super().__init__(seed, voters, observers)
+        self.nodes = list(self.names)
+        self.doubled = sorted(self.chance.sample(self.nodes, doubled))
+        self.names += [worker_name(node, 2) for node in self.doubled]
+        self.election_timeout_s, self.stores = election_timeout_s, stores
+        self.fresh_ids = bool(doubled)
+        self.disks = {name: Disk() for name in self.names}
+        self.disk_delays: dict[str, float] = {}  # member -> seconds between the operations of its slow disk
+        self.kept_down: set[str] = set()  # members that no fault restarts
+        self._directories: dict[str, _Directory] = {}
+        self.watch.check_nothing_left = lambda host: None  # type: ignore[method-assign]  # a migration leaves a timer
+        self._patches = contextlib.ExitStack()
+        self._patches.enter_context(patch.object(cluster_layer, "DataDirectory", self._directory))
+        self._patches.enter_context(patch.object(cluster_layer, "VoterListFile", self._voter_file))
+        for name in self.names:
+            self.network.boot(name)
+
+    def close(self) -> None:
+        self._patches.close()
+        super().close()
+
+    def members_of(self, node: str) -> tuple[str, ...]:
+        return tuple(name for name in self.names if node_of(name) == node)
+
+    def settings(self, name: str, certified: bool) -> Settings:
+        allowed = dict.fromkeys(("call", "register", "publish", "subscribe", "presence"), True)
+        realm = {
+            "name": REALM,
+            "roles": [{"name": "user", "permissions": [{"uri": "", "match": "prefix", "allow": allowed}]}],
+            "resumable_sessions": {"grace_s": 60},
+            "history": [{"uri": ORDERED, "limit": 100, "ordered": True}],
+            "presence": [{"uri": f"{ROOMS}*", "leave_s": 1}],
+        }
+        principals = {each: {"ticket": TICKET, "role": "user"} for each in self.names}
+        anonymous = {"anonymous": {"role": "user"}}
+        listeners = [
+            {"endpoint": f"tcp:{WAMP_PORT}", "auth": {**anonymous, "ticket": {"principals": principals}}},
+            {"endpoint": f"tcp:{MQTT_PORT}", "auth": anonymous, "protocols": ["mqtt"]},
+        ]
+        plain = super().settings(name, certified)
+        stored = {"data_dir": str(Path(self._folder.name, name))} if self.stores else {}
+        own = Settings.model_validate({"realms": [realm], "listeners": listeners})
+        changes = {
+            "node": plain.node.model_copy(update=stored),
+            "cluster": plain.cluster.model_copy(update={"election_timeout_s": self.election_timeout_s}),
+        }
+        return plain.model_copy(update={**changes, "realms": own.realms, "listeners": own.listeners})
+
+    def start(self, name: str, *, certified: bool = False, new_address: bool = False) -> Host:
+        if name in self.kept_down:
+            return self.hosts[name]
+        host = super().start(name, certified=certified, new_address=new_address)
+        host.node.monitor.workers = len(self.members_of(node_of(name)))
+        return host
+
+    def kill(self, name: str, power: bool = False) -> None:
+        super().kill(name, power)
+        if name in self._directories:
+            self._directories.pop(name).kill()
+        if power:
+            self.disks[name].cut_power(self.chance)
+
+    def _directory(self, path: Path) -> _Directory:
+        if path.name in self._directories:
+            self._directories[path.name].kill()
+        directory = self._directories[path.name] = _Directory(self, path.name)
+        return directory
+
+    def _voter_file(self, _directory: Path, name: str, _cluster: str, **_: Any) -> _VoterFile:
+        return _VoterFile(self.disks[name])
+
+    def _logged(self, event: dict[str, Any]) -> None:
+        """Accept the error that a member logs about its disk, if that disk really hangs."""
+        process = self.timeline.current
+        disk = process and self.disks.get(process.name)
+        if not (disk and disk.hanging and event.get("failure") == "the disk does not respond"):
+            super()._logged(event)

@@ -1,0 +1,127 @@
+"""Run one seed: random faults, then only the lasting ones, then none. The load never pauses."""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+from dataclasses import dataclass
+from random import Random
+
+from tests.simulation.liveness.cluster import Cluster
+from tests.simulation.liveness.lasting import MIX, Lasting, PassingFaults, draw_fault
+from tests.simulation.liveness.trial import Clients, Trial, TrialFailedError
+from tests.simulation.nodes import faults
+from tests.simulation.nodes.run import FoundViolationsError
+
+PASSING = (*faults.LINKS, *faults.PROCESSES, *faults.RESTARTS, *faults.DISASTERS, "reset_channel", "slow_return")
+RECOVERY_S = 30.0  # a trial that begins this long after the last change must pass
+WATCH_S = (4.0, 4.0, 4.0, 4.0, 25.0)  # the length of the trial under lasting faults; a long one sees rare lapses
+RETRY_S = 0.5
+
+
+@dataclass(frozen=True)
+class Setting:
+    """The parameters of a run, apart from its seed. The seed decides those that are None."""
+
+    voters: int | None = None
+    observers: int | None = None
+    doubled: int | None = None  # nodes with a second worker
+    timeout: float | None = None  # cluster.election_timeout_s
+    seconds: float = 8.0  # of random faults
+    passing: tuple[str, ...] | None = None  # kinds of random faults
+    lasting: tuple[str, ...] | None = None  # one lasting fault of each of these kinds
+
+    def command(self, seed: int) -> str:
+        """Return the command line that repeats this run."""
+        parts = [f"python -m tests.simulation.liveness --seed {seed}"]
+        for field in dataclasses.fields(self):
+            value = getattr(self, field.name)
+            if value != field.default:
+                parts.append(f"--{field.name} {' '.join(value) if isinstance(value, tuple) else value}")
+        return " ".join(parts)
+
+    def completed(self, draw: Random) -> Setting:
+        """Return this setting with a drawn value in place of each None."""
+        voters = draw.choice((3, 3, 3, 3, 5))
+        drawn = {
+            "voters": voters,
+            "observers": draw.choice((0, 1, 1, 2) if voters == 3 else (0, 0, 1)),
+            "doubled": draw.choice((0, 0, 1, 2) if voters == 3 else (0, 1)),
+            "timeout": draw.choice((0.5, 0.5, 1.0, 2.0)),
+            "passing": tuple(draw.sample(PASSING, draw.randint(2, 8))),
+            "lasting": tuple(draw.choices(MIX, k=draw.choice((1, 2, 2)))),
+        }
+        return dataclasses.replace(self, **{key: each for key, each in drawn.items() if getattr(self, key) is None})
+
+
+def run(seed: int, setting: Setting | None = None) -> Cluster:
+    """Run a seed, and return its closed world for inspection. Raises `FoundViolationsError`."""
+    given, draw = setting or Setting(), Random(f"liveness {seed}")
+    setting = given.completed(draw)
+    stores = draw.random() < 0.3 or any(kind.endswith("disk") for kind in setting.lasting)
+    with Cluster(
+        seed,
+        voters=setting.voters,
+        observers=setting.observers,
+        doubled=setting.doubled,
+        election_timeout_s=setting.timeout,
+        stores=stores,
+    ) as world:
+        world.note(f"{setting}, stores={stores}")
+        try:
+            _play(world, setting, draw)
+        except AssertionError:
+            if not world.violations:
+                raise
+    if world.violations:
+        raise FoundViolationsError(world, given.command(seed))
+    return world
+
+
+def _play(world: Cluster, setting: Setting, draw: Random) -> None:
+    core = sorted(draw.sample(world.voters, len(world.voters) // 2 + 1))
+    world.start_all(certified=draw.random() < 0.5)
+    world.until_serving()
+    clients, lasting = Clients(world, core), Lasting(world)
+    world.run(1.0)
+
+    passing = PassingFaults(world, None, kinds=setting.passing, rate=draw.choice((0.2, 0.5, 1.0)))  # type: ignore[arg-type]
+    planned = [draw_fault(world, draw, kind, core) for kind in setting.lasting]
+    early = [fault for fault in planned if fault.kind not in ("down", "hung") and draw.random() < 0.7]
+    for fault in early:
+        world.timeline.after(draw.uniform(0.0, setting.seconds), lasting.begin, fault)
+    world.run(setting.seconds)
+    passing.heal()
+    for fault in planned:
+        if fault not in early:
+            lasting.begin(fault)
+    for mover in itertools.chain(*clients.movers):
+        mover.roams = False
+    _recover(world, lasting, clients, draw.choice(WATCH_S), moves=True)
+
+    lasting.repair()
+    if draw.random() < 0.5:  # a link that is open may still have lost its means of repair
+        world.note("all data links are reset")
+        for pair in itertools.combinations(world.names, 2):
+            world.network.reset_lane((*pair, "data"))
+    _recover(world, lasting, clients, 1.0, moves=draw.random() < 0.2)
+
+
+def _recover(world: Cluster, lasting: Lasting, clients: Clients, seconds: float, *, moves: bool) -> None:
+    """Repeat the trial until it passes. Record a violation if it still fails after `RECOVERY_S`."""
+    deadline = world.timeline.time + RECOVERY_S
+    while True:
+        lasting.renew()
+        world.run(RETRY_S)
+        is_last = world.timeline.time >= deadline
+        try:
+            Trial(world, lasting, clients).run(seconds, moves=moves)
+        except TrialFailedError as failed:
+            rule, sentence = failed.args
+            world.note(f"trial {clients.trials} fails: {sentence}")
+            if is_last:
+                world.violated(rule, f"{sentence} [{'; '.join(map(str, lasting.faults)) or 'all is repaired'}]")
+                world.check()
+        else:
+            world.note(f"trial {clients.trials} passes")
+            return

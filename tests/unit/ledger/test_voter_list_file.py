@@ -55,12 +55,22 @@ def test_an_unreadable_file_gets_a_warning_and_stops_no_start(tmp_path, content)
     assert [event["log_format"][:11] for event in logs] == ["cannot read"]
 
 
+def test_a_missing_directory_is_created_for_this_user_only(tmp_path):
+    directory = tmp_path / "var" / "data"
+    file = VoterListFile(directory, "a", "demo")
+    file.save(STORED)
+    file.close()
+    assert (directory / "a.voters").read_bytes() == SAMPLE
+    assert directory.stat().st_mode & 0o777 == 0o700
+
+
 def test_a_failed_write_gets_a_warning(tmp_path):
-    file = VoterListFile(tmp_path / "missing", "a", "demo")
+    (tmp_path / "file").touch()
+    file = VoterListFile(tmp_path / "file" / "data", "a", "demo", load=False)
     with capturedLogs() as logs:
         file.save(STORED)
         file.close()
-    assert [event["why"] for event in logs] == ["No such file or directory"]
+    assert [event["why"] for event in logs] == ["Not a directory"]
 
 
 @pytest.mark.parametrize(

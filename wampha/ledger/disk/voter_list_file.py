@@ -85,6 +85,7 @@ class VoterListFile:
             return content
 
     def _replace(self, content: bytes) -> None:
+        self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)  # an observer has no journal that creates it
         temporary = self._path.with_name(f"{self._path.name}.new")
         with open(temporary, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(content)

@@ -61,6 +61,7 @@ class RefusalLog:
     def clear_errors(self, name: str, host: str) -> None:
         """Forget the last dial error and refused handshake of a peer. Call this when the peer has connected."""
         self._errors.pop(name, None)
+        self._answered.pop(name, None)
         self._refusals.pop(name, None)
         self._refusals.pop(host, None)
 

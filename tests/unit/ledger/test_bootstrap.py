@@ -34,6 +34,9 @@ class Bench:
     def on_founded(self, cluster: int, held_until: float, data: object) -> None:
         self.founded.append((cluster, held_until))
 
+    def refusal_by(self, voter: str) -> None:
+        """Return None: no voter refuses its link."""
+
     def drop_life(self) -> None:
         self.dropped += 1
 

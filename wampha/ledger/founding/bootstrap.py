@@ -42,10 +42,17 @@ from wampha.system.logger import Logger
 
 FRESH_PINGS: Final = 10  # a state report is valid for this many ping periods
 LONG_WAIT_S: Final = 60.0  # W: after this time without a leader, a majority stops waiting for the other voters
+_REFUSED: Final = (
+    "the voters start no new cluster, because {voter} runs and may have one; this node {refusal}. Correct the setting "
+    "that differs, or the address of {voter}. To start without {voter} and its data, stop all nodes with its settings"
+)
 
 
 class BootstrapHost(Protocol):
     def send(self, peer: str, frame: AnyFrame) -> bool: ...
+
+    def refusal_by(self, peer: str) -> str | None:
+        """Describe the refused handshake with a peer that runs at its address but has no link, or return None."""
 
     def on_founded(self, cluster: int, held_until: float, data: StoredData | None) -> None:
         """Enter the new cluster that this voter has helped to create. Called once.
@@ -232,9 +239,9 @@ class Bootstrap:
         return {**self._fresh_states(now), self._name: self._state(self._cluster, now)}
 
     def waiting_reason(self, now: float) -> str | None:
-        """Return a message for the operator if the new cluster cannot start yet because of stored data, or else None.
+        """Return a message for the operator if the new cluster cannot start yet although a majority runs, or else None.
 
-        The data is still being loaded or copied, or the voters wait for a missing voter or for the operator.
+        Stored data is still being loaded or copied, or the voters wait for another voter or for the operator.
         """
         if self.recovering and self.pledge is not None and self._needs_data and self.origin:
             return f"the voters are founding a cluster with the stored data of {self.origin[0]}"
@@ -243,9 +250,10 @@ class Bootstrap:
         if reason := self._storage.loading_reason() or data_reports.waiting_reason(self._name, self._states(now)):
             return reason
         free = self._free_voters(now)
-        if self._name in free and self._is_majority(free) and not (choice := self._choice(free)).is_final:
-            return choice.waiting_reason(LONG_WAIT_S)
-        return None
+        if self._name not in free or not self._is_majority(free):
+            return None
+        choice = self._choice(free)
+        return self._refusal(choice) or (None if choice.is_final else choice.waiting_reason(LONG_WAIT_S))
 
     def problems(self, now: float) -> Iterator[Problem]:
         """Yield the problems with the other voters' stored data, while this voter may vote."""
@@ -276,9 +284,20 @@ class Bootstrap:
         return not choice.missing or (
             leaderless_s > self._timing.grace_s
             and choice.is_final
+            and not self._refusal(choice)
             and not any(state.recovering and state.pledge is not None for state in others)
             and (self._has_waited(now) or not any(map(self._may_have_newer_data, others)))
         )
+
+    def _refusal(self, choice: DataChoice) -> str | None:
+        """Return a message for the operator if the founding must wait for a voter whose link is refused (rule 63 d).
+
+        A majority with confirmed data does not wait, because it continues the cluster and leaves the others no quorum.
+        """
+        for voter in () if choice.is_confirmed else choice.missing:
+            if refusal := self._host.refusal_by(voter):
+                return _REFUSED.format(voter=voter, refusal=refusal)
+        return None
 
     def _deciders(self, now: float) -> States:
         """Return the voters that may found a cluster: all if all are free, or else the free ones that have waited."""

@@ -315,6 +315,9 @@ class ClusterIdentity:
     def send(self, peer: str, frame: AnyFrame) -> bool:
         return self._links.send_control(peer, encode(frame))
 
+    def refusal_by(self, peer: str) -> str | None:
+        return self._links.refusal_by(peer)
+
     def send_raft(self, peer: str, body: RaftBody) -> bool:
         member = self.member
         return member is not None and self.send(peer, Raft(member.cluster, self.life, member.engine.recovering, body))

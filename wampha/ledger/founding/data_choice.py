@@ -107,7 +107,7 @@ class DataChoice:
         return (
             not self.missing
             or self._has_backup(self.founder)
-            or self._is_confirmed
+            or self.is_confirmed
             or all(state.position is None for state in states.values())
             or (is_majority([voter for voter in states if states[voter].waited], voters) and not self._emptied)
         )
@@ -117,9 +117,10 @@ class DataChoice:
         return sorted(set(self._voters) - set(self._states))
 
     @property
-    def _is_confirmed(self) -> bool:
+    def is_confirmed(self) -> bool:
         """True if a majority of the voters has intact journals from the history of the chosen data."""
-        assert self.founder is not None
+        if self.founder is None:
+            return False
         founder, own_id = self.founder, self._version(self.founder).lineage.id
         related = [
             voter
@@ -167,7 +168,7 @@ class DataChoice:
         assert founder is not None
         are_others_new = self._ranked == [founder] and not any(state.emptied for state in self._states.values())
         grows = self._version(founder).lineage.alone and are_others_new
-        return not self._has_backup(founder) and (self._is_confirmed or grows)
+        return not self._has_backup(founder) and (self.is_confirmed or grows)
 
     def next_lineage(self, cluster: int) -> Lineage:
         """Return the lineage of the new cluster with the id `cluster`, which starts with the chosen data (rule 73)."""
@@ -180,7 +181,7 @@ class DataChoice:
             if version.lineage.id == UNKNOWN and other.lineage.id and other.generation == version.generation:
                 version = version._replace(lineage=other.lineage)
         # If a majority has data without an id, every attempt to found a cluster with it must choose the same id.
-        is_shared = version.lineage.id == UNKNOWN and self._is_confirmed and not alone
+        is_shared = version.lineage.id == UNKNOWN and self.is_confirmed and not alone
         return version.successor((is_shared and version.generation) or cluster, alone=alone)
 
     # ---- helpers

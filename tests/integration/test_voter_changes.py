@@ -97,7 +97,7 @@ def test_bad_lists_change_nothing_and_get_advice(operator):
     assert problem(operator) == ""
     operator.configure("a", FIVE)
     operator.configure("b", ("a", "b", "d"))
-    wait_for_problem(operator, "with that list too; otherwise restore the list")
+    wait_for_problem(operator, "with that list too; otherwise correct the list on")
     assert [node.status()["voters"] for node in operator.running()] == [list(THREE)] * 3
     operator.change(THREE)
 

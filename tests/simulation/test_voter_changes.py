@@ -6,13 +6,16 @@ import msgspec
 import pytest
 
 from tests.simulation import voter_changes
+from tests.simulation.disks import Disk
+from tests.simulation.power_failures import DiskWorld
 from tests.simulation.scenes import a_cluster, acknowledge
 from tests.simulation.voter_changes import CHANGE_S, FIVE, REPLACED, THREE, change, configure, in_effect
-from tests.simulation.world import SimulatedVoterStore, World
+from tests.simulation.world import Host, SimulatedVoterStore, World
 from tests.unit.ledger.harness import Bench
 from wampha.ledger.consensus import voter_change
 from wampha.ledger.consensus.engine import Engine
 from wampha.ledger.consensus.voter_change import VoterChange
+from wampha.ledger.founding import bootstrap
 from wampha.ledger.founding.cluster_identity import ClusterIdentity
 from wampha.ledger.frames import Append, Listed, Raft, Vote, decode, encode
 from wampha.ledger.member import RaftMember
@@ -80,7 +83,90 @@ def test_removed_voters_need_no_reload_but_are_reported():
     assert world.run(CHANGE_S, lambda: in_effect(world, THREE))
     (message,) = problems(world)
     assert message.startswith("the voters are v0, v1, v2, but cluster.voters on v3, v4 lists v0, v1, v2, v3, v4; ")
-    assert "restore" in message
+    assert "; no voter has that list, so correct it, or stop v3, v4." in message
+
+
+def test_a_removed_voter_that_returns_with_its_old_list_is_told_to_correct_it():
+    world = a_cluster()
+    world.kill("v2")
+    change(world, REPLACED)
+    complete(world, REPLACED)
+    configure(world, "v2", THREE)
+    world.start("v2")
+    world.until_serving()
+    (message,) = problems(world)
+    assert "on v2 lists v0, v1, v2; no voter has that list, so correct it, or stop v2." in message
+
+
+def test_a_removed_voter_that_has_missed_two_changes_is_told_to_correct_its_list():
+    world = a_cluster()
+    for voters in (REPLACED, ("a0", "a1", "v0")):
+        change(world, voters)
+        complete(world, voters)
+    configure(world, "v2", THREE)
+    world.run(0.5)
+    (message,) = problems(world)
+    assert message.endswith("on v2 lists v0, v1, v2; correct that list, and reload")
+
+
+def with_disks(**new: Disk) -> DiskWorld:
+    """Return a serving cluster of three voters with journals. `new` has the disks of future voters."""
+    world = DiskWorld(1)
+    world.until_serving()
+    world.disks.update(new)
+    return world
+
+
+@pytest.mark.parametrize("fault", ["full", "hanging"])
+def test_rule_94_a_new_voter_without_a_working_disk_replaces_nobody(fault):
+    world = with_disks(a0=Disk(**{fault: True}))
+    change(world, REPLACED)
+    world.run(CHANGE_S)
+    assert in_effect(world, THREE)
+    assert any("the change waits, because the new voter a0 cannot write /data/journal" in x for x in problems(world))
+    setattr(world.disks["a0"], fault, False)
+    assert world.run(2 * CHANGE_S, lambda: in_effect(world, REPLACED))
+    assert world.disks["a0"].synced_content("journal")
+
+
+def test_rule_94_the_old_voter_stays_if_the_new_disk_fails_halfway():
+    world = with_disks(a0=Disk())
+    change(world, REPLACED)
+    assert world.run(CHANGE_S, lambda: len(world.leader.voter_list.voters) == 4)
+    world.disks["a0"].full = True
+    world.write(world.leader)
+    world.run(CHANGE_S)
+    assert in_effect(world, (*THREE, "a0"))
+    change(world, THREE)
+    assert world.run(CHANGE_S, lambda: in_effect(world, THREE))
+
+
+def test_rule_94_a_full_disk_of_a_voter_that_stays_delays_no_change():
+    world = with_disks(a0=Disk())
+    change(world, REPLACED)
+    complete(world, REPLACED)
+    world.disks["a0"].full = True
+    world.write(world.leader)
+    assert world.run(2.0, lambda: bool(world.journal("a0").failure))
+    world.kill("v1")
+    world.disks["a1"] = Disk()
+    change(world, ("a0", "a1", "v0"))
+    assert world.run(CHANGE_S, lambda: in_effect(world, ("a0", "a1", "v0")))
+
+
+@pytest.mark.parametrize("has_data", [True, False])
+def test_rule_63_only_voters_with_confirmed_data_restart_without_a_refusing_voter(has_data, monkeypatch):
+    world = with_disks()
+    world.write(world.leader)
+    world.run(3.0)
+    for name in THREE:
+        world.kill(name)
+    if not has_data:
+        world.disks["v1"] = Disk()
+    monkeypatch.setattr(Host, "refusal_by", lambda _, peer: "is refused by v2" if peer == "v2" else None)
+    monkeypatch.setattr(bootstrap, "LONG_WAIT_S", 6.0)
+    hosts = [world.start(name) for name in ("v0", "v1")]
+    assert world.run(10.0, lambda: all(host.ledger.serving() for host in hosts)) is has_data
 
 
 def test_a_running_observer_becomes_a_voter():
@@ -99,7 +185,7 @@ def test_rule_94_the_status_names_each_missing_step():
     configure(world, "v1", FIVE)
     world.run(3.0)
     start = "the voters are v0, v1, v2, but cluster.voters on {} lists v0, v1, v2, v3, v4; "
-    advice = "to change the voters, reload v0, v2 with that list too; otherwise restore the list"
+    advice = "to change the voters, reload v0, v2 with that list too; otherwise correct the list on v1"
     assert problems(world) == [start.format("v1") + advice]
     for name in FIVE:
         configure(world, name, FIVE)
@@ -305,6 +391,7 @@ WRONG_VARIANTS = {
         test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster,
     ),
     "94-not-ready": (ClusterIdentity, "is_prepared", True, test_rule_94_the_status_names_each_missing_step),
+    "94-any-disk": (VoterChange, "_disk_fault", ignore, test_rule_94_the_old_voter_stays_if_the_new_disk_fails_halfway),
     "94-silent": (
         VoterChange,
         "_all_follow",

@@ -65,6 +65,11 @@ class Roster:
         """The address of each voter in effect. This node's configuration overrules the list."""
         return {name: self.wanted.get(name, address) for name, address in self.current.voters}
 
+    @property
+    def wants_change(self) -> bool:
+        """True if this node's `cluster.voters` has other names than the list in effect."""
+        return self.wanted.keys() != set(self.names)
+
     def may_lead(self, peer: str) -> bool:
         """Return True if the peer is a voter by this node's list or by its own, which may be of another cluster."""
         return peer in self.names or (peer in self.heard and peer in self.heard[peer].voters.names())

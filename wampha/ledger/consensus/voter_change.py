@@ -19,6 +19,10 @@ from wampha.names.workers import nodes_in
 
 STEP_S: Final = 1.0  # between two steps, so that the nodes have stored one list before the next exists
 _SINCE_VERSION: Final = 3  # a member that reads this command version also adopts new lists
+_BEGUN: Final = "to change the voters, reload {others} with that list too; otherwise correct the list on {wanting}"
+_NOT_BEGUN: Final = (
+    "no voter has that list, so correct it, or stop {wanting}. Only if you are adding a voter, reload {others} with it"
+)
 
 
 class _Step(NamedTuple):
@@ -39,11 +43,13 @@ class VoterChange:
         self._identity: Final = identity
         self._roster: Final = identity.roster
         self._step: _Step | None = None
+        self._is_new = False  # this node was no voter before the change, which is not complete
 
     def tick(self) -> bool:
         """Take the next step if it is due. Return True if this leader is to be removed, and must first step aside."""
         roster, identity, member = self._roster, self._identity, self._identity.member
-        roster.set_ready(not roster.agreed and identity.is_prepared)
+        self._is_new = not identity.is_voter or (self._is_new and roster.wants_change)
+        roster.set_ready(not roster.agreed and identity.is_prepared and not self._disk_fault())
         if roster.agreed or member is None or member.book is None or member.book.start is None:
             return False
         target = self._target()
@@ -60,16 +66,18 @@ class VoterChange:
     def problem(self) -> str | None:
         """Tell the operator which step is missing, or return None if all nodes want the voters in effect.
 
-        Only the leader hears all nodes. Without a leader, a node speaks for itself.
+        Only the leader hears all nodes. A node speaks for itself without a leader, and about its own disk.
         """
         roster, member = self._roster, self._identity.member
         in_effect = f"the voters are {_joined(roster.names)}"
+        if fault := self._disk_fault():
+            return f"{in_effect}; the change waits, because {fault}; repair that disk, or restore the old list"
         if member and member.book and not roster.agreed:
             target = self._target()
-            wanting = [name for name, report in self._reports().items() if _wants(report, target)]
             step = self._obstacle(target, member) or "the change is in progress"
-            return f"{in_effect}, but cluster.voters on {_joined(wanting)} lists {_joined(target)}; {step}"
-        if member is None and roster.wanted.keys() != set(roster.names):
+            wanting = _joined(self._wanting(target))
+            return f"{in_effect}, but cluster.voters on {wanting} lists {_joined(target)}; {step}"
+        if member is None and roster.wants_change:
             return (
                 f"{in_effect}, but cluster.voters on this node lists {_joined(roster.wanted)}; start a majority of "
                 "the former, and the change follows. If they are gone for good, stop all nodes, delete each "
@@ -77,10 +85,23 @@ class VoterChange:
             )
         return None
 
+    def _disk_fault(self) -> str | None:
+        """Describe why this new voter cannot write its journal (protocol rule 94). Return None on any other node.
+
+        A voter that stays may have a failing disk (rule 69), or that would prevent the replacement of a dead voter.
+        """
+        journal = self._identity.storage.journal
+        if self._is_new and self._roster.wants_change and journal and journal.failure:
+            return f"the new voter {self._name} cannot write {journal.path}: {journal.failure}"
+        return None
+
     # ---- the goal
 
     def _reports(self) -> dict[str, Listed]:
         return {**self._roster.heard, self._name: self._roster.own_report()}
+
+    def _wanting(self, target: Collection[str]) -> list[str]:
+        return [name for name, report in self._reports().items() if _wants(report, target)]
 
     def _target(self) -> dict[str, str]:
         """Return the wanted list that lacks the consent of the fewest of its voters. It is not the list in effect."""
@@ -90,15 +111,17 @@ class VoterChange:
 
     def _obstacle(self, target: Mapping[str, str], member: RaftMember) -> str | None:
         """Return what the change to `target` waits for, as advice for the operator, or None (protocol rule 94)."""
-        reports, nodes = self._reports(), member.tables.nodes
-        if not any(name in reports and _wants(reports[name], target) for name in target):
+        reports, nodes, wanting = self._reports(), member.tables.nodes, self._wanting(target)
+        is_reachable = share_majority(self._roster.names, target)
+        is_begun = any(name in self._roster.names for name in wanting)  # otherwise it may be a removed voter's old list
+        if not any(name in target for name in wanting) or not (is_reachable or is_begun):
             return "correct that list, and reload"
-        if not share_majority(self._roster.names, target):
+        if not is_reachable:
             return "the voters in both lists must be a majority of each, so change fewer voters at a time"
         if outdated := [owner.name for owner, node in nodes.items() if node.reads < _SINCE_VERSION]:
             return f"upgrade {_joined(outdated)} first, because earlier releases cannot change their voters"
         if differing := [name for name in target if name in reports and not _wants(reports[name], target)]:
-            return f"to change the voters, reload {_joined(differing)} with that list too; otherwise restore the list"
+            return (_BEGUN if is_begun else _NOT_BEGUN).format(wanting=_joined(wanting), others=_joined(differing))
         if absent := [name for name in target if name not in reports]:
             return f"start {_joined(absent)} with that list; if that is done, check the log for a refused link"
         unready = [name for name in target if not reports[name].ready]

@@ -174,7 +174,7 @@ def test_only_the_admin_socket_accepts_commands(watched: Watched) -> None:
         watched.cluster["a"].wait_for_log(f"admin_action action={action}")
     assert (reloaded.status, reloaded.json) == (
         200,
-        {"done": True, "changed": [], "restart": [], "problems": [], "warnings": []},
+        {"done": True, "changed": [], "restart": [], "ignored": [], "problems": [], "warnings": []},
     )
 
 

@@ -9,6 +9,7 @@ from wampha.names.voters import share_majority
 
 _PAGE: Final = "docs/guide/operations.md"
 _GUIDE: Final = f'See {_PAGE}, "Change settings that all nodes share"'
+_IGNORED: Final = "the reload ignores the new value and keeps the old one, because "
 _TLS_STEPS: Final = (None, "allow", "prefer", "require")  # links work both ways only up to one step apart
 
 
@@ -64,6 +65,22 @@ def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
     if old is None or new is None:
         obstacle = _founding_obstacle(before, new) if new else None
         return [obstacle] if obstacle else []
+    ignored = ignored_settings(before, after)
+    return [
+        f"{path}: warning: {_IGNORED if path in ignored else ''}nodes with the old and the new value refuse each "
+        f"other. {remedy}. {_GUIDE}"
+        for path, remedy in _remedies(old, new).items()
+    ]
+
+
+def ignored_settings(before: Settings, after: Settings) -> list[str]:
+    """Return the paths of the changed settings that neither a reload nor a restart of one node can put into effect."""
+    old, new = before.cluster, after.cluster
+    return [path for path in _remedies(old, new) if path != "cluster.tls"] if old and new else []
+
+
+def _remedies(old: ClusterSettings, new: ClusterSettings) -> dict[str, str]:
+    """Return the safe way to change each setting whose two values keep nodes from linking, by the setting's path."""
     changed = {
         "name": old.name != new.name,
         "election_timeout_s": old.election_timeout_s != new.election_timeout_s,
@@ -78,10 +95,7 @@ def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
         remedies["secret"] = "Reload all nodes with `secret: [NEW, OLD]`, and then with `secret: NEW`"
     if abs(_TLS_STEPS.index(_tls_mode(old)) - _TLS_STEPS.index(_tls_mode(new))) > 1:
         remedies["tls"] = "Change cluster.tls.mode one step at a time on all nodes: no TLS, allow, prefer, require"
-    return [
-        f"cluster.{key}: warning: nodes with the old and the new value refuse each other. {remedy}. {_GUIDE}"
-        for key, remedy in remedies.items()
-    ]
+    return {f"cluster.{key}": remedy for key, remedy in remedies.items()}
 
 
 def _names(cluster: ClusterSettings) -> list[str]:

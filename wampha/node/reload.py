@@ -18,6 +18,7 @@ from wampha.config.load import ConfigFile
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
 from wampha.config.shared_settings import (
+    ignored_settings,
     shared_setting_warnings,
     with_cluster_change,
     with_linking_secrets,
@@ -49,6 +50,7 @@ class ReloadResult:
 
     changed: Sequence[str] = ()  # settings that were applied
     restart: Sequence[str] = ()  # settings that differ in the file, but take effect only after a restart
+    ignored: Sequence[str] = ()  # of those, the shared settings: a restart of only this node breaks its links
     problems: Sequence[str] = ()  # why the file was rejected, each as `file:line:column: path: message`
     warnings: Sequence[str] = ()  # in the same form; they do not prevent the reload
 
@@ -73,6 +75,7 @@ class _Prepared(NamedTuple):
     updates: Sequence[Callable[[], None]]  # one per part
     missing: Sequence[str]  # roles that the file removes, but that settings awaiting a restart still use
     warnings: Sequence[str]
+    ignored: Sequence[str]
 
 
 class SettingsHolder(Protocol):
@@ -138,7 +141,8 @@ class Reloader:
                 for each in found
                 if each in unapplied or not (each.live or (applied_cluster and each.path == ("cluster",)))
             ]
-            return _Prepared([each for each in found if each not in restart], restart, updates, missing, warnings)
+            changed = [each for each in found if each not in restart]
+            return _Prepared(changed, restart, updates, missing, warnings, ignored_settings(before, loaded.settings))
         except ConfigError as error:
             return error
         except (CertificateError, StartError) as error:  # a file has changed since it was checked
@@ -191,6 +195,7 @@ class Reloader:
         result = ReloadResult(
             changed=(*changed, *(f"{path} (file content)" for path in renewed if path not in changed)),
             restart=tuple(str(each) for each in read.restart),
+            ignored=tuple(read.ignored),
             warnings=read.warnings,
         )
         self._report(result)

@@ -82,6 +82,15 @@ def test_a_reload_response_is_formatted_as_lines() -> None:
     ]
 
 
+def test_a_reload_advises_no_restart_for_an_ignored_setting() -> None:
+    response = {"done": True, "restart": ["cluster.voters[d] (added)", "node.name"], "ignored": ["cluster.voters"]}
+    assert format_reload(json.dumps(response)).splitlines() == [
+        "changed: nothing",
+        "ignored: cluster.voters; don't restart only this node",
+        "restart the node to apply: node.name",
+    ]
+
+
 def test_a_rejected_reload_lists_its_problems() -> None:
     response = {"done": False, "changed": [], "restart": [], "problems": ['a:1:1: x: not "y"'], "warnings": []}
     assert format_reload(json.dumps(response)) == 'nothing was changed:\na:1:1: x: not "y"'

@@ -183,6 +183,24 @@ def test_admin_commands_post_and_print_the_response(tmp_path: Path) -> None:
     assert (reloaded.exit_code, reloaded.stderr) == (Exit.FAILED, "wampha: Nothing was changed: it is wrong.\n")
 
 
+@pytest.mark.parametrize(
+    ("options", "restart", "status"),
+    [
+        ([], ["cluster.voters"], Exit.DONE),
+        (["--strict"], ["cluster.voters"], Exit.FAILED),
+        (["--strict"], [], Exit.DONE),
+    ],
+)
+def test_only_a_strict_reload_fails_for_a_change_that_is_not_in_effect(
+    tmp_path: Path, options: list[str], restart: list[str], status: Exit
+) -> None:
+    response, path = msgspec.json.encode({"done": True, "restart": restart}), str(tmp_path / "admin.sock")
+    with answering(lambda _: reply(response), socket.AF_UNIX, path):
+        result = run("reload", *options, "--socket", path)
+    assert result.exit_code == status and result.stderr.startswith(response.decode())
+    assert ("not in effect: cluster.voters" in result.stderr) is (status is Exit.FAILED)
+
+
 @pytest.mark.parametrize("content", ["realms: []\n", "node: {run_dir: 5}\n", "- 1\n"])
 def test_a_configuration_without_run_dir_is_an_error(tmp_path: Path, content: str) -> None:
     (tmp_path / "config.yaml").write_text(content)

@@ -11,7 +11,7 @@ import pytest
 from wampha.config.difference import merged
 from wampha.config.load import examine
 from wampha.config.schema import Settings
-from wampha.config.shared_settings import shared_setting_warnings, with_linking_secrets
+from wampha.config.shared_settings import ignored_settings, shared_setting_warnings, with_linking_secrets
 from wampha.errors import ConfigError
 
 OLD, NEW = "the old secret of the cluster", "the new secret of the cluster"
@@ -108,3 +108,19 @@ def test_a_reload_keeps_the_secret_until_a_restart_turns_tls_on() -> None:
 def test_a_reload_names_the_safe_way_to_change_a_shared_setting(change: dict[str, Any], advice: str | None) -> None:
     warnings = shared_setting_warnings(settings(), settings(**change))
     assert [advice in each and "docs/guide/operations.md" in each for each in warnings] == ([True] if advice else [])
+
+
+@pytest.mark.parametrize(
+    ("change", "ignored"),
+    [
+        ({"voters": [{"name": "wamp-a", "address": "wamp-a:8071"}]}, ["cluster.voters"]),
+        ({"secret": NEW, "election_timeout_s": 1.0}, ["cluster.election_timeout_s", "cluster.secret"]),
+        ({"secret": [NEW, OLD]}, []),
+        ({"tls": TLS}, []),
+    ],
+)
+def test_a_reload_says_which_shared_settings_it_ignores(change: dict[str, Any], ignored: list[str]) -> None:
+    before, after = settings(), settings(**change)
+    warnings = shared_setting_warnings(before, after)
+    assert [each.partition(":")[0] for each in warnings if "the reload ignores the new value" in each] == ignored
+    assert ignored_settings(before, after) == ignored

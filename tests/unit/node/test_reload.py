@@ -11,7 +11,7 @@ from twisted.logger import capturedLogs
 
 from tests.support.core import RecordedAudit
 from wampha.config.load import ConfigFile, Loaded
-from wampha.config.schema import Settings
+from wampha.config.schema import ClusterSettings, Settings
 from wampha.errors import ConfigError
 from wampha.metrics import Counters
 from wampha.node.node import Node
@@ -249,9 +249,24 @@ def test_the_result_converts_to_a_dict() -> None:
         "done": True,
         "changed": (),
         "restart": ("node.name",),
+        "ignored": (),
         "problems": (),
         "warnings": (),
     }
+
+
+def test_too_many_new_voters_are_reported_as_ignored() -> None:
+    def with_voters(names: str) -> Settings:
+        voters = [{"name": name, "address": f"{name}:8071"} for name in names]
+        section = {"name": "demo", "listen": "tcp:8071", "advertise": "a:8071", "secret": "x" * 32, "voters": voters}
+        return settings_of().model_copy(update={"cluster": ClusterSettings.model_validate(section)})
+
+    bench = Bench()
+    bench.settings, bench.file = with_voters("abc"), Loaded(with_voters("ade"))
+    reloaded, lines = bench.reload()
+    assert reloaded.done and reloaded.restart and reloaded.ignored == ("cluster.voters",)
+    assert bench.settings == with_voters("abc")
+    assert lines[0].startswith("cluster.voters: warning: the reload ignores the new value")
 
 
 def test_the_logged_list_of_changes_is_truncated() -> None:

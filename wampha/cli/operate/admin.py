@@ -42,6 +42,7 @@ class _Reloaded(msgspec.Struct):
     done: bool
     changed: list[str] = []
     restart: list[str] = []
+    ignored: list[str] = []
     problems: list[str] = []
     warnings: list[str] = []
 
@@ -271,11 +272,13 @@ def _listens(path: Path) -> bool:
 
 
 @click.command()
+@click.option("--strict", is_flag=True, help="also exit with 1 if a change is ignored or needs a restart")
 @socket_options
-def reload(path: Path | None, config: Path | None) -> None:
+def reload(strict: bool, path: Path | None, config: Path | None) -> None:
     """Reload a node's configuration and certificates, as SIGHUP does.
 
     If the new configuration is invalid, the node keeps the old one. This command then prints why and exits with 1.
+    Otherwise it exits with 0, and names each change that is not in effect.
 
     \b
         wampha reload -c config.yaml
@@ -283,21 +286,31 @@ def reload(path: Path | None, config: Path | None) -> None:
     address = socket_path(path, config, "kill -HUP PID")
     render = format_reload if is_terminal(sys.stderr) else str
     try:
-        print_note(render(admin_request(address, "/reload")))
+        response = admin_request(address, "/reload")
     except CommandFailed as failed:
         raise CommandFailed(failed.status, render(failed.message)) from None
+    print_note(render(response))
+    if strict and (result := _read_reload(response)) and result.restart:
+        raise CommandFailed(Exit.FAILED, f"these changes are not in effect: {', '.join(result.restart)}")
+
+
+def _read_reload(response: str) -> _Reloaded | None:
+    try:
+        return msgspec.json.decode(response, type=_Reloaded)
+    except msgspec.DecodeError:
+        return None
 
 
 def format_reload(response: str) -> str:
     """Convert the JSON result of a reload to readable lines. Return any other text unchanged."""
-    try:
-        result = msgspec.json.decode(response, type=_Reloaded)
-    except msgspec.DecodeError:
+    if (result := _read_reload(response)) is None:
         return response
     changed = ", ".join(result.changed) or "nothing"
     lines = [f"changed: {changed}"] if result.done else ["nothing was changed:", *result.problems]
-    if result.restart:
-        lines.append(f"restart the node to apply: {', '.join(result.restart)}")
+    if result.ignored:
+        lines.append(f"ignored: {', '.join(result.ignored)}; don't restart only this node")
+    if restart := [path for path in result.restart if not path.startswith(tuple(result.ignored))]:
+        lines.append(f"restart the node to apply: {', '.join(restart)}")
     return "\n".join((*lines, *result.warnings))
 
 

@@ -139,17 +139,20 @@ class LeaseBook:
 
         Call `record_ping` first. The lease counts from the node's request, which arrived at `asked`. A node that lags
         in applying the log gets none, so other nodes wait for it only until its lease expires (rule 24).
+
+        If the node lacks only `claim`, that index waits for it as for a lease holder. Otherwise a far node would never
+        reach it while the log grows.
         """
         if not self.may_grant(now) or owner not in tables.up or owner in self.dying:
             return 0.0
-        if applied < max(self.start or 0, self.claim, self._required_index(now)):
+        if applied < max(self.start or 0, self._required_index(now)):
             return 0.0
         left = min(self.quorum_time(now) + self._timing.horizon_s - asked, self._timing.granted_s)
         if left <= 0:
             return 0.0
         record = self.records[owner]
         record.end = max(record.end, asked + K * left)
-        return left
+        return left if applied >= self.claim else 0.0
 
     def next_end(self, now: float) -> float:
         """Return the time at which the first of the unexpired leases ends, or infinity if there is none."""

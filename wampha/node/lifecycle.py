@@ -19,6 +19,7 @@ from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.stages import Event, Stage, after
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
 from wampha.state.commands import Owner
+from wampha.status import NodeStatus
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.listeners import Listeners
@@ -141,7 +142,7 @@ class Lifecycle:
         if not missing:
             links = self._links.status()
             faults = (links[voter]["fault"] for voter in voters if voter != self._name)
-            return next(filter(None, faults), "the voters have no leader yet")
+            return next(filter(None, faults), _why_no_lease(status))
         refusal = self._links.refusal()
         return f"no link to {', '.join(sorted(missing))}" + (f"; it {refusal}" if refusal else "")
 
@@ -229,3 +230,14 @@ class Lifecycle:
     def _leads_in(self, term: int) -> bool:
         status = self._ledger.status()
         return bool(status.get("leading")) and status.get("term") == term
+
+
+def _why_no_lease(status: NodeStatus) -> str:
+    """Explain why a node that has links to all voters holds no lease."""
+    if status.get("leading"):
+        return "this node leads, but waits for a majority of the voters to answer in time"
+    if not (status.get("has_leader") and (leader := status.get("leader"))):
+        return "the voters have no leader yet"
+    if status.get("late"):
+        return f"the leader {leader} responds after {status['late_s']:.2f} s; check the network and the nodes' load"
+    return f"it is catching up with the leader {leader}"

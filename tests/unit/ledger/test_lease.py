@@ -125,6 +125,14 @@ class TestGrants:
         assert self.grant(book, B, START + 4, tables(ME, B), 5.0) == 0
         assert self.grant(book, B, START + 5, tables(ME, B), 5.0) > 0
 
+    def test_rule_13_the_claim_waits_for_a_node_that_lacks_only_the_claim(self) -> None:
+        book, up = an_old_book(5.0), tables(ME, B)
+        book.record_echo("b", 5.0, 5.0)
+        book.advance(ME, START + 5, up, 5.0)
+        assert self.grant(book, B, START + 4, up, 5.0) == 0
+        assert not book.advance(ME, START + 9, up, 5.1)
+        assert self.grant(book, B, START + 5, up, 5.2) > 0
+
     def test_rule_24_no_lease_for_a_node_that_lags_by_a_lease_time(self) -> None:
         """A stuck lease holder keeps the claim at its own index, so the claim alone would never exclude it."""
         book, up = an_old_book(0.0), tables(ME, B)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import random
-from collections.abc import Collection, Container, KeysView, Mapping
+from collections.abc import Collection, KeysView, Mapping
 from typing import Any, Final
 
 import attrs
@@ -14,6 +14,7 @@ from twisted.python.failure import Failure
 
 from wampha.cluster.handshake import Channel, Membership
 from wampha.cluster.last_addresses import Connector, LastAddresses, is_ip_address
+from wampha.cluster.link import Link
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.routing.ports import Cancellable, Clock
 
@@ -132,7 +133,8 @@ class Contacts:
     """Tracks the addresses of peers, and runs a dialer for each peer and channel that this node must dial.
 
     `Membership.dials` decides which node dials the control channel. That node dials the data channel while the control
-    link is up. When the voters change, an open link keeps its direction.
+    link is up. When the voters change, an open link keeps its direction. Each tick compares the dialers with the links,
+    so a missed event stops no dialer for long (protocol rule 181).
 
     After a node restarts at a new address, DNS may cache the old address, or a negative answer, for up to 30 s. So a
     node that waits to be dialled sends a dial request: it connects to the peer, which refuses the connection and dials
@@ -149,6 +151,7 @@ class Contacts:
     _rng: random.Random
     _connections: Connector
     _refusals: RefusalLog
+    _current: Mapping[tuple[str, Channel], Link]  # a live view of the open link for each peer and channel
     _active: bool = attrs.field(init=False, default=False)
     _addresses: dict[str, str] = attrs.field(init=False)  # peer -> host:port
     _announced: dict[str, str] = attrs.field(init=False, factory=dict)  # member -> the address in the tables
@@ -158,7 +161,6 @@ class Contacts:
     # peer that must dial this node -> ticks without a link
     _awaited: dict[str, int] = attrs.field(init=False, factory=dict)
     _own_requests: set[defer.Deferred[Any]] = attrs.field(init=False, factory=set)  # dial requests in progress
-    _accepted: set[str] = attrs.field(init=False, factory=set)  # peers that dialled the current control link
 
     _last_addresses: LastAddresses = attrs.field(init=False)
 
@@ -196,32 +198,26 @@ class Contacts:
         for request in tuple(self._own_requests):
             request.cancel()
 
-    def keep_connected(self, name: str) -> None:
-        """Dial the peer now and after each disconnect. Do nothing if the peer is the side that dials."""
-        own = self._membership
-        if name != own.name and own.dials(own.name, name) and name not in self._accepted:
-            self._start_dialer(name, Channel.CONTROL)
+    def keep_connected(self, name: str, *, at_once: bool = True) -> None:
+        """Run the peer's dialers that this node needs now, and stop the others. `at_once` skips their backoff."""
+        for channel in Channel:
+            dialer = self._dialers.get((name, channel))
+            if not self._must_dial(name, channel):
+                if dialer is not None:
+                    dialer.stop()
+                continue
+            if dialer is None:
+                dialer = self._dialers[name, channel] = Dialer(self, name, channel, self._clock, self._rng)
+            if at_once or dialer.state is DialerState.IDLE:
+                dialer.start()
 
-    def on_control_link(self, name: str, *, dialled: bool) -> None:
-        """Dial the data channel if this node has `dialled` the new control link. Otherwise stop dialling the peer."""
-        if dialled:
-            self._start_dialer(name, Channel.DATA)
-        else:
-            self._accepted.add(name)
-            self.pause(name, Channel.CONTROL)
-
-    def on_control_lost(self, name: str) -> None:
-        """Stop dialling the peer's data channel, until the control link reconnects."""
-        self._accepted.discard(name)
-        self.pause(name, Channel.DATA)
-
-    def _start_dialer(self, name: str, channel: Channel) -> None:
-        if not self._active or name not in self._addresses:
-            return
-        dialer = self._dialers.get((name, channel))
-        if dialer is None:
-            dialer = self._dialers[name, channel] = Dialer(self, name, channel, self._clock, self._rng)
-        dialer.start()
+    def _must_dial(self, name: str, channel: Channel) -> bool:
+        own, control = self._membership, self._current.get((name, Channel.CONTROL))
+        if not self._active or name not in self._addresses or name == own.name:
+            return False
+        if control is None:
+            return channel is Channel.CONTROL and own.dials(own.name, name)
+        return bool(control.handshake.expects) and (channel is Channel.DATA or own.dials(own.name, name))
 
     def dial(self, name: str, channel: Channel) -> defer.Deferred[Any]:
         """Make one attempt to connect to a peer. If it has asked to be dialled, use the IP address of that request."""
@@ -230,20 +226,17 @@ class Contacts:
             address = f"[{self._requested_from[name]}]:{split_address(address)[1]}"
         return self._last_addresses.dial(address, name, channel)
 
-    def tick(self, linked: Container[str]) -> None:
-        """Ask each peer that should dial this node, but is not in `linked`, to do so.
+    def tick(self) -> None:
+        """Repair the dialers, and ask each peer that should dial this node, but has no link, to do so.
 
         Call this every 0.5 s. Requests go out after 2, 4 and 8 seconds without a link, and then every 8 seconds.
         """
         own = self._membership
-        unlinked = [name for name in self._addresses if name != own.name and name not in linked]
+        peers = [name for name in self._addresses if name != own.name]
+        for name in peers:
+            self.keep_connected(name, at_once=False)
+        unlinked = [name for name in peers if (name, Channel.CONTROL) not in self._current]
         self._awaited = {name: self._awaited.get(name, 0) + 1 for name in unlinked if not own.dials(own.name, name)}
-        for name in unlinked:  # a change of the voters may have reversed the direction
-            dialer = self._dialers.get((name, Channel.CONTROL))
-            if name in self._awaited:
-                self.pause(name, Channel.CONTROL)
-            elif dialer is None or dialer.state is DialerState.IDLE:
-                self.keep_connected(name)
         for name, ticks in tuple(self._awaited.items()):
             due = ticks in (_DIAL_REQUEST_TICKS, 2 * _DIAL_REQUEST_TICKS) or ticks % _DIAL_REQUEST_INTERVAL_TICKS == 0
             if due and self._active:
@@ -294,11 +287,6 @@ class Contacts:
             self._requested_from.pop(name, None)
         self._refusals.log_error(name, f"{self._addresses.get(name)} cannot be reached: {failure.getErrorMessage()}")
 
-    def pause(self, name: str, channel: Channel) -> None:
-        """Stop dialling this peer and channel for now."""
-        if (name, channel) in self._dialers:
-            self._dialers[name, channel].stop()
-
     def on_closed(self, name: str, channel: Channel, connection: object, lasted: bool) -> None:
         """Make the dialer of a closed connection redial. Reset the backoff if it was long-lived (`lasted`)."""
         dialer = self._dialers.get((name, channel))
@@ -316,15 +304,12 @@ class Contacts:
         self._announced.pop(name, None)
         if address is not None:
             self._announced[name] = address
-        if name in self._membership.voters:
-            self.keep_connected(name)
-        elif address is None:
-            self._addresses.pop(name, None)
-            for channel in Channel:
-                self.pause(name, channel)
-        else:
-            self._addresses[name] = address
-            self.keep_connected(name)
+        if name not in self._membership.voters:
+            if address is None:
+                self._addresses.pop(name, None)
+            else:
+                self._addresses[name] = address
+        self.keep_connected(name)
 
     def retain(self, names: Collection[str]) -> None:
         """Forget and stop dialling all observers that are not in `names`."""

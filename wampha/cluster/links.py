@@ -136,6 +136,7 @@ class Links:
             receiver=node,
             flusher=self,
         )
+        self._current: Final[dict[tuple[str, Channel], Link]] = {}  # the current link for each peer and channel
         self._contacts: Final = Contacts(
             membership=self._membership,
             voters=voters,
@@ -143,8 +144,8 @@ class Links:
             rng=self._rng,
             connections=self._connections,
             refusals=self._refusals,
+            current=self._current,
         )
-        self._current: Final[dict[tuple[str, Channel], Link]] = {}  # the current link for each peer and channel
         self._up: Final[dict[str, None]] = {}  # peers between `on_up` and `on_down`
         self._round_trips: Final[dict[str, RoundTrips]] = {}  # for each peer with an open control link
         self.refusal_by: Final = self._refusals.refusal_by
@@ -376,7 +377,7 @@ class Links:
         else:
             self._control.on_open(name, link)
             self._refusals.clear_errors(name, link.host)
-            self._contacts.on_control_link(name, dialled=bool(link.handshake.expects))
+            self._contacts.keep_connected(name)
         self._report_up(name, link)
 
     def _report_up(self, name: str, link: Link) -> None:
@@ -414,7 +415,7 @@ class Links:
             return
         self._control.on_closed(name)
         self._round_trips.pop(name, None)
-        self._contacts.on_control_lost(name)
+        self._contacts.keep_connected(name, at_once=False)
         if self._up.pop(name, self) is None:
             self._node.on_down(name, hung_up)
 
@@ -485,7 +486,7 @@ class Links:
         self._refusals.tick()
         self._flapping.tick()
         self._streams.tick()
-        self._contacts.tick({name for name, channel in self._current if channel is Channel.CONTROL})
+        self._contacts.tick()
         for link in self._connections.all:
             link.tick()
         self._revalidation.tick(self._current.values(), self._connections.tenure())

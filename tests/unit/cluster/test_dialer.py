@@ -11,7 +11,7 @@ from twisted.internet.error import DNSLookupError
 
 from tests.unit.cluster.harness import VOTERS, Peer, settle
 from wampha.cluster.dialer import Contacts
-from wampha.cluster.handshake import Membership
+from wampha.cluster.handshake import Channel, Membership
 from wampha.cluster.last_addresses import ADDRESSES_MAX, SHORT_WAIT_S, LastAddresses
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.state.commands import Owner
@@ -110,6 +110,7 @@ def contacts(clock):
             rng=random.Random(1),
             connections=SimpleNamespace(dial=connect),
             refusals=RefusalLog(),
+            current={},
         )
         made.start()
         return made, attempts
@@ -117,11 +118,18 @@ def contacts(clock):
     return make
 
 
+def open_control_link(made, name, *, dialled):
+    link = SimpleNamespace(handshake=SimpleNamespace(expects=name if dialled else ""), via="")
+    made._current[name, Channel.CONTROL] = link
+    made.keep_connected(name)
+
+
 def test_dial_requests_are_sent_after_2_and_4_seconds_and_then_every_8(contacts):
     made, attempts = contacts("n1")
+    open_control_link(made, "n3", dialled=False)
     asked_at = []
     for tick in range(1, 51):
-        made.tick({"n3"})
+        made.tick()
         asked_at += [(tick / 2, address) for address, _ in attempts]
         attempts.clear()
     assert asked_at == [(seconds, "two:1") for seconds in (2, 4, 8, 16, 24)]
@@ -130,7 +138,7 @@ def test_dial_requests_are_sent_after_2_and_4_seconds_and_then_every_8(contacts)
 def test_stop_cancels_the_dial_requests_that_are_still_connecting(contacts):
     made, attempts = contacts("n1")
     for _ in range(8):
-        made.tick(())
+        made.tick()
     assert [attempt.called for _, attempt in attempts[-2:]] == [False, False]
     made.stop()
     assert [attempt.called for _, attempt in attempts] == [True] * 4
@@ -141,7 +149,7 @@ def test_a_dial_request_overrides_the_address_until_dialling_fails(contacts, clo
     assert [address for address, _ in attempts] == ["one:1"]  # an old address, which does not answer
     made.on_dial_request("n1", "10.0.0.7")
     assert [address for address, _ in attempts] == ["one:1", "[10.0.0.7]:1"]
-    made.on_control_link("n1", dialled=True)
+    open_control_link(made, "n1", dialled=True)
     assert attempts.pop()[0] == "[10.0.0.7]:1"
     attempts[1][1].errback(ConnectionRefusedError())
     clock.advance(1)
@@ -171,7 +179,7 @@ def test_a_peer_is_dialled_at_its_last_address_only_while_dns_fails(contacts, cl
 def test_attempts_alternate_between_a_short_and_a_full_wait_for_dns(contacts, clock):
     made, attempts = contacts("n2")
     made.on_linked("n1", "10.0.0.7")
-    made.on_control_link("n1", dialled=True)
+    open_control_link(made, "n1", dialled=True)
     clock.advance(SHORT_WAIT_S)
     assert [address for address, _ in attempts[1:]] == ["one:1", "[10.0.0.7]:1"]
     attempts[-1][1].errback(ConnectionRefusedError())

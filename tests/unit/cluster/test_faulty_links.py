@@ -186,3 +186,20 @@ def test_a_refused_node_without_a_known_name_is_reported_by_its_address(network,
         Puppet().connect(network).transport.write(b"\x16\x03\x01\x02\x00")  # the start of a TLS handshake
         settle(clock, 1)
     assert _problems(one) == {"link_refused": f"refuses a node at elsewhere: {Refusal.ENCRYPTION.value}"}
+
+
+@pytest.mark.parametrize("is_open", [False, True], ids=["during the handshake", "after it"])
+def test_the_data_link_of_an_observer_is_repaired_after_its_predecessor_was_declared_dead(network, clock, is_open):
+    first, second = Peer(network, "w1").start(), Peer(network, "w2").start()
+    second.links.set_address("w1", first.address)
+    if is_open:
+        settle(clock)
+    second.links.set_address("w1", None)
+    settle(clock, 1)
+    second.links.set_address("w1", first.address)
+    settle(clock, 1)
+    network.pipes[-1][0].abortConnection()
+    settle(clock, 1)
+    assert second.links.forward(first.owner, forward(7))
+    settle(clock)
+    assert _received(first) == [7]

@@ -92,6 +92,7 @@ class Links:
         limits: Limits,
         counters: Counters,
         shared: SharedSettings,
+        wait_s: float,
         rng: random.Random | None = None,
         endpoints: TcpEndpoints | None = None,
         encryption: Encryption | None = None,
@@ -99,6 +100,7 @@ class Links:
     ) -> None:
         """`voters` maps all voters' names to `host:port`. A secret may be empty only on loopback or with TLS.
 
+        Messages for a disconnected peer wait up to `wait_s`.
         `flush_follows` returns True if the current code path will call `flush` anyway, so that no timer is needed.
         """
         self._clock: Final = ReactorClock(reactor)
@@ -135,6 +137,7 @@ class Links:
             rng=self._rng,
             receiver=node,
             flusher=self,
+            wait_s=wait_s,
         )
         self._current: Final[dict[tuple[str, Channel], Link]] = {}  # the current link for each peer and channel
         self._contacts: Final = Contacts(
@@ -235,7 +238,7 @@ class Links:
     def confirm(self, done: Callable[[], None]) -> None:
         """Call `done` when all live peers have acknowledged all messages forwarded so far.
 
-        Peers acknowledge twice per second. The wait for a disconnected peer ends after `WAIT_MAX_S`, and `stop` ends
+        Peers acknowledge twice per second. The wait for a disconnected peer ends after `wait_s`, and `stop` ends
         all waiting.
         """
         self.flush()
@@ -291,7 +294,7 @@ class Links:
         return self._round_trips
 
     def owner_up(self, owner: Owner) -> None:
-        """Queue messages for a new cluster member from now on. Drop them if its link is not up within `WAIT_MAX_S`."""
+        """Queue messages for a new cluster member from now on. Drop them if its link is not up within `wait_s`."""
         self._streams.set_incarnation(self._identity()[1])
         self._streams.expect(owner)
 
@@ -304,6 +307,10 @@ class Links:
         self._streams.set_incarnation(self._identity()[1])
         self._streams.replace_members(up)
         self._contacts.retain({owner.name for owner in up})
+
+    def on_leader(self, name: str) -> None:
+        """Restart the waits for disconnected peers, because a new leader restarts its own (protocol rule 182)."""
+        self._streams.restart_waits()
 
     def owner_dead(self, owner: Owner) -> None:
         """Discard the messages queued for a peer that the cluster has declared dead.

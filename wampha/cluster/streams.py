@@ -1,11 +1,11 @@
 """Manages a node's data streams: forwards messages, detects slow peers, and reports lost messages.
 
-A stream starts when the peer becomes a cluster member, or with the first link. Without a link it waits for
-`WAIT_MAX_S`. Then it drops its messages, and the calls that use it fail. It ends when either incarnation ends (protocol
-rule 29).
+A stream starts when the peer becomes a cluster member, or with the first link. It ends when either incarnation ends
+(protocol rule 29). Without a link, it waits longer than the cluster needs to declare a silent node dead (rule 182).
+Then it drops its messages, and the calls that use it fail.
 
 A link only counts as restored when the peer acknowledges data. If it reconnects but keeps breaking before it has
-delivered its backlog, the stream drops its messages after `WAIT_MAX_S` too (`progress.py`).
+delivered its backlog, the stream drops its messages after the same wait (`progress.py`).
 
 The message numbers outlive a stream, because the peer may reconnect and resend messages that already arrived. If this
 node forgets the numbers too, the peer sees that in the next `Resume` and resends nothing.
@@ -31,9 +31,7 @@ from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
 from wampha.system.logger import Logger
 
-# Calls over a lost link must be answered within 3 s; the margin allows for a late reactor. Below 2.5 s, a dial that
-# started during the outage (2 s timeout) would leave no time for a second one.
-WAIT_MAX_S: Final = 2.75
+_OVERDUE_S: Final = 3.0  # the status shows messages that wait this long for their acknowledgement
 _BROKEN: Final = State.BROKEN  # a module name is faster than an enum member on the hot path
 
 LOSS_SHOWN_S: Final = 300.0  # the status shows a loss this long if the next large message would be lost too
@@ -121,8 +119,10 @@ class Streams:
         rng: random.Random,
         receiver: MessageReceiver,
         flusher: Flusher,
+        wait_s: float,
     ) -> None:
         self._name: Final = name
+        self._wait_s: Final = wait_s
         self._limits: Final = limits
         self._counters: Final = counters
         self._counts: Final = counters.values
@@ -146,7 +146,7 @@ class Streams:
     def forward(self, owner: Owner, relayed: Relayed) -> bool:
         """Queue a message for the peer `owner`. Return False if the peer is unreachable or the message cannot be sent.
 
-        While the data link is down, the message stays queued for up to `WAIT_MAX_S`, and is then dropped. Events are
+        While the data link is down, the message stays queued for up to `wait_s`, and is then dropped. Events are
         only encoded in `flush`, so an event that is too large or cannot be encoded returns True, and is dropped later.
         """
         stream = self._streams.get(owner)
@@ -288,7 +288,7 @@ class Streams:
     # ---- connections
 
     def expect(self, peer: Owner) -> None:
-        """Create a stream for the cluster member `peer`. Without a link, it queues messages for up to `WAIT_MAX_S`."""
+        """Create a stream for the cluster member `peer`. Without a link, it queues messages for up to `wait_s`."""
         entry = self._entry(peer)
         entry.member = True
         if entry.stream.state is not State.FLOWING:
@@ -358,7 +358,7 @@ class Streams:
         entry.gap_counted = False
         if entry.link is None:
             return
-        if entry.progress.on_resumed() >= WAIT_MAX_S:
+        if entry.progress.on_resumed() >= self._wait_s:
             self._give_up_stalled(entry, entry.link)
         else:
             entry.link.flush()
@@ -390,7 +390,11 @@ class Streams:
         for peer, entry in self._entries.items():
             if entry.stream.state is _BROKEN and entry.member and not entry.ended:
                 found[peer.name] = f"has no data link to {peer.name}, and drops its messages for that node"
-            elif entry.progress.waited_s >= WAIT_MAX_S and not entry.ended:
+            elif entry.progress.waited_s < _OVERDUE_S or entry.ended:
+                continue
+            elif entry.link is None:
+                found[peer.name] = f"has no data link to {peer.name}, and queues its messages for that node"
+            else:
                 found[peer.name] = (
                     f"{peer.name} has not acknowledged a frame of {entry.stream.oldest_bytes()} bytes for "
                     f"{entry.progress.waited_s:.0f} s; check the network and that node's load"
@@ -419,7 +423,14 @@ class Streams:
 
     def _start_timer(self, entry: _Entry) -> None:
         if not self._stopped and entry.timer is None:
-            entry.timer = StallTolerantTimer(self._clock, WAIT_MAX_S, self._give_up, entry.stream.peer)
+            entry.timer = StallTolerantTimer(self._clock, self._wait_s, self._give_up, entry.stream.peer)
+
+    def restart_waits(self) -> None:
+        """Give each disconnected peer the whole time to reconnect again."""
+        for entry in self._entries.values():
+            if entry.timer is not None:
+                entry.cancel_timer()
+                self._start_timer(entry)
 
     def stop(self) -> None:
         """Cancel all reconnect timers, and stop reporting losses to the receiver."""

@@ -9,6 +9,7 @@ from typing import Final
 RHO: Final = 0.01  # the largest tolerated error in the rate of a node's clock
 K: Final = 1.05  # safety factor for a duration that another node's clock measures
 ROUND_TRIP_S: Final = 0.01  # assumed maximum between two nodes
+_RELINK_S: Final = 3.0  # enough to open both links or a detour, with TLS and round trips of 250 ms
 
 
 @dataclass(frozen=True)
@@ -75,6 +76,14 @@ class Timing:
     def quiet_s(self) -> float:
         """The heartbeat interval while no node has traffic (protocol rule 19). Each heartbeat also triggers a ping."""
         return 0.3 * min(self.election_min_s, self.leader_lease_s)
+
+    @property
+    def link_wait_s(self) -> float:
+        """The time for which a node keeps messages for a disconnected peer (protocol rule 182).
+
+        A peer that returns just before it would be declared dead still has `_RELINK_S` to connect.
+        """
+        return self.silence_s + _RELINK_S
 
     @property
     def stretched_lease_s(self) -> float:

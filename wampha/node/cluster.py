@@ -96,6 +96,8 @@ class LedgerEventDispatcher(LedgerEvents):
                 self._member_changed(change)
             elif isinstance(change, LeaderChanged):
                 self._parts.lifecycle.leader_changed(change)
+                if self._links:
+                    self._links.on_leader(change.name)
 
     def _member_changed(self, change: NodeUp | NodeGone) -> None:
         if self._links and isinstance(change, NodeGone):
@@ -359,6 +361,7 @@ class ClusterLayer:
             limits=self._limits,
             counters=self._counters,
             shared=SharedSettings(cluster.election_timeout_s, _shared_times(cluster)),
+            wait_s=Timing.of(cluster.election_timeout_s).link_wait_s,
             rng=self._rng,
             encryption=self.files.encryption,
             endpoints=self._endpoints,

@@ -53,6 +53,7 @@ class RealPeer:
             "limits": Limits(),
             "counters": self.counters,
             "shared": SharedSettings(0.5, {}),
+            "wait_s": 2.75,
         }
         node = SimpleNamespace(
             identity=lambda: (1, self.owner.incarnation),

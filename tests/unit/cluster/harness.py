@@ -33,6 +33,7 @@ from wampha.metrics import Counters
 from wampha.state.commands import Owner
 
 VOTERS = {"n1": "one:1", "n2": "two:1", "n3": "three:1"}
+WAIT_S = 2.75  # for a disconnected peer
 
 
 @implementer(ITCPTransport)
@@ -224,6 +225,7 @@ class Peer:
             "limits": Limits(),
             "counters": self.counters,
             "shared": SharedSettings(0.5, {"F": 1.5}),
+            "wait_s": WAIT_S,
             "rng": random.Random(name),
             "endpoints": network.of(name),
         }

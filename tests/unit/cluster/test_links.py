@@ -8,7 +8,7 @@ import weakref
 import pytest
 from twisted.internet import task
 
-from tests.unit.cluster.harness import VOTERS, Network, Peer, Puppet, Wire, data_puppet, forward, member, settle
+from tests.unit.cluster.harness import VOTERS, WAIT_S, Network, Peer, Puppet, Wire, data_puppet, forward, member, settle
 from wampha.cluster.frames import (
     KEEP_ALIVE,
     Ack,
@@ -19,7 +19,7 @@ from wampha.cluster.frames import (
     framed,
 )
 from wampha.cluster.handshake import Channel, Refusal
-from wampha.cluster.streams import GONE_MAX, WAIT_MAX_S
+from wampha.cluster.streams import GONE_MAX
 from wampha.limits import Limits
 from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import CallEnd, Reply
@@ -366,7 +366,7 @@ def test_the_reconnect_timeout_does_not_depend_on_when_the_link_is_lost(network,
     network.down.add("one:1")
     for near, _far in list(network.pipes):
         near.abortConnection()
-    settle(clock, WAIT_MAX_S - 0.1)
+    settle(clock, WAIT_S - 0.1)
     assert one.of_kind("lost") == two.of_kind("lost") == []
     settle(clock, 0.2)
     assert one.of_kind("lost") == [("lost", two.owner)]

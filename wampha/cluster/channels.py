@@ -12,15 +12,19 @@ from itertools import chain
 from typing import Any, Final, Protocol, get_args
 
 from wampha.cluster.frames import (
+    DETOUR_MARK,
     KEEP_ALIVE,
     Ack,
     Batch,
+    Detoured,
     Envelope,
     EnvelopeBatch,
     FrameError,
     Resume,
     decode_data,
+    decode_marked,
     encode_frame,
+    encode_marked,
     length_prefix,
 )
 from wampha.cluster.stream import Loss, Stream
@@ -50,6 +54,9 @@ class Carrier(Protocol):
     def keep_alive(self) -> None:
         """Queue a keep-alive unless other frames already show the peer that the link is alive. Called every 0.5 s."""
 
+    def insert(self, frame: Detoured, bytes_max: int) -> bool:
+        """Queue a frame of a detour, and return True. Return False if `bytes_max` are already queued before it."""
+
 
 class ControlReceiver(Protocol):
     def on_control(self, name: str, data: bytes) -> None:
@@ -59,7 +66,8 @@ class ControlReceiver(Protocol):
 class ControlCarrier:
     """Passes the ledger's frames through a control link unchanged."""
 
-    def __init__(self, name: str, receiver: ControlReceiver | None) -> None:
+    def __init__(self, name: str, receiver: ControlReceiver | None, on_detoured: Callable[[Detoured], None]) -> None:
+        self._on_detoured: Final = on_detoured
         self._name: Final = name  # of the peer
         self.receiver = receiver  # None discards received frames
         self._buffer: Final = bytearray()
@@ -77,6 +85,12 @@ class ControlCarrier:
         buffer += data
         return len(buffer)
 
+    def insert(self, frame: Detoured, bytes_max: int) -> bool:
+        has_room = len(self._buffer) < bytes_max
+        if has_room:
+            self.add(encode_marked(frame))
+        return has_room
+
     def take(self, bytes_max: int) -> bytes:
         buffer = self._buffer
         if len(buffer) <= bytes_max:
@@ -91,7 +105,11 @@ class ControlCarrier:
         return frames
 
     def receive(self, content: bytes) -> None:
-        if content and self.receiver is not None:
+        if not content:
+            return
+        if content[0] == DETOUR_MARK:
+            self._on_detoured(decode_marked(content))
+        elif self.receiver is not None:
             self.receiver.on_control(self._name, content)
 
     def chunk_ended(self) -> bool:
@@ -103,8 +121,9 @@ class ControlCarrier:
         self._sent_recently = False
 
 
+_FAIR_FROM_BYTES: Final = 1024  # fewer bytes outside the stream, such as a keep-alive, delay nothing
 _MESSAGES: Final = frozenset(get_args(Relayed))
-_Content = Relayed | Batch | Ack | Resume
+_Content = Relayed | Batch | Ack | Resume | Detoured
 
 
 def _as_batch(frame: EnvelopeBatch) -> Batch:
@@ -121,6 +140,7 @@ class StreamLink(Protocol):
     def reset(self, reason: str) -> None: ...
     def stop_flow(self) -> None: ...
     def resume(self) -> None: ...
+    def on_detoured(self, frame: Detoured) -> None: ...
 
 
 class DataReceiver(Protocol):
@@ -170,8 +190,9 @@ class DataCarrier:
         self._events: Final = events
         self._on_chunk: Final = partial(receiver.on_chunk, link)
         self._on_data: Final = receiver.on_data
+        self._link: Final = link
         self._on_chunk_end: Final = events.on_chunk_end
-        self._extra: bytes = encode_frame(stream.connect(batches=batches))  # a frame to send between two stream frames
+        self._extra: Final = bytearray(encode_frame(stream.connect(batches=batches)))  # to send between stream frames
         self._delivered = 0  # messages since the last `chunk_ended`
 
     def take(self, bytes_max: int) -> bytes:
@@ -180,11 +201,25 @@ class DataCarrier:
             return b""
         if not stream.offset:
             if self._extra:
-                extra, self._extra = self._extra, b""
-                return extra
+                return self._take_extra()
             if stream.ack_due:
-                return self._ack()
+                return self._ack() or stream.take(bytes_max)
         return stream.take(bytes_max)
+
+    def _take_extra(self) -> bytes:
+        """Return the frames outside the stream, and as many bytes of the stream, so that neither starves the other."""
+        parts, share = [bytes(self._extra), self._ack() if self._stream.ack_due else b""], len(self._extra)
+        self._extra.clear()
+        while share > _FAIR_FROM_BYTES and (piece := self._stream.take(share)):
+            parts.append(piece)
+            share -= len(piece)
+        return b"".join(parts)
+
+    def insert(self, frame: Detoured, bytes_max: int) -> bool:
+        has_room = len(self._extra) < bytes_max
+        if has_room:
+            self._extra.extend(encode_frame(frame))
+        return has_room
 
     def _ack(self) -> bytes:
         ack = self._stream.ack()
@@ -195,8 +230,10 @@ class DataCarrier:
 
         The acknowledgement lets the peer free the messages kept for resending. Do nothing while a frame is partly sent.
         """
-        if not self._stream.offset and not self._extra:
-            self._extra = self._ack() or KEEP_ALIVE
+        if self._extra:
+            self._stream.ack_due = True
+        elif not self._stream.offset:
+            self._extra.extend(self._ack() or KEEP_ALIVE)
 
     def read(self, frames: Iterator[bytes]) -> Iterator[_Content]:
         """Decode and yield each frame. After a `Batch`, also yield those of its messages that have not arrived before.
@@ -235,6 +272,8 @@ class DataCarrier:
             self._stream.acknowledge(content.received)
         elif isinstance(content, Resume):
             self._events.on_resumed(self._stream.peer, *self._stream.resume(content))
+        elif isinstance(content, Detoured):
+            self._link.on_detoured(content)
         elif isinstance(content, bytes):
             for each in self._read(content):
                 self.receive(each)

@@ -130,6 +130,15 @@ class Connections:
         dialled: defer.Deferred[Any] = self._endpoints.client(address).connect(opener)
         return dialled.addCallback(_unwrap_link)
 
+    def connect(self, tunnel: Any, name: str = "", channel: Channel | None = None) -> Link:
+        """Start a link over a detour, as the dialer if the peer's `name` is given. Never call this after `close`."""
+        factory = _Opener(self, name, channel) if channel else _Acceptor(self)
+        protocol = tunnel.protocol = self._encrypted(factory, dials=bool(channel)).buildProtocol(None)
+        link: Link = _unwrap_link(protocol)
+        link.via = tunnel.via
+        protocol.makeConnection(tunnel)
+        return link
+
     def _encrypted(self, factory: _Acceptor, *, dials: bool) -> Any:
         if self._encryption is None or (dials and not self._encryption.dials):
             return factory

@@ -182,8 +182,15 @@ class Contacts:
         own = self._membership
         if not own.dials(own.name, name):
             return f"has no link to {name}, which must connect to this node at {own.address}"
+        return f"has no link to {name}{self.describe_direct(name)}"
+
+    def describe_direct(self, name: str) -> str:
+        """Return the end of a message that says why the direct link to the peer `name` fails, if that is known."""
+        own = self._membership
+        if not own.dials(own.name, name):
+            return f": {name} must connect to this node at {own.address}"
         error = self._refusals.last_error(name)
-        return f"has no link to {name}" + (f": {error}" if error else "")
+        return f": {error}" if error else ""
 
     def start(self) -> None:
         self._active = True
@@ -215,8 +222,10 @@ class Contacts:
         own, control = self._membership, self._current.get((name, Channel.CONTROL))
         if not self._active or name not in self._addresses or name == own.name:
             return False
-        if control is None:
-            return channel is Channel.CONTROL and own.dials(own.name, name)
+        if (link := self._current.get((name, channel))) and link.is_held:
+            return False
+        if control is None or control.via:
+            return own.dials(own.name, name) and (channel is Channel.CONTROL or control is not None)
         return bool(control.handshake.expects) and (channel is Channel.DATA or own.dials(own.name, name))
 
     def dial(self, name: str, channel: Channel) -> defer.Deferred[Any]:
@@ -227,7 +236,7 @@ class Contacts:
         return self._last_addresses.dial(address, name, channel)
 
     def tick(self) -> None:
-        """Repair the dialers, and ask each peer that should dial this node, but has no link, to do so.
+        """Repair the dialers, and ask each peer that should dial this node, but has no direct link, to do so.
 
         Call this every 0.5 s. Requests go out after 2, 4 and 8 seconds without a link, and then every 8 seconds.
         """
@@ -235,7 +244,7 @@ class Contacts:
         peers = [name for name in self._addresses if name != own.name]
         for name in peers:
             self.keep_connected(name, at_once=False)
-        unlinked = [name for name in peers if (name, Channel.CONTROL) not in self._current]
+        unlinked = [name for name in peers if not (link := self._current.get((name, Channel.CONTROL))) or link.via]
         self._awaited = {name: self._awaited.get(name, 0) + 1 for name in unlinked if not own.dials(own.name, name)}
         for name, ticks in tuple(self._awaited.items()):
             due = ticks in (_DIAL_REQUEST_TICKS, 2 * _DIAL_REQUEST_TICKS) or ticks % _DIAL_REQUEST_INTERVAL_TICKS == 0

@@ -2,14 +2,15 @@
 
     frame        a length (4 bytes, big-endian), then a body of that length
     keep-alive   a frame of length 0, on either channel
-    control      the ledger's bytes, unchanged
-    data         `Resume` first, then `Envelope`, `Batch` and `Ack`, in MessagePack
+    control      the ledger's bytes, unchanged; or `DETOUR_MARK` and a `Detoured`
+    data         `Resume` first, then `Envelope`, `Batch`, `Ack` and `Detoured`, in MessagePack
 
 `handshake.py` defines the frames of the handshake.
 """
 
 from __future__ import annotations
 
+import enum
 import struct
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, Final
@@ -24,6 +25,8 @@ _LENGTH: Final = struct.Struct(">I")
 LENGTH_BYTES: Final = _LENGTH.size
 _ENVELOPE_BYTES: Final = 32  # the most that a frame adds to a single message
 _Count = Annotated[int, msgspec.Meta(ge=0)]
+_Name = Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
+DETOUR_MARK: Final = 0xC1  # starts a `Detoured` on a control link; no MessagePack value starts with this byte
 
 
 class FrameError(WamphaError):
@@ -83,7 +86,30 @@ class Batch(msgspec.Struct, frozen=True, array_like=True, tag=5, gc=False):
     relayed: Sequence[Relayed]
 
 
-DataFrame = Envelope | Ack | Resume | EnvelopeBatch | Batch
+class Step(enum.IntEnum):
+    """The purpose of a `Detoured` frame. `detours.py` shows their sequence."""
+
+    ASK = 0
+    HERE = 1
+    DIAL = 2
+    PIECE = 3
+    CLOSE = 4
+
+
+class Detoured(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
+    """A frame between two nodes that a third one passes on. Needs link protocol version 7."""
+
+    source: _Name
+    target: _Name
+    is_data: bool  # the channel of the link that takes the detour
+    step: Step
+    number: _Count = 0  # a random id of the tunnel
+    offset: _Count = 0  # of `data` in the tunnel
+    read: _Count = 0  # bytes that the source has read from the tunnel
+    data: Annotated[bytes, msgspec.Meta(max_length=64 * 1024)] = b""
+
+
+DataFrame = Envelope | Ack | Resume | EnvelopeBatch | Batch | Detoured
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(DataFrame).decode
 
@@ -125,7 +151,7 @@ def frames_end(data: bytes, count: int) -> int:
     return end
 
 
-def encode_frame(frame: Ack | Resume) -> bytes:
+def encode_frame(frame: Ack | Resume | Detoured) -> bytes:
     return framed(_encode(frame))
 
 
@@ -149,6 +175,19 @@ def decode_data(body: bytes) -> DataFrame:
         frame: DataFrame = _decode(body)
     except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors
         raise FrameError(f"malformed data frame: {error}") from None
+    return frame
+
+
+def encode_marked(frame: Detoured) -> bytes:
+    """Return the body of a detour's frame for a control link."""
+    return bytes((DETOUR_MARK,)) + _encode(frame)
+
+
+def decode_marked(body: bytes) -> Detoured:
+    """Decode the output of `encode_marked`. May raise FrameError."""
+    frame = decode_data(body[1:])
+    if not isinstance(frame, Detoured):
+        raise FrameError("received a data frame on a control link")
     return frame
 
 

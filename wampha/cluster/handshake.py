@@ -36,9 +36,10 @@ from wampha.names.hosts import canonical_host
 from wampha.names.voters import share_majority
 from wampha.names.workers import node_of
 
-VERSIONS: Final = (3, 6)  # the oldest and newest link protocol versions that this release supports
+VERSIONS: Final = (3, 7)  # the oldest and newest link protocol versions that this release supports
 BATCHES_SINCE: Final = 5  # the first version with `frames.Batch`
 VOTER_LISTS_SINCE: Final = 6  # the first version in which nodes exchange their voters, and can change them
+DETOURS_SINCE: Final = 7  # the first version with `frames.Detoured`
 HANDSHAKE_FRAME_BYTES_MAX: Final = 4096  # a hello takes less than 1 KiB
 NONCE_BYTES: Final = 32
 _TERMS_CHARACTERS_MAX: Final = 255

@@ -16,7 +16,7 @@ from zope.interface import implementer
 
 from wampha.cluster.channels import Carrier
 from wampha.cluster.encryption import EncryptedTransport
-from wampha.cluster.frames import FrameError, FrameReader
+from wampha.cluster.frames import Detoured, FrameError, FrameReader
 from wampha.cluster.handshake import (
     HANDSHAKE_FRAME_BYTES_MAX,
     Channel,
@@ -87,6 +87,7 @@ class PacedWriter:
 TICK_S: Final = 0.5
 _SILENT_TICKS_MAX: Final = 4
 _TALKING_TICKS_MAX: Final = 2  # a live peer sends something in every tick
+DETOURED_BYTES_MAX: Final = 8 * 1024 * 1024  # queued on one link for detours; this holds the windows of eight tunnels
 _CLOSING_TICKS_MAX: Final = 2  # time for the peer to read the last frames
 
 
@@ -125,6 +126,9 @@ class LinkEvents(typing.Protocol):
     def on_closed(self, link: Link) -> None:
         """Forget a link whose connection has ended, and redial if needed. This is the last event of every link."""
 
+    def on_detoured(self, link: Link, frame: Detoured) -> None:
+        """Pass on or handle a frame of a detour that has arrived on an open link."""
+
     def on_drained(self, link: Link) -> None:
         """Resume paused senders if the link's queue is now short. Called when its full write buffer has emptied."""
 
@@ -140,7 +144,10 @@ class Link(Protocol):
         self.state = State.HANDSHAKING
         self.handshake: Final = handshake
         self.age_ticks = 0
+        self.open_ticks = 0  # since the handshake
         self.address = "?"
+        self.via = ""  # the intermediary, if this link takes a detour
+        self.held_ticks = 0  # a detour is not replaced by a direct link before this many `open_ticks`
         self.peer = Owner("", 0)  # set after the handshake
         self.life = 0  # the peer's life id, set after the handshake
         self._events: Final = events
@@ -174,13 +181,18 @@ class Link(Protocol):
 
     @property
     def host(self) -> str:
-        """The peer's IP address, or an empty string for a Unix socket."""
+        """The peer's IP address, or an empty string for a Unix socket or a detour."""
         return self.address.rpartition(":")[0]
 
     @property
     def is_responsive(self) -> bool:
         """True if the peer sent data within about the last second. Time in which reading is paused does not count."""
         return self._silent_ticks <= _TALKING_TICKS_MAX
+
+    @property
+    def is_held(self) -> bool:
+        """True if this link is a working detour that must not be replaced yet."""
+        return self.open_ticks < self.held_ticks and self.is_responsive
 
     # ---- from Twisted
 
@@ -230,7 +242,7 @@ class Link(Protocol):
         error = None
         if self.state is State.HANDSHAKING and isinstance(self.transport, EncryptedTransport):
             error = self.transport.refusal(reason)
-        self.hung_up = self.state is State.OPEN
+        self.hung_up = self.state is State.OPEN and not self.via  # a detour also ends when its intermediary dies
         self._mark_closed()
         if error is not None:
             self._events.on_refused(self, error)
@@ -314,6 +326,9 @@ class Link(Protocol):
         self._receive, self._read = carrier.receive, carrier.read
         self._outgoing.flush()
 
+    def on_detoured(self, frame: Detoured) -> None:
+        self._events.on_detoured(self, frame)
+
     def _on_frame_error(self, error: FrameError) -> None:
         if self.state is State.HANDSHAKING:
             encrypted = error.length >> 24 == _TLS_HANDSHAKE
@@ -330,6 +345,15 @@ class Link(Protocol):
         if self.state is _IS_OPEN and self._outgoing is not None:
             self._outgoing.flush()
 
+    def send_detoured(self, frame: Detoured) -> None:
+        """Send a frame of a detour. Drop it if this link is closed or too slow; its tunnel then ends."""
+        if self.state is not _IS_OPEN or self._carrier is None:
+            return
+        if self._carrier.insert(frame, min(DETOURED_BYTES_MAX, self._limits.link_queue_bytes_max // 2)):
+            self.flush()
+        else:
+            self._counters.add("link_detour_frames_dropped")
+
     # ---- timeouts and closing
 
     def tick(self) -> None:
@@ -338,6 +362,7 @@ class Link(Protocol):
         The connection is ended if the handshake or the close takes too long, or if the peer is silent for too long.
         """
         self.age_ticks += 1
+        self.open_ticks += self.state is _IS_OPEN
         if self._postponed is None:  # a peer does not count as silent while reading is paused
             self._silent_ticks += 1
         if self.state is State.CLOSED:

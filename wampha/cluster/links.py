@@ -4,7 +4,8 @@ Each pair of nodes has a control link and a data link. The dialer opens the data
 handshake. A new connection replaces an older one for the same peer and channel. The older one is closed and reported
 first.
 
-`connections.py` and `dialer.py` create the links. `control_links.py` and `streams.py` handle their traffic.
+`connections.py`, `dialer.py` and `detours.py` create the links. `control_links.py` and `streams.py` handle their
+traffic.
 """
 
 from __future__ import annotations
@@ -19,9 +20,11 @@ from twisted.internet import defer
 
 from wampha.cluster.connections import Connections, Identified, RoundTrips, round_trip_s
 from wampha.cluster.control_links import ControlLinks
+from wampha.cluster.detours import Detours
 from wampha.cluster.dialer import Contacts, TcpEndpoints
 from wampha.cluster.encryption import Encryption
 from wampha.cluster.flapping import Flapping
+from wampha.cluster.frames import Detoured
 from wampha.cluster.handshake import (
     BATCHES_SINCE,
     VOTER_LISTS_SINCE,
@@ -149,6 +152,16 @@ class Links:
             refusals=self._refusals,
             current=self._current,
         )
+        self._detours: Final = Detours(
+            membership=self._membership,
+            current=self._current,
+            connections=self._connections,
+            contacts=self._contacts,
+            clock=self._clock,
+            rng=self._rng,
+            counters=counters,
+        )
+        counters.problems.watch(self._detours.problems)
         self._up: Final[dict[str, None]] = {}  # peers between `on_up` and `on_down`
         self._round_trips: Final[dict[str, RoundTrips]] = {}  # for each peer with an open control link
         self.refusal_by: Final = self._refusals.refusal_by
@@ -311,6 +324,7 @@ class Links:
     def on_leader(self, name: str) -> None:
         """Restart the waits for disconnected peers, because a new leader restarts its own (protocol rule 182)."""
         self._streams.restart_waits()
+        self._detours.leader = name
 
     def owner_dead(self, owner: Owner) -> None:
         """Discard the messages queued for a peer that the cluster has declared dead.
@@ -370,6 +384,7 @@ class Links:
         if link.state is not State.OPEN:
             return  # a handler for the older link's loss changed this node's identity
         self._current[name, link.channel] = link
+        self._detours.on_open(link)
         read_first(link.transport)
         self._counters.add("link_connects")
         self._flapping.on_open(link)
@@ -383,8 +398,9 @@ class Links:
             link.carry(self._streams.attach(link.peer, handshake.incarnation, link, batches=batches))
         else:
             self._control.on_open(name, link)
+        if not link.via:
             self._refusals.clear_errors(name, link.host)
-            self._contacts.keep_connected(name)
+        self._contacts.keep_connected(name)
         self._report_up(name, link)
 
     def _report_up(self, name: str, link: Link) -> None:
@@ -398,11 +414,13 @@ class Links:
     def on_closed(self, link: Link) -> None:
         """Forget a closed link, report its loss if it was a current link, and redial if this node dialled it."""
         self._connections.on_closed(link)
+        self._detours.on_closed(link)
         if self._connections.closing:
             return
         for key, current in tuple(self._current.items()):
             if current is link:
                 self._drop(key, hung_up=link.hung_up)
+                self._detours.ask(key)
         if link.handshake.expects:
             lasted = link.age_ticks >= _LASTED_TICKS
             self._contacts.on_closed(link.handshake.expects, link.channel, link, lasted)
@@ -429,6 +447,8 @@ class Links:
     def on_refused(self, link: Link, error: LinkRefused) -> None:
         """Count and log a failed handshake. If the peer connected only to ask to be dialled, dial it instead."""
         own, dialled = self._membership, link.handshake.expects
+        if link.via and not _is_mismatch(error):
+            return  # the search for a detour goes on, and the direct link's error is the one to repair
         if isinstance(error, DialRequested):
             self._contacts.on_dial_request(error.name, link.host)
             return
@@ -444,7 +464,7 @@ class Links:
             verb = "refuses" if ours else "is refused by"
             peer = _printable(name) if name else f"a node at {link.host}"
             self._refusals.record_refusal(_printable(name) or link.host, f"{verb} {peer}: {_printable(error)}")
-        if link.handshake.expects:
+        if link.handshake.expects and not link.via:
             verdict = "is refused" if ours else "refuses this node"
             self._refusals.log_error(link.handshake.expects, f"{link.address} {verdict}: {_printable(error)}")
         else:
@@ -458,6 +478,9 @@ class Links:
             name=link.peer.name,
             sentence=reason,
         )
+
+    def on_detoured(self, link: Link, frame: Detoured) -> None:
+        self._detours.received(link, frame)
 
     def on_drained(self, link: Link) -> None:
         """Resume the senders that were paused for slow peers which have now caught up."""
@@ -496,6 +519,7 @@ class Links:
         self._contacts.tick()
         for link in self._connections.all:
             link.tick()
+        self._detours.tick()
         self._revalidation.tick(self._current.values(), self._connections.tenure())
         for (name, channel), link in self._current.items():
             if channel is Channel.CONTROL and (seen := round_trip_s(link.transport)) is not None:

@@ -352,7 +352,8 @@ class Stream:
 
     def ack(self) -> Ack | None:
         """Return the acknowledgement to send, or None if there is nothing new to acknowledge."""
+        self._unacked_bytes, self.ack_due = 0, False  # also if only the frames of detours have arrived
         if self.state is not State.FLOWING or self._last_ack == self.received:
             return None
-        self._last_ack, self._unacked_bytes, self.ack_due = self.received, 0, False
+        self._last_ack = self.received
         return Ack(self.received)

@@ -154,6 +154,7 @@ class Network:
         self.dials: list[str] = []
         self.pipes: list[tuple[Wire, Wire]] = []
         self.down: set[str] = set()
+        self.cuts: set[tuple[str, str]] = set()  # (dialling node, address)
 
     def of(self, host: str) -> _Endpoints:
         return _Endpoints(self, host)
@@ -193,7 +194,7 @@ class _Client:
         network = self.network
         network.dials.append(self.address)
         acceptor = network.listening.get(self.address)
-        if acceptor is None or self.address in network.down:
+        if acceptor is None or self.address in network.down or (self.host, self.address) in network.cuts:
             return fail(ConnectionRefusedError())
         near, far = pipe(network.clock, self.host, self.address.partition(":")[0])
         accepted, dialled = acceptor.buildProtocol(None), factory.buildProtocol(None)

@@ -119,7 +119,7 @@ def contacts(clock):
 
 
 def open_control_link(made, name, *, dialled):
-    link = SimpleNamespace(handshake=SimpleNamespace(expects=name if dialled else ""), via="")
+    link = SimpleNamespace(handshake=SimpleNamespace(expects=name if dialled else ""), via="", is_held=False)
     made._current[name, Channel.CONTROL] = link
     made.keep_connected(name)
 

@@ -19,7 +19,7 @@ WRONG = [
     ({"secrets": [b""]}, Refusal.PROOF),
     ({"cluster": "other"}, Refusal.CLUSTER),
     ({"configuration": configuration_hash("demo", ("n1", "n2"), {})}, Refusal.CONFIGURATION),
-    ({"versions": (7, 9)}, Refusal.VERSION),
+    ({"versions": (8, 9)}, Refusal.VERSION),
     ({"name": "n1"}, Refusal.OWN_NAME),
     ({"expects": "n3"}, Refusal.EXPECTED),
 ]

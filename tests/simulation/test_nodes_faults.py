@@ -167,10 +167,27 @@ def test_a_one_way_cut_moves_the_leader_once_at_most(world: World, direction: st
     scene.check()
 
 
-def test_a_bridge_loses_nothing_in_silence(world: World) -> None:
+@pytest.mark.parametrize("who", ["leader", "follower"])
+@pytest.mark.parametrize("both", [False, True], ids=["one way", "both ways"])
+def test_a_cut_link_costs_no_message_call_or_session(world: World, who: str, both: bool) -> None:
     scene = Scene(world)
-    one, two = world.followers[0], "w0"
-    scene.cut(10.0, (one, two), (two, one))
+    one, two = role(world, who), world.followers[1]
+    term = world.watch.term(world.leader)
+    scene.cut(15.0, (one, two), *[(two, one)] * both)
+    assert [each.subject for each in world.hosts[one].node.counters.problems.current()] == [two]
+    world.run(4.0)
+    assert not any(host.node.counters.problems.current() for host in world.hosts.values())
+    assert world.watch.term(world.leader) == term
+    world.history.faults.clear()  # so nothing is excused
+    world.history.add(Fault("slow", scene.began, scene.began + 2.5, tuple(world.names)))
+    scene.check()
+    assert not [gap for gap in world.history.gaps if gap.end > scene.began] and not scene.interrupted()
+
+
+def test_nodes_without_a_common_neighbour_lose_nothing_in_silence(world: World) -> None:
+    scene = Scene(world)
+    (one, other), two = world.followers, "w0"
+    scene.cut(13.0, *both_ways([one], [two, other]), *both_ways([two], [world.leader.name]))
     during = [gap for gap in world.history.gaps if gap.begin > scene.began and math.isfinite(gap.end)]
     assert not during  # no node reports the end of the gap early
     world.run(3.0)
@@ -243,7 +260,7 @@ def test_a_half_open_link_is_noticed_within_3_s(world: World) -> None:
     scene = Scene(world)
     one, two = world.voters[:2]
     scene.cut(NOTICED_S, (one, two), (two, one))
-    assert {(one, two), (two, one)} == set(world.watch.down)
+    assert [world.hosts[name].node.counters["link_losses"] for name in (one, two)] == [2, 2]
     world.run(8.0)
     scene.check()
 

@@ -65,7 +65,7 @@ class Watched(Load):
             watcher.connect(watcher.nodes[0])
 
 
-@pytest.mark.parametrize("seed", [1006, 1028, 1046, 1055])
+@pytest.mark.parametrize("seed", [1006, 1029, 1046, 1055])
 def test_meta_events_stay_in_order_under_faults_and_gaps_are_announced(seed: int) -> None:
     """With seed 1006, a watcher's node installs a snapshot."""
     world = run(seed, load=Watched)

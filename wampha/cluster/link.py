@@ -407,7 +407,8 @@ class Link(Protocol):
 
     def _refuse(self, error: LinkRefused) -> None:
         self._mark_closed()
-        if self._can_write and isinstance(error, HandshakeRefused):
+        has_proved = self.handshake.expects and self.handshake.stage is not Stage.HELLO  # so the peer's end is open
+        if self._can_write and isinstance(error, HandshakeRefused) and not has_proved:
             self.transport.write(refusal(error.reason))
         self._events.on_refused(self, error)
         if self._can_write:

@@ -460,12 +460,13 @@ class Links:
         if isinstance(error, HandshakeRefused) and error.reason is Refusal.DIRECTION:
             return  # a dial request without a certificate
         self._counters.add("links_refused")
-        if dialled or _is_mismatch(error) or (name and not ours):
+        is_silent = str(error).startswith(Refusal.TIMEOUT.value)  # the peer hangs, or the network drops packets
+        if not is_silent and (dialled or _is_mismatch(error) or (name and not ours)):
             verb = "refuses" if ours else "is refused by"
             peer = _printable(name) if name else f"a node at {link.host}"
             self._refusals.record_refusal(_printable(name) or link.host, f"{verb} {peer}: {_printable(error)}")
         if link.handshake.expects and not link.via:
-            verdict = "is refused" if ours else "refuses this node"
+            verdict = "does not answer" if is_silent else "is refused" if ours else "refuses this node"
             self._refusals.log_error(link.handshake.expects, f"{link.address} {verdict}: {_printable(error)}")
         else:
             reason = error.reason if isinstance(error, HandshakeRefused) else None

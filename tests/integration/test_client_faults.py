@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -13,7 +14,7 @@ from tests.integration.test_client_packages import Line, publish, seen, switch
 from tests.support.nodes import ALL_RIGHTS, START_S, Cluster, NodeProcess, eventually
 from tests.support.provider import Provider
 from tests.support.threaded_server import serving
-from tests.support.wampclient import INVOCATION
+from tests.support.wampclient import EVENT, INVOCATION
 
 HISTORY: Final = [{"uri": "room", "ordered": True}]
 ROLE: Final = {
@@ -143,3 +144,40 @@ def test_tokens_are_renewed_and_an_outage_logs_nobody_out(
         assert seen(followers, "room", 2) == [[0, 1, 2]] * len(lines)
         assert counts("token") == fetched, "a failover needs no provider"
         assert last(followers, "state") == [["reconnecting"]] * len(lines), "no client has closed"
+
+
+def test_what_a_client_left_at_a_paused_node_never_follows_its_next_events(
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path
+) -> None:
+    cluster = fresh_cluster()
+    for node in cluster:
+        node.settings["cluster"]["election_timeout_s"] = 1  # the paused node must stay a member
+    cluster.start()
+    leader = cluster.leader()
+    paused = next(node for node in cluster if node is not leader)
+    urls = dict.fromkeys(LIBRARIES, ([paused.url, leader.url],))
+    with (
+        Followers(tmp_path / "clients", urls, {}, heartbeat_s=0.5, anonymous=True) as followers,
+        leader.session() as witness,
+    ):
+        followers.wait_for("joined")
+        witness.subscribe("plain")
+        paused.pause()
+        followers.publish("plain")
+        time.sleep(1.6)  # the clients give the node up
+        followers.publish("plain")
+        time.sleep(0.6)
+        paused.resume()
+
+        def is_acknowledged() -> bool:
+            followers.publish("plain")
+            return all(followers.records(name, "acknowledged") for name in followers.names)
+
+        eventually(is_acknowledged, START_S, "acknowledged events", followers.log, poll_s=0.2)
+        paused.wait_until_serving()
+        with paused.session() as last:
+            last.publish("plain", ["end", 0])
+        got = list(iter(lambda: witness.next(EVENT)[4], ["end", 0]))
+    for name in followers.names:
+        numbers = [number for publisher, number in got if publisher == name]
+        assert numbers and numbers == sorted(numbers), got

@@ -74,6 +74,7 @@ class FakeLocalNode:
     def __init__(self) -> None:
         self.cluster: str | None = "test"
         self.unlinked: set[str] = set()
+        self.hung_up: set[str] = set()
         self.config_differences: list[Differing] = []
 
     def status(self) -> dict[str, Any]:
@@ -84,6 +85,9 @@ class FakeLocalNode:
 
     def is_linked(self, name: str) -> bool:
         return name not in self.unlinked
+
+    def has_hung_up(self, name: str) -> bool:
+        return name in self.hung_up
 
     def report_config_differences(self, differing: Differing) -> None:
         self.config_differences.append(differing)

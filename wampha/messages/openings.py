@@ -74,6 +74,7 @@ def _keep_features(roles: Mapping[str, Any], details: Mapping[str, Any]) -> None
                 setattr(features, name, announced[name])
         features.announced = frozenset(name for name, value in announced.items() if value is True)
         features.agent = details.get("agent")
+        features.former = details.get("x_former")  # for `routing/clients/login.py`
 
 
 def _known_roles(roles: Any) -> Any:

@@ -289,6 +289,9 @@ class Node:
     def is_linked(self, name: str) -> bool:
         return self.links is not None and name in self.links.connected()
 
+    def has_hung_up(self, name: str) -> bool:
+        return name in self.cluster.hung_up
+
     def report_config_differences(self, differing: Differing) -> None:
         """Log which nodes have a different configuration, or that all agree again."""
         if not differing:

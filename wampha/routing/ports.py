@@ -288,6 +288,9 @@ class LocalNode(Protocol):
     def is_linked(self, name: str) -> bool:
         """Return True if this node's cluster connection (link) to the named node is up."""
 
+    def has_hung_up(self, name: str) -> bool:
+        """Return True if the named node has closed its link, as a killed process does, and has not reconnected."""
+
     def report_config_differences(self, differing: Differing) -> None:
         """Warn the operator of nodes whose configuration differs from this node's. Empty means that all agree again."""
 
@@ -301,6 +304,9 @@ class _NoNode:
 
     def is_linked(self, name: str) -> bool:
         return True
+
+    def has_hung_up(self, name: str) -> bool:
+        return False
 
     def report_config_differences(self, differing: Differing) -> None:
         pass

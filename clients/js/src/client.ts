@@ -146,14 +146,16 @@ export class Client {
   /** Connect to one node after the other, until the client is closed. Never rejects. */
   async #run(urls: string[], options: ConstructorParameters<typeof Link>[1]): Promise<void> {
     const scope = this.#scope;
+    let former = ""; // the router ends that session before it opens the next one
     for (let attempt = 0, failures = 0; !scope.error; attempt++, failures++) {
       const started = Date.now();
       let pauseMaxS = ROUND_MAX_S / urls.length;
       try {
         const login = await this.#login.prepare(scope);
         if (scope.error) break;
-        const link = (this.#link = new Link(urls[attempt % urls.length], options, login));
+        const link = (this.#link = new Link(urls[attempt % urls.length], options, { ...login, helloCustomDetails: { x_former: former } }));
         if (await this.#serve(link)) pauseMaxS = TOKEN_RETRY_MAX_S;
+        if (link.session) former = link.former;
         if (link.session && Date.now() - started > STABLE_MS) failures = 0;
       } catch (error) {
         if (scope.error) break;

@@ -70,6 +70,8 @@ export class Link extends Scope {
   identity?: string;
   expiresInS?: number;
   wasTooLarge = false;
+  /** True after a publication or a call of the application. */
+  hasSent = false;
   onHeartbeat: () => void = ignore;
 
   readonly #topics = new Map<string, Topic>(); // by match and topic
@@ -79,6 +81,8 @@ export class Link extends Scope {
   readonly #wamp: Wamp;
   #silentBeats = 1;
   #isLeaving = false;
+  #handle = ""; // from WELCOME; older routers send none
+  #registering = 0; // unanswered REGISTER requests
   #farewell?: WampError;
 
   constructor(url: string, options: Required<Pick<ClientOptions, "realm" | "heartbeatS" | "WebSocket">>, login: object) {
@@ -104,6 +108,11 @@ export class Link extends Scope {
     this.joined = this.guard(new Promise((resolve) => this.#wamp.connect().then(this.#welcome).then(resolve, ignore)));
   }
 
+  /** The handle for the next HELLO. It is empty if nothing that this session has sent could act late. */
+  get former(): string {
+    return this.hasSent || this.#registering ? this.#handle : "";
+  }
+
   /** Parse a message. wampy.js would hide the reason of a GOODBYE. */
   readonly #decode = (text: string) => {
     const message = JSON.parse(text);
@@ -112,7 +121,8 @@ export class Link extends Scope {
     return message;
   };
 
-  readonly #welcome = ({ authid, authrole, authmethod = "anonymous", authextra }: Kwargs) => {
+  readonly #welcome = ({ authid, authrole, authmethod = "anonymous", authextra, x_handle = "" }: Kwargs) => {
+    this.#handle = x_handle;
     this.session = { id: this.#wamp.getSessionId()!, authid, authrole, url: this.#url, node: authextra?.x_cb_node };
     if (authmethod !== "anonymous") this.identity = JSON.stringify([authid, authrole]);
     if (typeof authextra?.expires_in_s === "number") this.expiresInS = authextra.expires_in_s;
@@ -217,7 +227,12 @@ export class Link extends Scope {
       );
     };
     const raw = replace ? { force_reregister: true } : {};
-    const send = () => this.#ask(this.#wamp.register(procedure, onCall, { match, invoke, raw }));
+    const send = () => {
+      this.#registering++;
+      const answer = this.#ask(this.#wamp.register(procedure, onCall, { match, invoke, raw }));
+      answer.catch(ignore).then(() => this.error || this.#registering--);
+      return answer;
+    };
     const registered = this.#removals.get(procedure)?.then(send) ?? send();
     const remove = () => {
       const removal = registered.then(() => this.#unregister(procedure)).catch(ignore);

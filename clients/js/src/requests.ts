@@ -113,6 +113,7 @@ export class Requests {
 
   #send(request: Request, link: Link): void {
     if (link.error) return;
+    link.hasSent = true;
     const payload = JSON.parse(request.payload);
     const [answer, cancel] = request.publishOptions
       ? [link.publish(request.uri, payload, request.publishOptions)]

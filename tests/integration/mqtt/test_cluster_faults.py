@@ -6,6 +6,7 @@ The tests share a cluster, and each leaves it whole.
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from contextlib import ExitStack, suppress
 
@@ -164,6 +165,32 @@ def test_the_will_of_a_lost_node_comes_once_and_before_online(nodes, fault):
                 f"{n}/status": b"offline" if n == gone else b"online" for n in names
             }
         assert [seen(watchers[name], name) for name in names] == [[b"offline", b"online"]] * 2 + [[]]
+
+
+@pytest.mark.parametrize("options", [{}, KEPT], ids=["clean", "kept"])
+def test_a_message_that_a_paused_node_has_accepted_precedes_those_of_the_next_connection(nodes, proxy, options):
+    def wake():
+        proxy.set(FAIR)
+        c.resume()
+
+    (a, _, c), name = nodes, f"late{len(options)}"
+    with connect(c.port, name, **options) as old:
+        old.publish(name, "first", 1, True)
+        for other in "ab":  # the node cannot pass the next message on
+            proxy.set(Weather(swallows=True), other, "c")
+        old.send(publish_packet(5, Message(name, b"old", 1, True, id=9)))
+        time.sleep(0.1)
+        c.pause()
+        (timer := threading.Timer(3.2, wake)).start()
+        try:
+            with connect(a.port, name, **options) as new:
+                new.publish(name, "new", 1, True)
+        finally:
+            timer.join()
+        wait_until_ready(c)
+        with connect(c.port) as last:
+            last.publish(f"{name}/end", "end", 1, True)
+        assert retained(c, name) == {name: b"new"}
 
 
 def test_a_minority_serves_nobody_and_all_nodes_agree_after_the_split(nodes, proxy):

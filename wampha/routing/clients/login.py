@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -35,6 +35,12 @@ class AwaitPlace(NamedTuple):
     early: bool = False  # or until it may start early (`LoginLimits.start_early`)
 
 
+class AwaitFormer(NamedTuple):
+    """A login step: wait until the client's former session can no longer act (protocol rule 180)."""
+
+    start: Callable[[Callable[[], None]], None]
+
+
 _AWAIT_LEASE: Final = AwaitLease()
 _Next = Step | Grant | SessionRefused
 
@@ -56,7 +62,7 @@ class Login:
         self._awaited_place: AwaitPlace | None = None
         self._finished = False
 
-    def _log_in(self) -> Generator[Step | AwaitLease | AwaitPlace, Any, None]:
+    def _log_in(self) -> Generator[Step | AwaitLease | AwaitPlace | AwaitFormer, Any, None]:
         """Run all steps of the login in order. Each `yield` waits for something. Raises SessionRefused."""
         hello, connection, session_manager = self._hello, self._connection, self._session_manager
         session_manager.check_open()
@@ -65,10 +71,19 @@ class Login:
         grant = yield from (self._limited(method, self._request) if self._request.account else method)
         if self._finished:  # see `stop`
             return
-        while not session_manager.serving():
-            yield _AWAIT_LEASE  # rule 2
+        handle = getattr(next(iter(hello.roles.values())), "former", None)  # empty in a client's first HELLO
+        unsettled = handle if type(handle) is str else ""
+        while not (is_serving := session_manager.serving()) or unsettled:
+            if not is_serving:
+                yield _AWAIT_LEASE  # rule 2
+            else:
+                named, unsettled = session_manager.former_sessions.named(unsettled), ""
+                if named is not None:
+                    yield AwaitFormer(partial(session_manager.former_sessions.settle, *named))
             self._authentication.check_expiry(grant)
         session, details = session_manager.join(hello, self._request, grant, connection)
+        if type(handle) is str:
+            details = {**details, "x_handle": session_manager.former_sessions.handle(session)}
         connection.welcome(session, details)
         session_manager.welcomed(session, self._request)
         self._authentication.granted(self._request, grant, session)
@@ -200,12 +215,14 @@ class Login:
         else:
             self._await(step)
 
-    def _await(self, step: Step | AwaitLease | AwaitPlace) -> None:
+    def _await(self, step: Step | AwaitLease | AwaitPlace | AwaitFormer) -> None:
         if isinstance(step, SendChallenge):
             self._awaits_answer = True
             self._connection.challenge(step)
         elif isinstance(step, AwaitLease):
             self._session_manager.when_serving(self._connection, self._advance)
+        elif isinstance(step, AwaitFormer):
+            step.start(partial(self._advance, None))
         elif isinstance(step, AwaitPlace):
             assert self._attempt is not None, "only an attempt waits for a place"
             self._awaited_place = step

@@ -19,6 +19,7 @@ from wampha.routing.access.internal_session import InternalSessions
 from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.access.revalidation import Revalidation, is_grant_valid
 from wampha.routing.clients.drain import SessionDrain
+from wampha.routing.clients.former_sessions import FormerSessions
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.kinds import END, MOOT, MOOT_IF_UNWATCHED, PASSES
 from wampha.routing.order.pipeline import Pipelines
@@ -90,6 +91,8 @@ _LONGEST_TICK_S: Final = 1.0  # any time beyond this between two ticks means tha
 
 
 class SessionManager:
+    former_sessions: FormerSessions  # set by the router, because it needs parts of this object
+
     def __init__(
         self,
         ports: Ports,

@@ -82,6 +82,7 @@ class BaseClient:
         self._state: State = "connecting"
         self._session: Session | None = None
         self._link: Link | None = None
+        self._former = ""  # for HELLO: the router ends that session before it opens the next one
         self._is_started = False
         self._is_attached = False  # the current session has got the attachments
 
@@ -261,7 +262,8 @@ class BaseClient:
             attempts, failures = attempts + 1, min(failures + 1, 20)
 
     async def _open(self, url: str) -> Link:
-        login = Login(self._realm, self._credentials.authid, await self._credentials.prepare(self._scope))
+        ticket = await self._credentials.prepare(self._scope)
+        login = Login(self._realm, self._credentials.authid, ticket, self._former)
         if self._scope.error:
             raise self._scope.error
         link = self._link = Link(url, self._host.heartbeat_s)
@@ -278,6 +280,8 @@ class BaseClient:
         with suppress(Lost):
             await link.ended
         self._is_attached = False
+        if link.joined.value is not None:
+            self._former = link.former
         if self._connected.is_done:
             self._connected = Outcome()
         for attachment in self._attachments:

@@ -55,6 +55,9 @@ class Link(Scope):
         self._wamp: Any = None
         self._silent_beats = 1
         self._farewell: WampError | None = None
+        self._handle = ""  # from WELCOME; older routers send none
+        self._registering = 0  # unanswered REGISTER requests
+        self.has_sent = False  # a publication or a call of the application
         self.joined: Final[Outcome[Session]] = self.guard(Outcome())
         self.identity: tuple[str, str] | None = None  # the publisher for which the router compares keys, if it lasts
         self.expires_in_s: float | None = None
@@ -67,6 +70,11 @@ class Link(Scope):
     def reason(self) -> WampError:
         """The reason for the end: the router's own, or else `wamp.error.unavailable`."""
         return self._farewell or failure(UNAVAILABLE, str(self.error))
+
+    @property
+    def former(self) -> str:
+        """The handle for the next HELLO. It is empty if nothing that this session has sent could act late."""
+        return self._handle if self.has_sent or self._registering else ""
 
     def open(self, connecting: Any) -> None:
         """Follow the Future or Deferred that connects the socket."""
@@ -83,6 +91,8 @@ class Link(Scope):
         self._silent_beats = 0
         if isinstance(received, message.Abort | message.Goodbye):
             self._farewell = failure(received.reason, received.message or "")
+        elif isinstance(received, message.Welcome):
+            self._handle = received.custom.get("x_handle", "")
 
     def on_joined(self, session: Any, details: Any) -> None:
         self._wamp, extra = session, details.authextra or {}
@@ -207,8 +217,14 @@ class Link(Scope):
 
         def send() -> None:
             endpoint = partial(self._answer, procedure, handler)
+            self._registering += 1
             answer = self._ask(lambda: self._wamp.register(endpoint, procedure, RegisterOptions(**options)))
-            answer.when_done(lambda: registered.settle(answer.value, answer.error))
+            answer.when_done(lambda: answered(answer))
+
+        def answered(answer: Outcome[Any]) -> None:
+            if not self.error:
+                self._registering -= 1
+            registered.settle(answer.value, answer.error)
 
         def remove() -> None:
             removal = self._removals[procedure] = Outcome()

@@ -159,7 +159,7 @@ class Requests:
     def _send(self, request: Request, link: Link) -> None:
         if link.error or self._closed or request.outcome.is_done:
             return
-        request.sent_on = link
+        request.sent_on, link.has_sent = link, True
         if request.publish_options:
             answer: Outcome[Any] = link.publish(request.uri, decode(request.payload), request.publish_options)
         else:

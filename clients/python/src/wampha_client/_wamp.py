@@ -52,6 +52,19 @@ class Login(NamedTuple):
     realm: str
     authid: str | None
     ticket: str | None
+    former: str  # the handle of a session that must not act after this one, or empty
+
+
+class _Hello(message.Hello):
+    """A HELLO with `x_former`, which Autobahn's class cannot carry."""
+
+    def __init__(self, hello: Any, former: str) -> None:
+        super().__init__(hello.realm, hello.roles, hello.authmethods, hello.authid)
+        self._former: Final = former
+
+    def marshal(self) -> list[Any]:
+        kind, realm, details = super().marshal()
+        return [kind, realm, {**details, "x_former": self._former}]
 
 
 class _Session(ApplicationSession):
@@ -61,7 +74,7 @@ class _Session(ApplicationSession):
         self._login: Final = login
 
     def onConnect(self) -> None:
-        realm, authid, ticket = self._login
+        realm, authid, ticket, _ = self._login
         self.join(realm, authmethods=None if ticket is None else ["ticket"], authid=authid)
 
     def onChallenge(self, challenge: Any) -> str | None:
@@ -92,6 +105,8 @@ def create_factory(factory_class: Any, owner: Owner, url: str, login: Login, **o
             owner.on_connected(self)
 
         def send(self, msg: Any) -> None:
+            if type(msg) is message.Hello:
+                msg = _Hello(msg, login.former)
             args = getattr(msg, "args", None)
             if args and type(args[0]) is Packed:
                 msg.args, msg.kwargs = args[0].args, args[0].kwargs

@@ -1,0 +1,176 @@
+"""Keep a client's former session from acting after its new one (protocol rules 180-183).
+
+    HELLO names the former session -> its node ends it -> all that it sent has taken effect -> WELCOME
+
+Only the former session's node knows what is still on its way. So the new node waits until that one answers or is dead.
+"""
+
+from __future__ import annotations
+
+import hmac
+import re
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from functools import cached_property, partial
+from typing import Final
+
+import attrs
+
+from wampha.auth.steps import RandomSource
+from wampha.errors import SessionUnavailable, Unavailable
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.order.confirmations import Callback, LogWaits
+from wampha.routing.order.link_order import LinkOrder
+from wampha.routing.order.log_delivery import LogDelivery
+from wampha.routing.ports import Ports
+from wampha.routing.realms.realm import Realm
+from wampha.routing.reconciler import Rows
+from wampha.routing.sessions.end_reasons import REPLACED, Ending, EndReason
+from wampha.routing.sessions.kill import SessionKiller
+from wampha.routing.sessions.session import Session
+from wampha.routing.sessions.session_updates import SessionUpdates
+from wampha.state.commands import Owner
+
+_HANDLE: Final = re.compile(r"([0-9]{1,19})\.([0-9]{1,16})\.([0-9a-f]{32})")  # incarnation, session, proof
+_SUCCEEDED: Final = Ending(EndReason.EXPELLED, REPLACED, "The client of this session has opened another one.")
+_WAIT_MAX_S: Final = 15.0  # for a member that does not answer; the cluster declares a silent node dead earlier
+_FORMERS_MAX: Final = 10_000  # logins that queue for one node, and finished waits that are remembered
+_FINISHED_MAX: Final = 200  # waits that end per `_POLL_S`
+_POLL_S: Final = 0.01
+_RETRY_S: Final = 0.1
+
+Former = tuple[int, str | None]  # a session's id, and its client's proof; with None, the session is not ended
+_Waits = list[tuple[Former, Callback]]
+
+
+class FormersSettled(Question, frozen=True, tag="FormersSettled"):
+    """Asks a node to end these sessions, and to return its log index once their messages have taken effect."""
+
+    formers: list[Former]
+    is_own: bool  # the asker is that node, so its links keep the order
+
+
+@attrs.define(eq=False, repr=False, kw_only=True, slots=False)
+class FormerSessions:
+    """The waits of this node's new sessions, and its answers about its own former ones."""
+
+    _ports: Ports
+    _realms: Mapping[str, Realm]
+    _sessions: Mapping[int, Session]
+    _session_killer: SessionKiller
+    _session_updates: SessionUpdates
+    _rows: Rows
+    _cluster_queries: ClusterQueries
+    _log_waits: LogWaits
+    _log_delivery: LogDelivery
+    _link_order: LinkOrder
+    _random_source: RandomSource
+
+    def __attrs_post_init__(self) -> None:
+        self._queued: dict[Owner, _Waits] = {}  # node with a pending question -> the waits for the next one
+        self._finished: OrderedDict[Former, None] = OrderedDict()  # a client may give up, and then try again
+        self._ledger = self._ports.ledger
+        self._cluster_queries.answer_later(FormersSettled, self._asked, answers=int)
+
+    @cached_property
+    def _secret(self) -> bytes:
+        return self._random_source.bytes(16)
+
+    def _proof(self, session: int) -> str:
+        return hmac.digest(self._secret, b"%d" % session, "sha256")[:16].hex()
+
+    def handle(self, session: Session) -> str:
+        """Return the secret string with which only this session's client can name it."""
+        return f"{self._ledger.owner.incarnation}.{session.id}.{self._proof(session.id)}"
+
+    def named(self, handle: str) -> tuple[Owner, Former] | None:
+        """Return the member and the session that a handle names, if any. Raises SessionUnavailable."""
+        found = _HANDLE.fullmatch(handle)
+        owner = found and next((each for each in self._ledger.tables.up if each.incarnation == int(found[1])), None)
+        if not (found and owner):
+            return None
+        if len(self._queued.get(owner, ())) >= _FORMERS_MAX:
+            raise SessionUnavailable(Unavailable.uri, "Too many clients wait for their former node; try again.")
+        return owner, (int(found[2]), found[3])
+
+    def reset(self) -> None:
+        """Drop all waits. Called when the cluster has declared this node dead, which ends its logins."""
+        self._queued.clear()
+
+    # ---- the new session's node
+
+    def settle(self, owner: Owner, former: Former, done: Callback) -> None:
+        """Call `done` once a new session here cannot be overtaken by that session of `owner`, possibly at once."""
+        if former in self._finished or not self._may_run(owner):
+            done()
+        elif owner in self._queued:
+            self._queued[owner].append((former, done))
+        else:
+            self._queued[owner] = [(former, done)]
+            self._ask_next(owner)
+
+    def _may_run(self, owner: Owner) -> bool:
+        """Return True for a member that has not closed its link. A killed node must not delay a failover."""
+        return owner in self._ledger.tables.up and not self._ports.node.has_hung_up(owner.name)
+
+    def _ask_next(self, owner: Owner) -> None:
+        if waits := self._queued.pop(owner, None):
+            self._queued[owner] = []
+            self._ask(owner, waits, self._ports.clock.now() + _WAIT_MAX_S)
+
+    def _ask(self, owner: Owner, waits: _Waits, deadline: float) -> None:
+        question = FormersSettled([former for former, _ in waits], owner == self._ledger.owner)
+        nodes, answered = (owner,) if self._may_run(owner) else (), partial(self._answered, owner, waits, deadline)
+        try:
+            self._cluster_queries.ask(question, answered, nodes=nodes, extra_s=deadline - self._ports.clock.now())
+        except Unavailable:
+            answered(QueryResult({}, (owner.name,)))
+
+    def _answered(self, owner: Owner, waits: _Waits, deadline: float, result: QueryResult) -> None:
+        if result.missing and not result.unable:
+            if self._ports.clock.now() < deadline:  # the link has lost messages, but the node may still act
+                self._ports.clock.call_later(_RETRY_S, self._ask, owner, waits, deadline)
+                return
+            self._ports.counters.add("order_waits_expired")
+        finish = partial(self._finish, waits)
+        if owner in result.answers:
+            self._log_delivery.when_delivered(result.answers[owner], finish)
+        else:  # all nodes must know of a death, so that they drop that node's messages
+            self._log_waits.when_safe(self._ledger.applied, finish)
+        self._ask_next(owner)
+
+    def _finish(self, waits: _Waits) -> None:
+        self._link_order.follow_log()
+        for number, (former, done) in enumerate(waits):
+            self._finished[former] = None
+            if len(self._finished) > _FORMERS_MAX:
+                self._finished.popitem(last=False)
+            self._ports.clock.call_later(number // _FINISHED_MAX * _POLL_S, done)
+
+    # ---- the former session's node
+
+    def _asked(self, question: FormersSettled, answer: Callable[[int], None]) -> None:
+        def confirm() -> None:
+            others = () if question.is_own else list(filter(self._may_run, self._ledger.tables.up))
+            self._link_order.confirm(others, lambda: answer(self._ledger.applied))
+
+        commit = partial(self._session_updates.after, partial(self._rows.after_removals, confirm), soon=True)
+        self._log_waits.when_safe(0, partial(self._end, question.formers, commit))
+
+    def _end(self, formers: list[Former], done: Callback) -> None:
+        found = [(self._sessions[each], proof) for each, proof in formers if each in self._sessions]
+        ended = [each for each, proof in found if proof and hmac.compare_digest(proof, self._proof(each.id))]
+        busy = [(realm, each) for realm in self._realms.values() for each in realm.broker.ended_publishers()]
+        busy += ((self._realms[each.realm], each) for each in (*ended, *(each for each, proof in found if not proof)))
+        self._session_killer.expel([(each, _SUCCEEDED) for each in ended])
+        self._await_stored(busy, set(ended), done)
+
+    def _await_stored(self, busy: list[tuple[Realm, Session]], ending: set[Session], done: Callback) -> None:
+        while busy:
+            realm, session = busy[-1]
+            acts = session.open and (session in ending or session.pipeline is not None or session.client.has_input())
+            if acts or realm.broker.holds_up(session):
+                self._ports.clock.call_later(_POLL_S, self._await_stored, busy, ending, done)
+                return
+            busy.pop()
+        done()

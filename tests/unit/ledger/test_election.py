@@ -48,9 +48,27 @@ def test_answers_from_old_rounds_from_observers_or_after_the_timeout_are_ignored
     voter.miss_the_leader()
     voter.election.on_pre_voted("b", PreVoted(1, 0))
     voter.election.on_pre_voted("w", PreVoted(2, 0))
-    voter.time += TIMING.pre_vote_s[1] + 0.01
+    voter.time += TIMING.election_min_s + 0.01
     voter.election.on_pre_voted("b", PreVoted(2, 0))
     assert voter.engine.term == 0
+
+
+def test_rule_47_the_answer_of_a_far_voter_counts_after_the_next_round_has_begun() -> None:
+    voter = Voter()
+    voter.miss_the_leader()
+    voter.time += TIMING.pre_vote_s[1] + 0.01
+    voter.election.tick()
+    assert voter.taken(PreVote)[-1].round == 2
+    voter.election.on_pre_voted("b", PreVoted(1, 0))
+    assert voter.engine.term == 1
+
+
+def test_rule_47_an_answer_does_not_depose_the_candidate_that_this_voter_has_voted_for() -> None:
+    voter = Voter()
+    voter.miss_the_leader()
+    voter.engine.received("b", RequestVote(1, 1, 0), False)
+    voter.election.on_pre_voted("b", PreVoted(1, 1))
+    assert voter.engine.term == 1
 
 
 def test_a_voter_with_a_live_leader_grants_no_pre_vote() -> None:

@@ -7,6 +7,7 @@ term. It can therefore start as soon as the connection to the leader breaks, and
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from wampha.ledger.consensus.engine import Engine
@@ -25,7 +26,8 @@ class Election:
         self._send: Final = sender.send_raft
         self._engine: Final = engine
         self._round = 0
-        self._round_started_at: float | None = None
+        self._asked_at: dict[int, float] = {}  # round whose answers may still count -> its start
+        self._term = 0  # of this node in those rounds
         self._granted: dict[str, int] = {}  # voter that agreed in this round -> its term
 
     def tick(self) -> None:
@@ -34,7 +36,9 @@ class Election:
             return
         engine.postpone(*self._timing.pre_vote_s)
         self._round += 1
-        self._round_started_at = self._now()
+        now, earlier = self._now(), self._asked_at if self._term == engine.term else {}
+        self._asked_at = {each: at for each, at in earlier.items() if now - at < self._timing.election_min_s}
+        self._asked_at[self._round], self._term = now, engine.term
         self._granted = {self._name: engine.term}
         log_term, log_index = engine.log_end
         for voter in self._voters:
@@ -55,12 +59,18 @@ class Election:
             return
         if theirs == ours and self._round_is_open() and self._name < peer:
             return  # both ask at once with equal logs, and the smaller name wins
-        self._round_started_at = None
+        self._asked_at.clear()
         engine.postpone(*self._timing.pre_vote_s)  # rule 45: avoid a split vote
         self._send(peer, PreVoted(request.round, engine.term))
 
     def on_pre_voted(self, peer: str, answer: PreVoted) -> None:
-        if peer in self._voters and answer.round == self._round and self._round_is_open():
+        """Count an answer that is at most an election timeout old, even if a later round has begun (rule 47).
+
+        It no longer counts once this node has entered another term or has heard a leader.
+        """
+        engine, within_s = self._engine, self._timing.election_min_s
+        is_recent = self._now() - self._asked_at.get(answer.round, -math.inf) < within_s
+        if peer in self._voters and is_recent and engine.term == self._term and not engine.has_live_leader(within_s):
             self._granted[peer] = answer.term
             self._campaign_if_majority()
 
@@ -68,13 +78,13 @@ class Election:
         """Start an election at once, without a pre-vote, because the leader asks this voter to take over."""
         engine = self._engine
         if request.term == engine.term and engine.leader == peer:
-            self._round_started_at = None
+            self._asked_at.clear()
             engine.campaign(request.term)
 
     def _round_is_open(self) -> bool:
-        return self._round_started_at is not None and self._now() - self._round_started_at < self._timing.pre_vote_s[1]
+        return self._round in self._asked_at and self._now() - self._asked_at[self._round] < self._timing.pre_vote_s[1]
 
     def _campaign_if_majority(self) -> None:
         if 2 * sum(voter in self._granted for voter in self._voters) > len(self._voters):
-            self._round_started_at = None
+            self._asked_at.clear()
             self._engine.campaign(max(self._granted.values()))

@@ -50,6 +50,7 @@ class _Search:
     answers: dict[str, float] = attrs.Factory(dict)  # intermediary -> time of its answer, during the head start
     last_via: str = ""
     recent_ticks: int = 0  # left of `_REPEAT_TICKS`
+    ends: tuple[object, ...] = ()  # of the last detour; one after a restart of either node is no repetition
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -181,8 +182,9 @@ class Detours:
         if link.via:
             self._counters.add("link_detours")
             search = self._searches.setdefault(key, _Search())
-            link.held_ticks = HOLD_TICKS if search.recent_ticks else 0
-            search.recent_ticks, search.missing_ticks, search.last_via = _REPEAT_TICKS, 0, link.via
+            link.held_ticks = HOLD_TICKS if search.recent_ticks and search.ends == link.ends else 0
+            search.recent_ticks, search.missing_ticks = _REPEAT_TICKS, 0
+            search.last_via, search.ends = link.via, link.ends
 
     def on_closed(self, link: Link) -> None:
         """End the tunnels that ran over a closed link."""

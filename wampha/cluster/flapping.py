@@ -36,11 +36,11 @@ class Flapping:
         series = self._series.setdefault((link.peer.name, link.channel), _Series())
         series.cause = link.reset_reason or "the connection was closed"
         series.largest_write_bytes = max(series.largest_write_bytes, link.largest_write_bytes)
-        series.ends, series.calm_ticks = _ends(link), 0
+        series.ends, series.calm_ticks = link.ends, 0
 
     def on_open(self, link: Link) -> None:
         series = self._series.get((link.peer.name, link.channel))
-        if series is not None and series.ends == _ends(link):
+        if series is not None and series.ends == link.ends:
             series.breaks += 1
             series.calm_ticks = 0
             if series.breaks == _BREAKS:
@@ -60,10 +60,6 @@ class Flapping:
             if series is not None and series.breaks >= _BREAKS:
                 return _describe(name, channel, series)
         return None
-
-
-def _ends(link: Link) -> tuple[object, ...]:
-    return link.peer, link.life, link.handshake.incarnation
 
 
 def _describe(name: str, channel: Channel, series: _Series) -> str:

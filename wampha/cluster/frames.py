@@ -66,6 +66,7 @@ class Resume(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
     first: Annotated[int, msgspec.Meta(ge=1)]
     origin: _Count
     frame_bytes_max: _Count = 0  # the largest frame that the sender accepts; 0 from older releases
+    dead: bool = False  # the cluster has declared the receiver dead, so the messages that it has missed are no gap
 
 
 class EnvelopeBatch(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):

@@ -190,6 +190,11 @@ class Link(Protocol):
         return self._silent_ticks <= _TALKING_TICKS_MAX
 
     @property
+    def ends(self) -> tuple[object, ...]:
+        """The identities of the two nodes of an open link. They change when either node restarts or rejoins."""
+        return self.peer, self.life, self.handshake.incarnation
+
+    @property
     def is_held(self) -> bool:
         """True if this link is a working detour that must not be replaced yet."""
         return self.open_ticks < self.held_ticks and self.is_responsive

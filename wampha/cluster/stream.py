@@ -10,6 +10,7 @@ connection with a `Resume`:
     first     the number of the oldest message that I can still send
     origin    the id of my first stream to you; a changed value means that I forgot you
     frame_bytes_max   the largest frame that I accept
+    dead      the cluster has declared you dead
 
     DOWN -- connect --> CONNECTING -- peer's Resume --> FLOWING
      ^------------ disconnect ---'------------------------'
@@ -85,6 +86,7 @@ class Stream:
         self.peer: Final = peer
         self._target: Final = peer.incarnation
         self.state = State.DOWN
+        self.is_peer_dead = False  # the ledger declared the peer dead, although its link may still be open
         self.refused = 0  # messages dropped in state BROKEN that no `Loss` has reported yet
         self.queued_bytes = 0  # not yet written to the current connection
         self.total_bytes = 0  # ever queued
@@ -259,7 +261,8 @@ class Stream:
         self._announced = self._discarded + 1
         self._written = max(self._written, self._discarded)  # the peer continues counting from this number
         self._last_ack, self._unacked_bytes, self.ack_due = self.received, 0, False
-        return Resume(self._id, self._peer_id, self.received, self._announced, self._origin, self._own_frame_bytes_max)
+        numbers = self._id, self._peer_id, self.received, self._announced, self._origin
+        return Resume(*numbers, self._own_frame_bytes_max, self.is_peer_dead)
 
     def disconnect(self) -> None:
         """Queue all unacknowledged messages again, for the next connection. Call this when the connection is lost."""
@@ -282,7 +285,7 @@ class Stream:
         outgoing, incoming = self._resume_sending(resume), self._resume_receiving(resume)
         self.state = State.FLOWING
         self.frame_bytes_max = min(self._own_frame_bytes_max, resume.frame_bytes_max or self._own_frame_bytes_max)
-        return outgoing, incoming
+        return outgoing, Loss(0) if incoming and resume.dead else incoming
 
     def _resume_sending(self, resume: Resume) -> Loss | None:
         lost, self.refused = self.refused, 0

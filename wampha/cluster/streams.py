@@ -87,7 +87,6 @@ class _Entry:
     timer: StallTolerantTimer | None = None  # runs until a link is up and the peer's `Resume` has arrived
     link: StreamLink | None = None
     member = False  # the ledger lists the peer
-    dead = False  # the ledger declared the peer dead, although its link may still be open
     replaced = False  # another incarnation with the peer's name has connected
     flowed = False
     loss_reported = False  # a loss was reported since the last resume
@@ -96,7 +95,7 @@ class _Entry:
     @property
     def ended(self) -> bool:
         """True if the peer was declared dead or has restarted, so that this node no longer waits for a reconnect."""
-        return self.dead or self.replaced
+        return self.stream.is_peer_dead or self.replaced
 
     def cancel_timer(self) -> None:
         if self.timer is not None:
@@ -492,7 +491,7 @@ class Streams:
         entry = self._entries.get(owner)
         if entry is None:
             return
-        entry.dead = True
+        entry.stream.is_peer_dead = True
         if entry.link is None:
             self._end_stream(entry)
 

@@ -1,0 +1,136 @@
+"""Far nodes keep their leases and elect a leader, and a node that pauses loses nothing while it is a member."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Any
+
+import pytest
+
+from tests.checkers.history import OK
+from tests.simulation.nodes.client import Client
+from tests.simulation.nodes.world import World
+from wampha.config.schema import Settings
+from wampha.ledger.timing import Timing
+
+STEP_S = 0.05
+
+
+class Regions(World):
+    """Three voters with these round trips between them, and a steady stream of log entries."""
+
+    def __init__(self, seed: int, timeout_s: float, round_trips_s: tuple[float, ...] = (), observers: int = 0) -> None:
+        super().__init__(seed, observers=observers)
+        self.timeout_s = timeout_s
+        self.limits["order_wait_s"] = 2 * timeout_s
+        for pair, seconds in zip(itertools.combinations(self.names, 2), round_trips_s, strict=False):
+            for source, target in itertools.permutations(pair):
+                self.network.path(source, target).delay_s = (0.48 * seconds, 0.52 * seconds)
+        self.start_all(certified=True)
+        self.until_ready(30.0)
+        self._topics = itertools.count()
+
+    def settings(self, name: str, certified: bool) -> Settings:
+        settings = super().settings(name, certified)
+        cluster = settings.cluster.model_copy(update={"election_timeout_s": self.timeout_s})
+        return settings.model_copy(update={"cluster": cluster})
+
+    def until_ready(self, seconds: float) -> None:
+        assert self.run(seconds, lambda: all(host.node.lifecycle.ready for host in self.hosts.values()))
+
+    def joined(self, node: str) -> Client:
+        client = self.client(node=node, reconnects=False)
+        client.connect(node)
+        assert self.run(5.0, lambda: bool(client.session))
+        return client
+
+    def write(self, node: str) -> None:
+        """Make a client of this node add 20 log entries a second, until its session ends."""
+        self._write(self.joined(node))
+
+    def _write(self, client: Client) -> None:
+        if client.session:
+            client.subscribe(f"topic.{next(self._topics)}")
+            self.timeline.after(STEP_S, self._write, client)
+
+    def count(self, counter: str) -> int:
+        return sum(host.node.counters[counter] for host in self.hosts.values())
+
+    def publish(self, source: str, target: str) -> tuple[list[Any], Client]:
+        """Publish 20 events a second from one node to another. Return the growing list of them, and the subscriber."""
+        publisher, subscriber, published = self.joined(source), self.joined(target), []
+        subscribed = subscriber.subscribe("t")
+        assert self.run(5.0, lambda: subscribed.outcome == OK)
+        self.publishing = True
+        self._publish(publisher, published)
+        return published, subscriber
+
+    def _publish(self, publisher: Client, published: list[Any]) -> None:
+        if self.publishing:
+            published.append(publisher.publish("t"))
+            self.timeline.after(STEP_S, self._publish, publisher, published)
+
+
+@pytest.mark.parametrize("round_trip_s", [0.03, 0.08, 0.25])
+def test_a_far_node_gets_its_lease_back_while_the_log_grows(round_trip_s: float) -> None:
+    with Regions(1, 0.5, (0.001, round_trip_s, round_trip_s)) as world:
+        assert world.leader.name != "v2"
+        world.write(world.leader.name)
+        world.write(world.leader.name)
+        world.pause("v2")
+        world.run(1.0)
+        world.wake("v2")
+        assert world.run(1.0, world.hosts["v2"].serves)
+
+
+def test_three_regions_keep_their_leases_and_restart_in_turn_under_load() -> None:
+    with Regions(1, 2.0, (0.25, 0.25, 0.25)) as world:
+        lost = world.count("leases_lost")
+        world.write(world.leader.name)
+        world.run(4.0)
+        assert world.count("leases_lost") == lost
+        for name in world.names:
+            world.write(next(other for other in world.names if other != name))
+            world.hosts[name].stop()
+            assert world.run(15.0, lambda name=name: world.hosts[name].gone)
+            world.start(name, certified=True)
+            world.until_ready(8.0)
+        assert (world.count("fences"), world.count("link_gaps")) == (0, 0)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_three_regions_replace_a_killed_leader_in_one_election(seed: int) -> None:
+    with Regions(seed, 2.0, (0.25, 0.25, 0.25)) as world:
+        term, others = world.watch.term(world.leader), world.followers
+        world.kill(world.leader.name)
+        assert world.run(1.2, lambda: any(world.watch.leads(host) for host in world.running))
+        world.run(1.0)
+        assert world.watch.term(world.leader) == term + 1
+        assert all(world.hosts[name].serves() for name in others)
+
+
+@pytest.mark.parametrize("who", ["leader", "follower"])
+@pytest.mark.parametrize(("timeout_s", "seconds"), [(0.5, 4.7), (0.5, 5.3), (0.5, 7.0), (2.0, 7.5), (2.0, 10.0)])
+def test_a_paused_node_gets_every_event_or_is_declared_dead(who: str, timeout_s: float, seconds: float) -> None:
+    with Regions(1, timeout_s) as world:
+        paused = world.leader.name if who == "leader" else world.followers[0]
+        published, subscriber = world.publish(world.followers[1], paused)
+        world.pause(paused)
+        world.run(seconds)
+        world.wake(paused)
+        world.run(2.0)
+        world.publishing = False
+        world.run(1.0)
+        assert not subscriber.session or len(world.history.events) == len(published)
+        assert subscriber.session or seconds > Timing.of(timeout_s).silence_s
+        assert world.count("link_gaps") == 0
+
+
+@pytest.mark.parametrize("power", [False, True])
+def test_a_death_is_no_gap_with_a_long_election_timeout(power: bool) -> None:
+    with Regions(1, 2.0) as world:
+        dead = world.leader.name
+        world.publish(world.followers[0], dead)
+        world.kill(dead, power)
+        world.run(16.0)
+        assert world.count("link_gaps") == 0

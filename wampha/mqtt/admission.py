@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from itertools import count
 from typing import Any, Final
@@ -26,10 +26,18 @@ from wampha.mqtt.wire.packets import V4, V5, Connect, Publish, Reason, Refused
 from wampha.names.peer import ClientAddress
 from wampha.names.workers import node_of
 from wampha.routing.cluster_queries import Question
+from wampha.routing.ports import Cancellable
 from wampha.state.commands import Owner
+from wampha.system.logger import Logger
 
 _ASSIGNED_BYTES: Final = 16
 _HANDED_OVER: Final = ClientAddress("offline", transport="mqtt")
+_LOGGED_S: Final = 1.0  # lost sessions are counted for this long, and then logged together
+_ALONE: Final = "no other node is running"
+_NO_LINK: Final = "is not reachable"
+_NO_MQTT: Final = "has no MQTT listener"
+_REFUSED: Final = "refused, because it is drained or full, lacks the user or a permission, or timed out"
+_log = Logger(namespace="wampha.mqtt")
 
 
 class Acceptor:
@@ -90,16 +98,19 @@ class HandOvers:
     """Moves kept sessions away from a node that is being drained, and takes those of other nodes."""
 
     def __init__(self, host: Host, moves: Moves, gateways: Sequence[Gateway]) -> None:
+        self._lost: Final[Counter[str]] = Counter()  # cause -> sessions that are not logged yet
         self._host: Final = host
         self._moves: Final = moves
         self._gateways: Final = gateways
         self._turns: Final = count()
         self._arriving: Final[WeakSet[MqttSession]] = WeakSet()
+        self._timer: Cancellable | None = None
         host.router.cluster_queries.answer_later(Adopt, lambda *args: run(self._on_adopt(*args)), answers=bool)
 
     def start(self, session: MqttSession, done: Callable[[], None]) -> bool:
         """Offer a kept session to the other nodes in turn, then call `done`. Return False if there are none."""
         if not self._others():
+            self._lose(_ALONE)
             return False
         run(self._offer(session, done))
         return True
@@ -114,14 +125,40 @@ class HandOvers:
             await self._moves.waiting.until(lambda: session.state is not State.OPENING, timeout_s)
             with await self._moves.offers.take():
                 session.stop_timers()  # the new node publishes the will, or else the session's end does
-                nodes = deque(self._others())
-                nodes.rotate(next(self._turns))
-                while nodes and session.state is State.OFFLINE:
-                    owner = nodes.popleft()
-                    if (await self._moves.ask(owner, self._question(session), timeout_s)).answers.get(owner):
-                        break
+                await self._offer_in_turn(session)
         finally:
             self._host.clock.call_soon(done)
+
+    async def _offer_in_turn(self, session: MqttSession) -> None:
+        """Offer the session to each other member. One that timed out waiting for a broken link gets a second offer."""
+        others, now, causes = deque(self._others()), self._host.clock.now, dict[str, str]()
+        others.rotate(next(self._turns))
+        nodes = sorted(others, key=self._host.router.gaps.unlinked.__contains__)
+        while nodes and session.state is State.OFFLINE:
+            owner, began = nodes.pop(0), now()
+            result = await self._moves.ask(owner, self._question(session))
+            if result.answers.get(owner):
+                return
+            if owner.name not in causes and now() > began + self._host.limits.decide_timeout_s / 2:
+                nodes.append(owner)
+            causes[owner.name] = _REFUSED if result.answers else _NO_MQTT if result.unable else _NO_LINK
+        if session.state is State.OFFLINE:
+            self._lose("; ".join(f"{name} {cause}" for name, cause in sorted(causes.items())) or _ALONE)
+
+    def _lose(self, cause: str) -> None:
+        if not self._lost:
+            self._timer = self._host.clock.call_later(_LOGGED_S, self.log_lost)
+        self._lost[cause] += 1
+
+    def log_lost(self) -> None:
+        """Log the sessions that no node took. Also called when this node has stopped."""
+        if self._timer is not None:
+            self._timer.cancel()
+        for cause, lost in self._lost.items():
+            _log.warn(
+                "could not hand over {count} kept MQTT session(s), which are lost: {cause}", count=lost, cause=cause
+            )
+        self._lost.clear()
 
     def _question(self, session: MqttSession) -> Adopt:
         wamp, now = session.wamp.session, self._host.clock.now()

@@ -6,7 +6,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from twisted.internet import defer
 
 from wampha.config.mqtt import MQTT
 from wampha.config.schema import Settings
@@ -51,7 +53,8 @@ class MqttExtension(Extension):
 
         host, gateways = self.host, list[Gateway]()
         self._gateways, self._moves = gateways, Moves(host)
-        hand_over = HandOvers(host, self._moves, gateways).start
+        self._hand_overs = HandOvers(host, self._moves, gateways)
+        hand_over = self._hand_overs.start
         only_realm = settings.realms[0].name if len(settings.realms) == 1 else None
         for section, listener in zip(settings.listeners, host.listeners.configured, strict=True):
             if MQTT not in section.protocols:
@@ -68,6 +71,10 @@ class MqttExtension(Extension):
 
     def on_fenced(self) -> None:
         self._moves.reset()
+
+    def stop(self) -> defer.Deferred[Any]:
+        self._hand_overs.log_lost()
+        return super().stop()
 
     def gauges(self) -> dict[str, int]:
         return {

@@ -21,8 +21,8 @@ from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.session import MqttSession, State
 from wampha.mqtt.waiting import Slots, Waiting, run
 from wampha.mqtt.wire.packets import Filter, Reason, Refused
-from wampha.routing.cluster_queries import QueryResult, Question
-from wampha.routing.resume.handing_over import FlushBarrier
+from wampha.routing.cluster_queries import SLOW_LINK_S, QueryResult, Question
+from wampha.routing.resume.handing_over import FlushBarrier, Flushed, Nodes
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Owner
 from wampha.state.session_table import SessionRow
@@ -38,6 +38,8 @@ _PIECE_BYTES: Final = 256 * KIB
 _PIECE_STEPS: Final = 500
 _LENGTH_BYTES: Final = 4
 _NO_RETAINED: Final = 2  # Retain Handling
+_CLOSED_AT_ONCE: Final = 50  # connections after a gap, so about 2,500 per second
+_GAP: Final = "messages from another node were lost; check `wampha status` for a broken link"
 
 
 class MoveFailed(WamphaError):
@@ -75,6 +77,7 @@ class Piece(msgspec.Struct, frozen=True, array_like=True):
 
     data: bytes
     is_last: bool
+    has_gap: bool = False  # see `MqttSession`
 
 
 class QueuedCopy(msgspec.Struct, frozen=True, array_like=True):
@@ -117,9 +120,10 @@ class Moves:
         self.returns: Final = Slots(self.waiting, _ASKING_MAX)  # for clients that may have a kept session
         self.offers: Final = Slots(self.waiting, _ASKING_MAX)  # for hand-overs to other nodes
         self._clean_starts: Final = Slots(self.waiting, _ASKING_MAX)
-        self._awaiting: list[Callable[[], None]] | None = None  # they wait for the next barrier; None if none runs
+        self._awaiting: list[Flushed] | None = None  # they wait for the next barrier; None if none runs
         self._queries.answer_later(Release, lambda *args: run(self._on_release(*args)), answers=Released)
         self._queries.answer_later(Fetch, lambda *args: run(self._on_fetch(*args)), answers=Piece | None)
+        host.router.gaps.watchers.append(lambda: run(self._on_gap()))
 
     def reset(self) -> None:
         """Forget the pending questions. Called when the node is fenced, since they get no answer then."""
@@ -127,17 +131,31 @@ class Moves:
             slots.reset()
         self._awaiting = None
 
-    async def ask(self, owner: Owner, question: Question, extra_s: float = 0.0) -> QueryResult:
-        """Ask one node. The result is empty if that node is dead."""
+    async def ask(self, owner: Owner, question: Question) -> QueryResult:
+        """Ask one node, and wait as long as its link works. The result is empty if that node is dead."""
         while owner in self._host.ledger.tables.up:
             try:
-                ask = partial(self._queries.ask, question, nodes=(owner,), extra_s=extra_s)
+                ask = partial(self._queries.ask, question, nodes=(owner,), extra_s=SLOW_LINK_S)
                 result: QueryResult = await self.waiting.callback(ask)
             except Unavailable:
                 await self.waiting.sleep()
             else:
                 return result
         return QueryResult({}, ())
+
+    async def _on_gap(self) -> None:
+        """Make the subscribers with QoS 1 or 2 reconnect. Their next CONNACK reports the loss (rule 202)."""
+        clients = (each.client for each in self._host.router.session_manager.sessions.values())
+        sessions = [each for each in clients if isinstance(each, MqttSession)]
+        for session in sessions:
+            session.has_gap = True
+        for number, session in enumerate(each for each in sessions if each.state is State.ONLINE):
+            if not number % _CLOSED_AT_ONCE:
+                await self.waiting.sleep()
+            if session.state is State.ONLINE and session.has_gap:
+                session.has_gap = session.relies_on_delivery()
+                if session.has_gap:
+                    session.close(Refused(_GAP, Reason.SERVER_UNAVAILABLE))
 
     # ---- the new session's side
 
@@ -164,7 +182,7 @@ class Moves:
         timer = self._host.clock.call_later(_CLEAN_WAIT_S, done)
         asked.addCallback(lambda _: timer.cancel()).addCallback(lambda _: done())
 
-    async def fetch(self, holder: SessionRow, taker: MqttSession) -> list[Copy]:
+    async def fetch(self, holder: SessionRow, taker: MqttSession, on_progress: Callable[[], None]) -> list[Copy]:
         """Return the holder's queued messages, including all that were published before this call."""
         copies, data, is_first, taker_id = list[Copy](), bytearray(), True, taker.wamp.session.id
         while True:
@@ -173,12 +191,14 @@ class Moves:
             if piece is None:
                 raise MoveFailed
             data += piece.data
+            taker.has_gap |= piece.has_gap
             is_first = False
             while data and len(data) >= (end := _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES])):
                 copies.append(self._copy_of(_decode(data[_LENGTH_BYTES:end]), taker.gateway.endpoint))
                 del data[:end]
             if piece.is_last:
                 return copies
+            on_progress()
 
     def _copy_of(self, queued: QueuedCopy, endpoint: str) -> Copy:
         message = self._messages.get((endpoint, queued.publication))
@@ -191,20 +211,20 @@ class Moves:
         if holder.owner != self._host.ledger.owner:
             await self.waiting.callback(self._after_barrier)
 
-    def _after_barrier(self, callback: Callable[[], None]) -> None:
+    def _after_barrier(self, callback: Flushed) -> None:
         """Call `callback` after a barrier that starts now or later. Concurrent moves share one."""
         if self._awaiting is None:
             self._start_barrier([callback])
         else:
             self._awaiting.append(callback)
 
-    def _start_barrier(self, callbacks: list[Callable[[], None]]) -> None:
+    def _start_barrier(self, callbacks: list[Flushed]) -> None:
         awaiting = self._awaiting = []
         self._barrier.wait(lambda: self._awaiting is awaiting, partial(self._on_barrier, callbacks))
 
-    def _on_barrier(self, callbacks: list[Callable[[], None]]) -> None:
+    def _on_barrier(self, callbacks: list[Flushed], skipped: Nodes) -> None:
         for callback in callbacks:
-            callback()
+            callback(skipped)
         later, self._awaiting = self._awaiting, None
         if later:
             self._start_barrier(later)
@@ -241,7 +261,8 @@ class Moves:
     async def _on_fetch(self, fetch: Fetch, answer: Callable[[Piece | None], None]) -> None:
         session = self._session(fetch.session)
         if fetch.is_first and session is not None and fetch.taker not in self._host.router.session_manager.sessions:
-            await self.waiting.callback(self._after_barrier)  # for the events that were sent only to this node
+            skipped = await self.waiting.callback(self._after_barrier)  # for the events that were sent only here
+            session.has_gap |= bool(skipped)
         if session is None or session.state is not State.OFFLINE:
             answer(None)
             return
@@ -268,7 +289,7 @@ class Moves:
                 export.unsent += _written(copy, self._host.clock.now())
         data = bytes(export.unsent[:size])
         del export.unsent[:size]
-        return Piece(data, is_exhausted)
+        return Piece(data, is_exhausted, session.has_gap)
 
 
 def _state_of(session: MqttSession) -> KeptState:

@@ -16,12 +16,14 @@ from wampha.mqtt.waiting import POLL_S
 from wampha.mqtt.wamp_side import reason_of
 from wampha.mqtt.wire.packets import FAILURE, NO_PROPERTIES, TEMPORARY, V5, Properties, Publish, Reason, Refused
 from wampha.routing.meta.session_keys import KEY_BYTES_MAX
+from wampha.routing.ports import Cancellable
 from wampha.state.session_table import SessionRow
 from wampha.state.session_updates import Testament
 
 _Result = TypeVar("_Result")
 _LEAVING_S: Final = 0.2  # the table may show a session of another user this long after its end
 _RETRY_MAX_S: Final = 0.3  # thousands of clients may wait until the holder's node is declared dead
+_LATE: Final = "the cluster did not decide on the client id in time; check `wampha status` for a broken link"
 
 
 class _Ended(Exception):
@@ -37,6 +39,7 @@ class Opening:
         self._host: Final = session.gateway.host
         self._keys: Final = self._host.router.session_keys
         self._waiting: Final = moves.waiting
+        self._timer: Cancellable | None = None
 
     async def run(
         self,
@@ -71,14 +74,22 @@ class Opening:
             raise
 
     async def _take_in_time(self, will: Publish | None, *, clean: bool, only: int) -> bool:
-        late = Refused("the cluster did not decide on the client id in time", Reason.SERVER_UNAVAILABLE)
-        timer = self._host.clock.call_later(self._host.limits.decide_timeout_s, self._session.close, late)
+        self._restart_timer()
         try:
             testament = None if will is None else await self._testament(will)
             self._session.will = None if testament is None else will
             return await self._take(testament, clean=clean, only=only)
         finally:
-            timer.cancel()
+            self._cancel_timer()
+
+    def _restart_timer(self) -> None:
+        self._cancel_timer()
+        late = Refused(_LATE, Reason.SERVER_UNAVAILABLE)
+        self._timer = self._host.clock.call_later(self._host.limits.decide_timeout_s, self._session.close, late)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
 
     async def _wait(self, awaited: Awaitable[_Result]) -> _Result:
         result = await awaited
@@ -227,7 +238,7 @@ class Opening:
             if failures:
                 await self._reset()
                 return False
-        copies = await self._wait(moves.fetch(holder, session))
+        copies = await self._wait(moves.fetch(holder, session, self._restart_timer))
         if copies:
             await self._wait(moves.arrival(holder))  # of the events that both sessions get
         session.outgoing.prepend(copies, state.released)

@@ -93,6 +93,7 @@ class MqttSession(RouterClient):
         self.will_delay_s = 0.0
         self.will_due_at = 0.0  # while OFFLINE
         self.is_claiming = False  # the log may already name it as the holder of its client id
+        self.has_gap = False  # its node has lost messages from another node, and the client does not know that
         self.on_login: Callable[[Any], None] | None = None  # gets CHALLENGE and WELCOME
         self.on_ended: Callable[[], None] | None = None  # wakes its opening
         self.on_settled: Callable[[bool], None] | None = None  # gets True when it goes offline, or False if it ends
@@ -155,6 +156,10 @@ class MqttSession(RouterClient):
         if self.connection is None:
             self._go_offline(_LEFT)
             return
+        if self.has_gap and self.relies_on_delivery():
+            present = False
+            self.publisher.restore(())  # the client now discards its state, and reuses its packet identifiers
+        self.has_gap = False
         self.publisher.channel = channel = self.connection.channel
         if channel.write(writing.connack(channel.version, Reason.SUCCESS, present=present, properties=properties)):
             self.connection.shortcuts = {
@@ -272,6 +277,10 @@ class MqttSession(RouterClient):
         if count and self._clock.now() >= self._drops_logged_at + _DROPS_LOGGED_S:
             self._drops_logged_at = self._clock.now()
             self.gateway.host.audit.record("mqtt_undelivered", {**self.wamp.fields(), "count": count, "cause": cause})
+
+    def relies_on_delivery(self) -> bool:
+        """Return True if the client must learn of lost messages, because of its QoS and the realm's policy."""
+        return self.slow_policy() is SlowPolicy.DISCONNECT and any(each.qos for each in self.subscriber.filters())
 
     def overflowed(self) -> None:
         self.gateway.host.counters.add("clients_cut_slow")

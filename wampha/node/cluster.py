@@ -227,6 +227,8 @@ class LinkMessageDispatcher(LinkOwner):
             {"frames": gap.frames, "noticed_by": node_of(self._name)},
             everywhere=gap.source == self._name,
         )
+        if gap.target == self._name:
+            self._parts.router.gaps.report()
 
     def on_owner_lost(self, owner: Owner) -> None:
         self._parts.router.node_lost(owner)

@@ -20,7 +20,7 @@ from wampha.errors import Unavailable
 from wampha.metrics import Counters
 from wampha.presence.steps import Job, Steps
 from wampha.presence.table import Place, Table, User
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Clock, Ledger
 from wampha.state.commands import Owner
 
@@ -205,7 +205,8 @@ class Peers:
         update = PresenceUpdate(self._ledger.owner, peer.stage is _Stage.RESTARTING, self._take(peer.sending, now))
         peer.is_asked, peer.ask_at = True, now + _PROBE_S
         with suppress(Unavailable):
-            self._cluster_queries.ask(update, partial(self._answered, peer, now), nodes=(peer.owner,))
+            answered = partial(self._answered, peer, now)
+            self._cluster_queries.ask(update, answered, nodes=(peer.owner,), extra_s=SLOW_LINK_S)
             return
         self._answered(peer, now, QueryResult({}, ()))
 

@@ -25,6 +25,11 @@ from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
 
+# With any election timeout, a broken link has resumed or lost its messages by then, or its node was declared dead.
+LINK_DECIDED_S: Final = 20.0
+# The `extra_s` for a question that must succeed on a slow link too. A gap or the node's death ends the wait earlier.
+SLOW_LINK_S: Final = 60.0
+
 
 class Question(msgspec.Struct, frozen=True, array_like=True, tag="Question"):
     """The base class of the requests that one node sends to other nodes with `ClusterQueries.ask`.
@@ -48,6 +53,7 @@ class QueryResult(NamedTuple):
     answers: Mapping[Owner, Any]
     missing: tuple[str, ...]  # names of live nodes that gave no answer in time
     unable: tuple[Owner, ...] = ()  # the missing nodes that replied that they cannot answer
+    unreachable: tuple[Owner, ...] = ()  # the missing nodes whose link was given up before the question
 
     @property
     def partial(self) -> bool:
@@ -70,11 +76,12 @@ class _PendingQuery:
     answers: dict[Owner, Any] = attrs.Factory(dict)
     missing: dict[str, None] = attrs.Factory(dict)
     unable: list[Owner] = attrs.Factory(list)
+    unreachable: list[Owner] = attrs.Factory(list)
     timer: Cancellable | None = None
 
     def result(self) -> QueryResult:
         answers = {owner: self.answers[owner] for owner in self.asked if owner in self.answers}
-        return QueryResult(answers, tuple(self.missing), tuple(self.unable))
+        return QueryResult(answers, tuple(self.missing), tuple(self.unable), tuple(self.unreachable))
 
 
 class ClusterQueries:
@@ -148,6 +155,7 @@ class ClusterQueries:
             if owner == self._ledger.owner:
                 kind.handler(question, partial(self._answered_here, pending, owner))
             elif not self._outbox.forward(owner, message):
+                pending.unreachable.append(owner)
                 self._record_missing(pending, owner)
         if self.stopped:
             del self._pending[pending.number]

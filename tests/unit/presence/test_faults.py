@@ -284,7 +284,8 @@ VARIANTS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "nobody leaves": lambda patch: patch.setattr(Peers, "horizon", lambda _: -math.inf),
     "changes overtake the list": lambda patch: _changed(patch, Feed, "_send_batch", _makes_watchers_current_early),
 }
-SEEDS = {"a death is not passed on": 14, "changes overtake the list": 1}  # the others fail with seed 0
+# The others fail with seed 0.
+SEEDS = {"a death is not passed on": 14, "a lost update is ignored": 28, "changes overtake the list": 1}
 
 
 @pytest.mark.parametrize("variant", VARIANTS)

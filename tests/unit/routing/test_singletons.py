@@ -171,3 +171,14 @@ def test_two_serving_nodes_never_hold_the_same_name(seed: int) -> None:
     cluster.held.clear()
     tick(cluster, 6)
     assert len(having(holders)) == 1
+
+
+def test_a_node_gets_a_name_that_a_node_without_a_link_to_it_gives_up() -> None:
+    cluster = Cluster("a", "b")
+    cluster["b"].local_node.unlinked.add("a")
+    holders = at_all(cluster)
+    tick(cluster)
+    assert having(holders) == ["a"]
+    holders["a"].give_up()
+    tick(cluster)
+    assert having(holders) == ["b"]

@@ -629,6 +629,38 @@ def test_a_node_that_is_paused_too_long_ends_the_attempt(cluster: Cluster) -> No
     at_rest(cluster)
 
 
+def test_the_old_node_waits_as_long_as_the_new_one(cluster: Cluster) -> None:
+    """With a long election timeout, the cluster needs more than 8 s to declare a third node dead."""
+    peer = joined(cluster["a"])
+    registered(cluster, peer, "p")
+    peer.client_handler.lost()
+    again = asking(cluster["b"], peer)
+    cluster.hold("c")
+    run(cluster, 9.5)
+    cluster.die("c")
+    assert arrived(cluster, again).session == peer.session
+    assert gap_of(again)["unregistered"] == []
+
+
+def test_a_move_succeeds_although_each_answer_takes_longer_than_a_meta_query_may(cluster: Cluster) -> None:
+    peer, publisher = joined(cluster["a"]), cluster["a"].join()
+    subscribed(cluster, peer, "t")
+    peer.client_handler.lost()
+    publisher.publish("t", number(1))
+    again = asking(cluster["b"], peer)
+    cluster.hold("a")
+    for _ in range(12):
+        cluster.carry("b", "a")
+        cluster.hear("c")
+        cluster.carry("a", "c")
+        cluster.carry("c", "a")
+        run(cluster, 2.2)
+        cluster.carry("a", "b")
+    cluster.held.clear()
+    assert arrived(cluster, again).session == peer.session
+    assert numbers(again.opening[1:]) == [1]
+
+
 def cut_off(cluster: Cluster, peer: Peer) -> Peer:
     """Run a migration to node b until node a has cut the session, but still has its queue."""
     again = asking(cluster["b"], peer)
@@ -661,7 +693,7 @@ def test_a_session_is_reported_as_left_if_its_new_node_dies_before_it_arrives() 
     cluster.die("b")
     table = cluster["c"].ledger.tables.session_table
     assert table.has(peer.session)
-    run(cluster, 16.5)
+    run(cluster, 20.5)
     assert not table.has(peer.session)
     at_rest(cluster)
 
@@ -690,7 +722,7 @@ def test_a_session_moves_back_and_forth_although_its_first_move_was_never_confir
         session = peer.session
         peer = moved(cluster, name, peer)
         assert peer.session == session
-    run(cluster, 9.0)
+    run(cluster, 13.0)
     publisher = cluster["a"].join()
     publisher.publish("t", number(1))
     run(cluster, 0.01)
@@ -698,15 +730,17 @@ def test_a_session_moves_back_and_forth_although_its_first_move_was_never_confir
     at_rest(cluster)
 
 
-def test_the_old_node_keeps_the_session_if_the_new_one_stops_asking(cluster: Cluster) -> None:
+@pytest.mark.parametrize("dies", [False, True])
+def test_the_old_node_keeps_the_session_if_the_new_one_stops_asking(cluster: Cluster, dies: bool) -> None:
     peer = joined(cluster["a"])
     subscribed(cluster, peer, "t")
     peer.client_handler.lost()
     asking(cluster["b"], peer)
     cluster.carry("b", "a")
-    cluster.die("b")
+    cluster.wires["a", "b"].clear()
     assert may_return(moved(cluster, "c", peer))  # the session is still frozen
-    run(cluster, 9.0)
+    cluster.die("b") if dies else run(cluster, 12.0)
+    run(cluster, 0.01)
     again = moved(cluster, "c", peer)
     assert again.session == peer.session
     at_rest(cluster)
@@ -763,7 +797,7 @@ def test_fencing_the_old_node_ends_the_session_but_fencing_the_new_one_does_not(
         assert may_return(arrived(cluster, again))
         assert cluster["a"].router.sessions() == 0
     else:
-        run(cluster, 9.0)
+        run(cluster, 13.0)
         assert moved(cluster, "c", peer).session == peer.session
     at_rest(cluster)
 

@@ -17,7 +17,7 @@ import msgspec
 
 from wampha.errors import Unavailable
 from wampha.messages.relayed import Query, QueryReply, Relayed, SessionsReported
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
 from wampha.routing.order.log_delivery import Callback, LogDelivery
 from wampha.routing.ports import Ports
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
@@ -26,7 +26,6 @@ from wampha.state.changes import EventsStored
 from wampha.state.commands import Owner
 from wampha.state.stored_event import position_at
 
-_SLOW_LINK_S: Final = 60.0  # only a link that works waits this long; a broken one reports its loss within seconds
 _RETRY_S: Final = 0.1  # delay before asking again if too many queries are pending
 _NO_TRAFFIC: Final = frozenset((Query, QueryReply, SessionsReported))  # no client gets these
 
@@ -258,7 +257,7 @@ class LinkOrder:
         self._outbox.before_forward(self._before_forward)
         try:
             self._cluster_queries.ask(
-                Passed(), partial(self._answered, owner, asking), nodes=nodes, extra_s=_SLOW_LINK_S
+                Passed(), partial(self._answered, owner, asking), nodes=nodes, extra_s=SLOW_LINK_S
             )
         except Unavailable:
             self._clock.call_later(_RETRY_S, self._ask, owner, asking)

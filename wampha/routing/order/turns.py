@@ -15,13 +15,14 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from wampha.routing.cluster_queries import LINK_DECIDED_S
 from wampha.routing.order.event_fence import MARK_TIMEOUT_S
 from wampha.routing.ports import Ports
 from wampha.state.changes import EventsStored
 from wampha.state.commands import Owner
 from wampha.state.stored_event import PLACES, position_at
 
-_WAIT_MAX_S: Final = 6.0  # by then, a broken link has resumed or lost its messages
+_WAIT_MAX_S: Final = LINK_DECIDED_S  # a gap or the node's death ends the wait earlier
 
 HasTurn = Callable[[], bool]
 

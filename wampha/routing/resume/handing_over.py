@@ -12,13 +12,16 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final, Protocol
 
 import attrs
 import msgspec
 
 from wampha.errors import Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult
+from wampha.messages.payload import Payload
+from wampha.names.workers import node_of
+from wampha.routing.cluster_queries import LINK_DECIDED_S, SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.order.link_order import Passed
 from wampha.routing.ports import Cancellable, Clock, Ledger, Ports
 from wampha.routing.realms.realm import Realm
@@ -43,6 +46,9 @@ from wampha.state.session_updates import End
 
 _RETRY_S: Final = 0.1  # delay before asking nodes again that did not answer
 
+Nodes = tuple[Owner, ...]
+Flushed = Callable[[Nodes], None]
+
 
 class FlushBarrier:
     """Waits until the messages that other nodes have already sent to this one have arrived."""
@@ -52,39 +58,39 @@ class FlushBarrier:
         self._cluster_queries: Final = cluster_queries
         self._clock: Final = clock
 
-    def wait(self, wanted: Callable[[], bool], done: Callable[[], None]) -> None:
-        """Call `done` once every message that other nodes have sent to this node so far has arrived.
+    def wait(self, wanted: Callable[[], bool], done: Flushed) -> None:
+        """Call `done` once every message that other nodes have sent to this node so far has arrived or is lost.
 
-        This node has then also delivered the stored events that any node had applied.
+        `done` gets the members whose link was given up, so that their messages are lost (rule 201). This node has then
+        also delivered the stored events that any other node had applied.
         Give up without calling `done` if `wanted()` returns False meanwhile.
         """
-        self._ask(tuple(self._ledger.tables.up), wanted, done)
+        self._ask(tuple(self._ledger.tables.up), (), wanted, done)
 
-    def _ask(self, nodes: tuple[Owner, ...], wanted: Callable[[], bool], done: Callable[[], None]) -> None:
+    def _ask(self, nodes: Nodes, skipped: Nodes, wanted: Callable[[], bool], done: Flushed) -> None:
         if not wanted():
             return
 
-        def answered(query_result: QueryResult) -> None:
-            up = self._ledger.tables.up
-            behind = tuple(owner for owner in nodes if owner in up and owner not in query_result.answers)
+        def answered(result: QueryResult) -> None:
+            up, lost = self._ledger.tables.up, skipped + result.unreachable
+            passed = {*result.answers, *result.unable, *lost}
+            behind = tuple(owner for owner in nodes if owner in up and owner not in passed)
             if behind:
-                self._clock.call_later(_RETRY_S, self._ask, behind, wanted, done)
+                self._clock.call_later(_RETRY_S, self._ask, behind, lost, wanted, done)
             elif wanted():
-                done()
+                done(tuple(owner for owner in lost if owner in up))
 
         try:
-            self._cluster_queries.ask(Passed(self._ledger.owner), answered, nodes=nodes)
+            self._cluster_queries.ask(Passed(self._ledger.owner), answered, nodes=nodes, extra_s=SLOW_LINK_S)
         except Unavailable:
-            self._clock.call_later(_RETRY_S, self._ask, nodes, wanted, done)
+            self._clock.call_later(_RETRY_S, self._ask, nodes, skipped, wanted, done)
 
 
 # ---- releasing sessions
 
 _PIECE_BYTES_MAX: Final = 256 * 1024  # queued messages in one answer
-_SILENCE_S: Final = 8.0  # a silent new node has given up; it may first have to wait until a third node is declared dead
 _PUBLICATIONS_POLL_S: Final = 0.01  # polling interval while the session's publications wait to be stored
 _MOVED_MAX: Final = 10_000  # migrated sessions whose new node is remembered, in case a client missed its WELCOME
-_REPORT_TIMEOUT_S: Final = 8.0  # time for the new node to report the session to the cluster, or to be declared dead
 
 
 class _Stage(enum.Enum):
@@ -136,6 +142,8 @@ class HandOffs:
         self._flush_barrier: Final = flush_barrier
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
+        self._limits: Final = ports.limits
+        self._ids: Final = ports.ids
         self._sessions: Final = sessions
         self._realms: Final = realms
         self._resumptions: Final = resumptions
@@ -161,6 +169,10 @@ class HandOffs:
     def arrived(self, session: int) -> None:
         """Forget where a session went, because it has migrated back to this node."""
         self._moved.pop(session, None)
+
+    def node_gone(self, owner: Owner) -> None:
+        for hand_off in (each for each in self._hand_offs.values() if each.taker == owner):
+            self._restart_timer(hand_off, 0.0)  # its last entries may still revoke registrations
 
     def clear(self) -> None:
         """Forget all unfinished migrations from this node, because it stops or was declared dead."""
@@ -222,10 +234,11 @@ class HandOffs:
         return True
 
     def _rest(self, ask: RestOfSession) -> WaitingPiece:
-        hand_off = self._hand_offs.get(ask.session)
+        hand_off = self._find(ask.session)
+        if hand_off is not None:
+            self._restart_timer(hand_off)
         if hand_off is None or hand_off.stage is not _Stage.CUT:
             return WaitingPiece(ready=False, last=hand_off is None)
-        self._restart_timer(hand_off)
         session_outbox, out = hand_off.resumption.session_outbox, hand_off.out
         del out[: ask.start - hand_off.start]
         hand_off.start = ask.start
@@ -264,11 +277,19 @@ class HandOffs:
         if self._realms[session.realm].broker.holds_up(session):
             self._clock.call_later(_PUBLICATIONS_POLL_S, self._wait_for_all, hand_off)
         else:
-            self._flush_barrier.wait(lambda: self._find(session.id) is hand_off, lambda: self._passed(hand_off))
+            self._flush_barrier.wait(lambda: self._find(session.id) is hand_off, partial(self._passed, hand_off))
 
-    def _passed(self, hand_off: _HandOff) -> None:
+    def _passed(self, hand_off: _HandOff, skipped: Nodes) -> None:
+        if hand_off.taker in skipped:
+            self._give_up(hand_off)
+            return
+        session, own = hand_off.resumption.session, node_of(self._ledger.owner.name)
+        for owner in skipped:  # this node announces the gap when the link returns, but the session has left by then
+            gap = Payload.of([node_of(owner.name), own], {"frames": None, "noticed_by": own})
+            self._realms[session.realm].broker.publish_here(
+                "wampha.link.on_gap", self._ids.publication(), gap, options={"eligible": [session.id]}
+            )
         hand_off.stage = _Stage.CUT
-        session = hand_off.resumption.session
         self._coordinator.migrate_out(session)
         self._resumptions.handed_over(hand_off.resumption)
         self._remember(session.id, hand_off.taker)
@@ -279,10 +300,12 @@ class HandOffs:
             del self._moved[next(iter(self._moved))]
         self._moved[session] = taker
 
-    def _restart_timer(self, hand_off: _HandOff) -> None:
+    def _restart_timer(self, hand_off: _HandOff, silence_s: float | None = None) -> None:
         if hand_off.timer is not None:
             hand_off.timer.cancel()
-        hand_off.timer = StallTolerantTimer(self._clock, _SILENCE_S, self._give_up, hand_off)
+        if silence_s is None:  # the new node gives up first
+            silence_s = self._limits.decide_timeout_s + self._limits.gather_timeout_s
+        hand_off.timer = StallTolerantTimer(self._clock, silence_s, self._give_up, hand_off)
 
     def _give_up(self, hand_off: _HandOff) -> None:
         """Forget an outgoing migration, because the new node has finished it, abandoned it or fallen silent.
@@ -293,8 +316,8 @@ class HandOffs:
         stage, resumption = hand_off.stage, hand_off.resumption
         self._forget(hand_off)
         session = resumption.session
-        if stage is _Stage.CUT:
-            self._clock.call_later(_REPORT_TIMEOUT_S, self._end_if_lost, session.id, self._ledger.owner)
+        if stage is _Stage.CUT:  # the new node needs time to report the session, or to be declared dead
+            self._clock.call_later(LINK_DECIDED_S, self._end_if_lost, session.id, self._ledger.owner)
             return
         if not session.open:
             return

@@ -234,6 +234,7 @@ class ResumeCoordinator:
 
     def node_gone(self, owner: Owner) -> None:
         self._recoveries.node_gone(owner)
+        self._hand_offs.node_gone(owner)
 
     def clear(self, ending: Ending) -> None:
         """Abort all migrations to and from this node, and end all sessions that wait here to be resumed."""

@@ -21,10 +21,10 @@ from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.resume_tokens import digest_of, home_of
 from wampha.routing.access.revalidation import readmit
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.cluster_queries import LINK_DECIDED_S, ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
-from wampha.routing.resume.handing_over import FlushBarrier
+from wampha.routing.resume.handing_over import FlushBarrier, Nodes
 from wampha.routing.resume.resumption import Key, Resumption, Resumptions, no_such_session
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
@@ -44,7 +44,7 @@ from wampha.state.commands import Owner
 _ARRIVALS_MAX: Final = 50  # concurrent takeovers; each may hold twice a session's buffer limit
 _HOPS_MAX: Final = 3  # nodes that are asked in sequence for one session
 _POLL_S: Final = 0.01  # delay before asking the old node again
-_CUT_MAX_S: Final = 30.0  # time for the old node to release the session and its queue
+_CUT_MAX_S: Final = 30.0  # time for the old node to release the session, and for each piece of its queue
 _TRY_AGAIN: Final = "The session could not be moved here from its node; try again."
 
 
@@ -129,7 +129,9 @@ class Takeovers:
     def _look_for(self, takeover: Takeover) -> None:
         hello = takeover.hello
         take = TakeSession(hello.realm, hello.resume_session, digest_of(hello.resume_token), self._ledger.owner)
-        self._cluster_queries.ask(take, partial(self._found, takeover), nodes=(takeover.owner,))
+        self._cluster_queries.ask(
+            take, partial(self._found, takeover), nodes=(takeover.owner,), extra_s=self._decide_timeout_s
+        )
 
     def _found(self, takeover: Takeover, query_result: QueryResult) -> None:
         answer: TakeSessionAnswer | None = query_result.answers.get(takeover.owner)
@@ -184,13 +186,16 @@ class Takeovers:
         if not self._wanted(takeover):
             return
         try:
-            self._cluster_queries.ask(question, done, nodes=(takeover.owner,))
+            self._cluster_queries.ask(question, done, nodes=(takeover.owner,), extra_s=LINK_DECIDED_S)
         except Unavailable:
             self._clock.call_later(_POLL_S, self._ask, takeover, question, then)
 
     # ---- moving the session here
 
-    def _adopt(self, takeover: Takeover, session_state: SessionState) -> None:
+    def _adopt(self, takeover: Takeover, session_state: SessionState, skipped: Nodes) -> None:
+        if takeover.owner in skipped:
+            self._fail(takeover)
+            return
         hello, realm, connection = takeover.hello, takeover.realm, takeover.connection
         try:
             grant, listener_auth = readmit(
@@ -237,6 +242,9 @@ class Takeovers:
         if not known:
             self._fail(takeover)
             return
+        self._fetch_next(takeover)
+
+    def _fetch_next(self, takeover: Takeover) -> None:
         assert takeover.timer is not None, "`_found` started the timer"
         takeover.timer.cancel()
         takeover.timer = StallTolerantTimer(self._clock, _CUT_MAX_S, self._fail, takeover)
@@ -260,9 +268,9 @@ class Takeovers:
         if piece.last:
             # Copies of the events that the old node queued may still be in flight to this node.
             wanted = partial(self._wanted, takeover)
-            self._flush_barrier.wait(wanted, lambda: self._complete(takeover, piece))
+            self._flush_barrier.wait(wanted, lambda _: self._complete(takeover, piece))
         else:
-            self._fetch(takeover)
+            self._fetch_next(takeover)
 
     def _wanted(self, takeover: Takeover) -> bool:
         return self._takeovers.get(takeover.hello.resume_session) is takeover

@@ -265,8 +265,11 @@ def test_an_event_stops_waiting_for_its_turn(cluster: Cluster, cause: str) -> No
         cluster.die("a")
     elif cause == "gap":
         cluster["b"].router.node_lost(cluster["a"].owner)
-    cluster["b"].tick(6.0 if cause == "silence" else 0.0)
-    assert got(far) == [0, 2, 4]
+    else:
+        cluster["b"].tick(17.0)  # the link may still resume
+        assert got(far) == [0]
+    cluster["b"].tick(3.0 if cause == "silence" else 0.0)
+    assert got(far) == ([2, 4] if cause == "silence" else [0, 2, 4])
 
 
 def test_publishers_pause_while_too_many_events_wait_behind_it(

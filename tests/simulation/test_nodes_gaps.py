@@ -1,0 +1,254 @@
+"""Sessions move, and MQTT subscribers learn of losses, while a data link has no path (protocol rules 200-202)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from twisted.internet.protocol import ClientFactory, Protocol
+
+from tests.simulation.nodes.reactor import SimReactor
+from tests.simulation.nodes.timeline import Process
+from tests.simulation.nodes.wire import ClientProtocol, Speech
+from tests.simulation.nodes.world import World
+from tests.support import mqtt
+from wampha.cluster.link import Channel
+from wampha.cluster.links import Links
+from wampha.config.schema import Settings
+
+KEPT: dict[str, Any] = {"clean": False, "session_expiry": 600}
+
+
+class Line(Protocol):
+    """A connection with the methods of a socket. It runs the world while its client waits."""
+
+    def __init__(self, world: World) -> None:
+        self.world, self.unread, self.is_closed = world, b"", False
+
+    def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
+        self.unread += data
+
+    def connectionLost(self, reason: Any = None) -> None:  # noqa: N802 - Twisted's name
+        self.is_closed = True
+
+    def sendall(self, data: bytes) -> None:
+        self.transport.write(data)
+
+    def recv(self, _: int) -> bytes:
+        assert self.world.run(40, lambda: bool(self.unread) or self.is_closed), "no answer"
+        data, self.unread = self.unread, b""
+        return data
+
+    def close(self) -> None:
+        self.transport.loseConnection()
+
+
+class Site(World):
+    """Three voters with MQTT and resumable sessions. `x` and `y` follow the leader `z`."""
+
+    def __init__(self, election_timeout_s: float = 0.5, **realm: Any) -> None:
+        super().__init__(1, observers=0)
+        self.election_timeout_s, self.realm = election_timeout_s, realm
+        self.limits = {}
+        self.broken: list[set[str]] = []
+        self.reactor = SimReactor(self.network, Process(self.timeline, self.chance, "client"))
+        self.network.boot("client")
+        self.start_all()
+        self.until_serving(seconds=30)
+        self.run(1)
+        (self.x, self.y), self.z = self.followers, self.leader.name
+
+    def settings(self, name: str, certified: bool) -> Settings:
+        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+        given["cluster"]["election_timeout_s"] = self.election_timeout_s
+        given["realms"][0].update({"resumable_sessions": {"grace_s": 120}, **self.realm})
+        given["listeners"][0]["protocols"] = ["rawsocket", "mqtt"]
+        return Settings.model_validate(given)
+
+    def break_data_link(self, one: str, two: str) -> None:
+        self.broken.append({one, two})
+        self.network.reset_between(one, two)
+
+    def dial(self, node: str, protocol: Any) -> Any:
+        factory = ClientFactory()
+        factory.noisy, factory.buildProtocol = False, lambda _: protocol
+        self.reactor.connectTCP(node, 8080, factory)
+        self.run(0.01)
+        return protocol
+
+    def device(self, node: str, name: str = "", **options: Any) -> mqtt.Client:
+        return mqtt.connect(self.dial(node, Line(self)), name, **options)
+
+    def subscriber(self, node: str, name: str, qos: int = 1) -> mqtt.Client:
+        device = self.device(node, name, **KEPT)
+        device.subscribe("cmd", options=qos)
+        return device
+
+    def publish(self, node: str, *payloads: bytes) -> None:
+        publisher = self.device(node)
+        for payload in payloads:
+            assert publisher.publish("cmd", payload, 1) == 0
+        publisher.disconnect()
+        self.run(0.3)
+
+    def session(self, node: str, **details: Any) -> tuple[ClientProtocol, list[Any]]:
+        """Send the HELLO of a resumable session. Return its connection, and the list of its received messages."""
+        hello, got = [1, "realm1", {"roles": {"subscriber": {}}, "resumable": True, **details}], list[Any]()
+        speech = Speech("rawsocket", "json")
+        line = ClientProtocol(speech, lambda line: line.send(hello), lambda _, each: got.append(each), lambda _: None)
+        self.dial(node, line)
+        assert self.run(20, lambda: bool(got) or line.closed)
+        return line, got
+
+    def logged(self, text: str) -> list[str]:
+        return [line.partition(" log ")[2] for line in self.trace if text in line]
+
+
+@pytest.fixture
+def sites() -> Iterator[Any]:
+    """Return a function that starts a `Site`. Its broken data links fail on every path, so no detour helps."""
+    made, on_open = list[Site](), Links.on_open
+
+    def open_unless_broken(links: Links, link: Any) -> None:
+        site = made[0] if made else None
+        if site and link.channel is Channel.DATA and {site.timeline.current.name, link.peer.name} in site.broken:
+            link.abort()
+        else:
+            on_open(links, link)
+
+    def start(*args: Any, **realm: Any) -> Site:
+        made.append(stack.enter_context(Site(*args, **realm)))
+        return made[0]
+
+    with ExitStack() as stack, patch.object(Links, "on_open", open_unless_broken):
+        yield start
+
+
+def payloads(device: mqtt.Client) -> list[bytes]:
+    device.socket.world.run(0.5)
+    return [each.payload for each in device.pending()]
+
+
+def test_a_kept_session_leaves_and_enters_a_node_with_a_broken_link(sites: Any) -> None:
+    site = sites()
+    site.subscriber(site.x, "leaves").disconnect()
+    site.subscriber(site.z, "enters").disconnect()
+    site.publish(site.z, b"queued")
+    site.break_data_link(site.x, site.y)
+    leaves, enters = site.device(site.z, "leaves", **KEPT), site.device(site.x, "enters", **KEPT)
+    assert (leaves.connack.present, enters.connack.present) == (False, True), "only x may have lost messages"
+    site.publish(site.z, b"later")
+    assert payloads(leaves) == payloads(enters) == [b"queued", b"later"]
+
+
+def test_a_resumable_session_leaves_a_node_with_a_broken_link_and_learns_of_the_gap(sites: Any) -> None:
+    site = sites()
+    line, got = site.session(site.x)
+    line.send([32, 1, {}, "cmd"])
+    line.send([32, 2, {}, "wampha.link.on_gap"])
+    site.break_data_link(site.x, site.y)
+    site.run(1)
+    line.transport.abortConnection()
+    site.publish(site.z, b"queued")
+    _, again = site.session(site.z, **{"resume-session": got[0][1], "resume-token": got[0][2]["resume_token"]})
+    site.run(0.1)
+    assert again[0][:2] == got[0][:2]
+    events = [each[4] for each in again[1:]]
+    assert (events[0], events[-1]) == (["queued"], [site.y, site.x])
+
+
+def test_a_stopping_node_hands_over_although_a_link_has_just_broken(sites: Any) -> None:
+    """The link waits longer than `decide_timeout_s`, so only a second offer succeeds."""
+    site = sites(2.0)
+    site.subscriber(site.x, "sleeper").disconnect()
+    site.publish(site.z, b"queued")
+    site.break_data_link(site.x, site.y)
+    site.run(0.1)
+    site.hosts[site.x].stop()
+    assert site.run(31, lambda: site.hosts[site.x].gone)
+    assert payloads(site.device(site.z, "sleeper", **KEPT)) == [b"queued"]
+    assert site.logged("could not") == []
+
+
+def test_sessions_that_cannot_be_handed_over_are_logged_with_their_number_and_cause(sites: Any) -> None:
+    site = sites()
+    for name in "ab":
+        site.subscriber(site.x, name).disconnect()
+    site.break_data_link(site.x, site.y)
+    site.hosts[site.z].process.enter(site.hosts[site.z].node.set_drained, True)
+    site.hosts[site.x].stop()
+    assert site.run(31, lambda: site.hosts[site.x].gone)
+    (line,) = site.logged("could not hand over")
+    assert "2 kept MQTT session(s)" in line
+    assert f"{site.y} is not reachable" in line
+    assert f"{site.z} refused" in line
+
+
+def test_after_a_gap_only_subscribers_that_rely_on_delivery_reconnect_and_they_keep_their_queues(sites: Any) -> None:
+    site = sites()
+    site.subscriber(site.x, "sleeper").disconnect()
+    online, plain = site.subscriber(site.x, "online"), site.subscriber(site.x, "plain", qos=0)
+    elsewhere = site.subscriber(site.z, "elsewhere")
+    site.break_data_link(site.x, site.y)
+    site.publish(site.y, b"lost")
+    site.publish(site.z, b"queued")
+    assert site.run(12, lambda: bool(site.logged("are lost")))
+    site.broken.clear()
+    assert [each.payload for each in online.until_closed()] == [b"queued"], "and no DISCONNECT"
+    assert (payloads(plain), payloads(elsewhere)) == ([b"queued"], [b"lost", b"queued"])
+    for name in ("online", "sleeper"):
+        returned = site.device(site.x, name, **KEPT)
+        assert (returned.connack.present, payloads(returned)) == (False, [b"queued"])
+        assert site.device(site.z, name, **KEPT).connack.present, "a gap is reported once"
+
+
+def test_a_hand_over_keeps_the_mark_of_a_gap(sites: Any) -> None:
+    site = sites()
+    site.subscriber(site.x, "sleeper").disconnect()
+    site.hosts[site.x].process.enter(site.hosts[site.x].node.router.gaps.report)
+    site.run(1.5)
+    site.hosts[site.x].stop()
+    assert site.run(31, lambda: site.hosts[site.x].gone)
+    assert not site.device(site.z, "sleeper", **KEPT).connack.present
+    assert site.logged("could not") == []
+
+
+def test_subscribers_learn_of_an_outage_that_lasts_and_again_when_the_other_node_dies(sites: Any) -> None:
+    site = sites()
+    device = site.subscriber(site.x, "online")
+    site.break_data_link(site.x, site.y)
+    device.until_closed()
+    device = site.device(site.x, "online", **KEPT)
+    assert not device.connack.present
+    site.run(21)
+    assert payloads(device) == []
+    site.kill(site.y)
+    device.until_closed()
+    assert not site.device(site.x, "online", **KEPT).connack.present
+
+
+@pytest.mark.parametrize("fault", ["death", "short break", "gap in a realm that drops"])
+def test_subscribers_stay_connected_after(sites: Any, fault: str) -> None:
+    site = sites(slow_clients="drop_oldest") if "drops" in fault else sites()
+    device = site.subscriber(site.x, "online")
+    site.kill(site.y, power=True) if fault == "death" else site.break_data_link(site.x, site.y)
+    site.run(1 if fault == "short break" else 22)
+    site.broken.clear()
+    site.run(5)
+    assert payloads(device) == []
+    assert site.device(site.z, "online", **KEPT).connack.present
+
+
+def test_a_long_queue_moves_between_distant_nodes(sites: Any) -> None:
+    site = sites(2.0)
+    site.subscriber(site.x, "hoarder").disconnect()
+    site.publish(site.x, *[bytes(500_000)] * 24)
+    site.network.window_bytes = 1 << 20
+    for pair in ((site.x, site.y), (site.y, site.x)):
+        site.network.path(*pair).delay_s = (0.125, 0.125)
+    device = site.device(site.y, "hoarder", **KEPT)
+    assert device.connack.present
+    assert [len(device.message().payload) for _ in range(24)] == [500_000] * 24

@@ -61,6 +61,7 @@ class LinkStatus(TypedDict, total=False):
     up: Annotated[bool, all]
     refusal: AnyMessage
     fault: AnyMessage
+    via: AnyMessage  # the node through which the link takes a detour
     behind: Annotated[bool, any]  # the send queue is long
     queue_bytes: Sum[int]
     round_trip_s: First[float | None]

@@ -116,6 +116,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no working link to {{ $labels.peer }}"
           action: Run wampha status for the cause. If the peer is running, the link is refused, unreachable, flapping or stalled. Otherwise the cluster will soon remove the peer.
+      - alert: WamphaLinkDetour
+        expr: max_over_time(wampha_problems{job="wampha", kind="link_detour"}[1m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reaches another node only through a third one"
+          action: No message is lost, but the node in between must keep running. Run wampha status to see which link fails and why. Then repair the network or the firewall.
       - alert: WamphaLinkFlapping
         expr: increase(wampha_link_resumes_total{job="wampha"}[10m]) / clamp_min(wampha_nodes{job="wampha"} - 1, 1) > 5
         labels: {severity: warning}
@@ -186,7 +193,7 @@ groups:
           summary: "{{ $value | humanizePercentage }} of all calls fail"
           action: Open the dashboard's Failures view, which names the procedures and errors. The outcome no_such_procedure usually means that a backend is down.
       - alert: WamphaProblem
-        expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_faulty|slow_clients|link_behind|event_too_large|event_too_large_for_link|retained_events_full"} > 0
+        expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|link_behind|event_too_large|event_too_large_for_link|retained_events_full"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

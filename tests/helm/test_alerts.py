@@ -193,6 +193,10 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_link_up", "0x60", peer="router-wampha-2")],
         [series("wampha_link_up", "1x20 0x4 1x40", peer="router-wampha-2")],
     ),
+    "WamphaLinkDetour": (
+        [series("wampha_problems", "1x60", kind="link_detour")],
+        [series("wampha_problems", "1x3 stale", kind="link_detour"), series("wampha_problems", "1x60", kind="full")],
+    ),
     "WamphaLinkFlapping": (
         [series("wampha_link_resumes_total", "0+1x60"), series("wampha_nodes", "3x60")],
         [series("wampha_link_resumes_total", "0x30 49x30"), series("wampha_nodes", "50x60")],  # one pause of this node

@@ -68,10 +68,13 @@ class Detours:
     _searches: dict[_Key, _Search] = attrs.field(init=False, factory=dict)  # for peers whose link has failed lately
     _tunnels: dict[tuple[_Key, str], tuple[Tunnel, Link]] = attrs.field(init=False, factory=dict)  # by intermediary too
 
+    def intermediaries(self) -> dict[str, str]:
+        """Return the intermediary of each peer with a detour, by name. Omit a detour that may only last a moment."""
+        return {name: link.via for (name, _), link in self._current.items() if link.via and _is_lasting(link)}
+
     def problems(self) -> Iterator[Problem]:
         """Yield a problem for each peer that this node reaches through another node."""
-        detours = {key[0]: link.via for key, link in self._current.items() if link.via and _is_lasting(link)}
-        for name, via in sorted(detours.items()):
+        for name, via in sorted(self.intermediaries().items()):
             remedy = f"repair the network between the two nodes{self._contacts.describe_direct(name)}"
             yield Problem("link_detour", f"reaches {name} only through {via}; {remedy}", name)
 

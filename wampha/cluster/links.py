@@ -282,12 +282,12 @@ class Links:
         """Return the link status of each voter, member and connected peer, by name.
 
         For a peer that is down, `refusal` describes a handshake that either side has recently refused. `fault`
-        describes a link that is missing, keeps breaking, or delivers no messages. `round_trip_s` is the shortest
-        round-trip time.
+        describes a link that is missing, keeps breaking, or delivers no messages. `via` names the node in between on a
+        detour. `round_trip_s` is the shortest round-trip time.
         """
         queued = self._streams.queued_bytes()
         behind = {owner.name for owner in self.behind}
-        faults = self._streams.faults()
+        faults, detours = self._streams.faults(), self._detours.intermediaries()
         names = (self._contacts.peers() | self._up.keys()) - {self._membership.name}
         return {
             name: {
@@ -295,6 +295,7 @@ class Links:
                 "refusal": None if name in self._up else self._refusals.recent_refusal(name),
                 "fault": self._flapping.fault(name)
                 or (faults.get(name) if name in self._up else self._contacts.describe_missing(name)),
+                "via": detours.get(name),
                 "behind": name in behind,
                 "queue_bytes": queued.get(name, 0) + self._control.queued_bytes(name),
                 "round_trip_s": self._round_trips[name].shortest_s if name in self._round_trips else None,

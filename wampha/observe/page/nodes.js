@@ -121,6 +121,7 @@ function link(node, name) {
   if (!found) return [element("span", { class: "none" }, "·")];
   if (!found.up) return [element("span", { class: "bad" }, "✕ down")];
   if (found.fault) return [element("span", { class: "bad", title: found.fault }, "✕ faulty")];
+  if (found.via) return [element("span", { class: "warn" }, `↷ via ${found.via}`)];
   const waits = found.queue_bytes ? element("small", {}, ` ${bytes(found.queue_bytes)} queued`) : null;
   return [element("span", { class: found.behind ? "warn" : "good" }, milliseconds(found.round_trip_s)), waits].filter(Boolean);
 }

@@ -165,7 +165,7 @@ class Opening:
                 if only and state is None:
                     raise Refused("the session cannot continue here", Reason.SERVER_UNAVAILABLE)
                 if holder is not None and state is None and holder.owner != self._host.ledger.owner:
-                    settle = self._host.router.session_manager.former_sessions.settle  # protocol rule 183
+                    settle = self._host.router.session_manager.former_sessions.settle  # protocol rule 193
                     await self._wait(self._answer(partial(settle, holder.owner, (holder.id, None))))
                 expected = None if clean else self._expected(holder, state)
                 await self._claim(testament, expected, silent=state is not None and state.has_will)

@@ -1,4 +1,4 @@
-"""A client's former session never acts after its new one (protocol rules 180-183). It was on `a`, and `c` watches."""
+"""A client's former session never acts after its new one (protocol rules 190-193). It was on `a`, and `c` watches."""
 
 from __future__ import annotations
 

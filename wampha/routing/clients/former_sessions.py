@@ -1,4 +1,4 @@
-"""Keep a client's former session from acting after its new one (protocol rules 180-183).
+"""Keep a client's former session from acting after its new one (protocol rules 190-193).
 
     HELLO names the former session -> its node ends it -> all that it sent has taken effect -> WELCOME
 

@@ -36,7 +36,7 @@ class AwaitPlace(NamedTuple):
 
 
 class AwaitFormer(NamedTuple):
-    """A login step: wait until the client's former session can no longer act (protocol rule 180)."""
+    """A login step: wait until the client's former session can no longer act (protocol rule 190)."""
 
     start: Callable[[Callable[[], None]], None]
 

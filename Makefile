@@ -43,7 +43,7 @@ new-node: # Vite's requirement
 # PURE tests start no processes. They run with low priority, and their output comes last. The other tests mostly wait, so
 # six run in parallel. Tests marked `alone` run first and in sequence, while the PURE tests use the other core.
 PURE := tests/unit tests/model tests/scripts tests/conformance tests/simulation tests/fuzz tests/chaos/test_report.py \
-	$(addprefix tests/helm/test_,chart.py load.py toy.py upgrades.py)
+	tests/endurance/test_checks.py $(addprefix tests/helm/test_,chart.py load.py toy.py upgrades.py)
 OTHERS := $(addprefix --ignore=,$(PURE))
 
 # Failed tests from OTHERS are recorded here and run again alone. After 40 failures the run stops: shared code is probably
@@ -131,9 +131,11 @@ reliability: $(READY) ## write the recorded figures into tests/chaos/RESULTS.md 
 test-node-red: $(READY) $(NODE_RED)/node_modules/.package-lock.json ## run Node-RED's MQTT nodes against a cluster (installs 300 npm packages)
 	$(BIN)/python -m pytest $(NODE_RED)/flows.py
 
-.PHONY: pairs
-pairs: $(READY) ## restart clusters node by node under a load that uses each pair of features
-	$(BIN)/python -m tests.pairs
+.PHONY: endurance
+FAULTS ?= 300
+SEED ?= 1
+endurance: $(READY) js chaos-tools ## check the manual's promises with all features on, through 300 faults (an hour, as root; make endurance FAULTS=20 SEED=2)
+	$(BIN)/python -m tests.endurance --faults $(FAULTS) --seed $(SEED)
 
 .PHONY: websocket
 websocket: $(READY) .venv-websocket/.ready ## run the public test cases for WebSocket and its compression (three minutes)

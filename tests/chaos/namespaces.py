@@ -169,6 +169,10 @@ class Network:
         former.close()
         _remove(former.namespace)
 
+    def switch(self) -> Host:
+        """Open the bridge's namespace, which has no address. The caller closes it."""
+        return Host(self._switch, "", "")
+
     def _make_switch(self) -> None:
         _ip("netns", "add", self._switch)
         _ip("-n", self._switch, "link", "add", "bridge", "type", "bridge")

@@ -6,6 +6,7 @@ import contextlib
 import json
 import queue
 import socket
+import ssl
 import threading
 from http.client import HTTPConnection, HTTPException
 from typing import Any, Final, NamedTuple, Protocol
@@ -16,12 +17,14 @@ from websockets.exceptions import WebSocketException
 from websockets.sync.client import connect as connect_websocket
 from websockets.typing import Subprotocol
 
-from tests.pairs.cluster import FeatureCluster
+from tests.chaos.nodes import CLIENT_PORT
+from tests.endurance.load import Load
 from tests.support.longpoll import LongPollClient
 from tests.support.wampclient import WAIT_S, ConnectionEndedError, RawSocketConnection
 
-# Only headers carry these addresses. All traffic goes to 127.0.0.1.
+# Only headers carry these addresses. All traffic stays in the test's network namespaces.
 CLAIMED: Final = {"forwarded": "192.0.2.1", "proxied": "192.0.2.2"}
+PORTS: Final = {"web": CLIENT_PORT, "forwarded": 8081, "proxied": 8082}
 ENDED: Final = (OSError, ConnectionEndedError, WebSocketException, HTTPException)
 _CODECS: Final[dict[str, Any]] = {
     "json": (json.dumps, json.loads),
@@ -34,10 +37,16 @@ class Way(NamedTuple):
     """The way in which a client connects and logs in."""
 
     listener: str = "web"
-    transport: str = "websocket"  # or "compressed", "rawsocket", "longpoll"
+    transport: str = "rawsocket"  # or "websocket", "compressed", "longpoll"
     serializer: str = "json"
     login: str = "anonymous"  # or "ticket", "cookie", "tls"
     role: str = "anonymous"  # for a ticket
+
+
+DEVICE: Final = Way("proxied", "rawsocket", "cbor", "tls")
+BROWSER: Final = Way("forwarded", "compressed", login="cookie")
+LONGPOLL: Final = Way(transport="longpoll")
+AUTHORIZED: Final = Way(transport="websocket", serializer="cbor", login="ticket", role="authorized")
 
 
 class Link(Protocol):
@@ -83,19 +92,19 @@ class WebSocketLink:
 
 
 class LongPollLink:
-    def __init__(self, ports: list[int]) -> None:
-        """Like a load balancer, send each request to the first of `ports` that is open."""
-        self._ports: Final = ports
+    def __init__(self, hosts: list[str]) -> None:
+        """Like a load balancer, send each request to the first of `hosts` that accepts it."""
+        self._hosts: Final = hosts
         try:
-            self._client: Final = LongPollClient(ports[0], connect=self._connect)
+            self._client: Final = LongPollClient(CLIENT_PORT, connect=self._connect)
         except AssertionError:
             raise ConnectionEndedError from None
         self._received: Final[queue.Queue[list[Any] | None]] = queue.Queue()
         threading.Thread(target=self._poll, daemon=True).start()
 
     def _connect(self) -> HTTPConnection:
-        for port in self._ports:
-            connection = HTTPConnection("127.0.0.1", port, timeout=2 * WAIT_S)
+        for host in self._hosts:
+            connection = HTTPConnection(host, CLIENT_PORT, timeout=3 * WAIT_S)
             with contextlib.suppress(ConnectionRefusedError):
                 connection.connect()
                 return connection
@@ -104,7 +113,10 @@ class LongPollLink:
     def _poll(self) -> None:
         with contextlib.suppress(AssertionError, *ENDED):
             while True:
-                self._received.put(self._client.receive())
+                status, body = self._client.post("receive")
+                assert status in (200, 204)
+                if status == 200:
+                    self._received.put(json.loads(body))
         self._received.put(None)
 
     def send(self, message: list[Any]) -> None:
@@ -125,16 +137,18 @@ class LongPollLink:
             self._client.post("close")
 
 
-def connect(cluster: FeatureCluster, node: str, way: Way, cookie: str) -> Link:
+def connect(load: Load, node: str, way: Way, cookie: str = "") -> Link:
     """Open a connection. Raises one of `ENDED`."""
-    port = cluster.ports[node][way.listener]
+    host, port = load.addresses[node], PORTS[way.listener]
     if way.transport == "longpoll":
-        return LongPollLink([port, *(each.port for each in cluster)])
-    connected = socket.create_connection(("127.0.0.1", port), WAIT_S)
+        return LongPollLink([host, *load.addresses.values()])
+    connected = socket.create_connection((host, port), WAIT_S)
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if way.listener == "proxied":
-        connected.sendall(f"PROXY TCP4 {CLAIMED['proxied']} 127.0.0.1 50000 {port}\r\n".encode())
-        connected = cluster.client_context().wrap_socket(connected, server_hostname="localhost")
+        connected.sendall(f"PROXY TCP4 {CLAIMED['proxied']} {host} 50000 {port}\r\n".encode())
+        context = ssl.create_default_context(cafile=load.directory / "ca.pem")
+        context.load_cert_chain(load.directory / "device.pem", load.directory / "device.key")
+        connected = context.wrap_socket(connected, server_hostname="localhost")
     if way.transport == "rawsocket":
         return RawSocketConnection(port, way.transport, way.serializer, connected)
     return WebSocketLink(connected, way, cookie)

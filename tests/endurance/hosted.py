@@ -1,7 +1,9 @@
-"""The components of the pair test. The nodes import this file from their own directory."""
+"""The components. The nodes import a copy of this file from their own directory, so it imports no test code."""
 
 from __future__ import annotations
 
+import json
+import time
 from typing import Any
 
 from autobahn.twisted.util import sleep
@@ -16,13 +18,20 @@ class Hosted(ApplicationSession):
         session: Any = self
         extra, shared = session.config.extra, RegisterOptions(invoke="roundrobin")  # type: ignore[no-untyped-call]
 
+        def record(what: str, *fields: Any) -> None:
+            with open(extra["records"], "a") as file:
+                file.write(
+                    json.dumps([round(time.monotonic(), 4), extra["name"], what, extra["procedure"], *fields]) + "\n"
+                )
+
         async def serve(caller: str, number: int) -> int:
-            with open("served.txt", "a") as served:
-                served.write(f"{caller} {number}\n")
+            record("got", caller, number)
             await sleep(0.3)  # type: ignore[no-untyped-call]
             return number
 
         if extra["logins"]:  # a client's authid names its role
             await session.register(lambda _, authid, __: authid, "login.authenticate", shared)
             await session.register(lambda *_: {"allow": True, "cache": True}, "login.authorize", shared)
+        record("wants")
         await session.register(serve, extra["procedure"], shared)
+        record("attached")

@@ -1,0 +1,84 @@
+"""Check that calls succeed, run at most once, and keep their order."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from typing import Final
+
+from tests.endurance.records import IN_FLIGHT_S, Message, Run
+from tests.endurance.verdict import Excuse, Verdict
+
+CANCELED: Final = "wamp.error.canceled"
+UNAVAILABLE: Final = "wamp.error.unavailable"
+CLOSED: Final = "connection closed"  # clients without a package record this in place of an error
+
+CALLER_DIED: Final = Excuse("failover", "Calls from that node | They get no answer, and may have run.")
+CALLER_DRAINED: Final = Excuse("reliability", "The caller's session is drained or moves to another node.")
+CALLEE_DIED: Final = Excuse("failover", "Calls that are running on that node | They fail, and may have run.")
+NOT_REROUTED: Final = Excuse("shared", "A call that never reached a callee fails with `wamp.error.unavailable`.")
+
+
+class Calls:
+    """The calls of one procedure that is not repeatable. A failure's `detail` has `error` and `may_have_run`."""
+
+    def __init__(self, run: Run, verdict: Verdict, uri: str, *, shared: bool = False) -> None:
+        self.run: Final = run
+        self.verdict: Final = verdict
+        self.uri: Final = uri
+        self.shared: Final = shared
+        self.callees: Final = run.attached(uri)
+
+    def check(self) -> None:
+        runs = self._count_runs()
+        for call in self.run.messages(self.uri):
+            self.verdict.checked[f"calls of {self.uri}"] += 1
+            count = runs[call.sender, call.number]
+            if count > 1:
+                self._broken(call, "doubled", f"ran {count} times", self.doubled(call))
+            if call.answered == math.inf:
+                self._broken(call, "unanswered", "got no answer")
+            elif call.done and (call.detail != call.number or not count):
+                self._broken(call, "wrong", f"ran {count} times, and returned {call.detail}")
+            elif call.failed and count and not call.detail["may_have_run"]:
+                self._broken(call, "wrong", f"ran, but its error denies that: {call.detail}")
+            elif call.failed:
+                text = f"{'ran' if count else 'did not run'}: {call.detail}"
+                self._broken(call, "failed", text, self.failed(call, call.detail["error"]))
+
+    def failed(self, call: Message, error: str) -> Excuse | None:
+        """Return the excuse for a failure. The planned stop of a callee's node is none."""
+        outage = self.run.outage(call.who, call.sent, call.answered)
+        if outage and error in (CANCELED, UNAVAILABLE, CLOSED):
+            return CALLER_DIED if outage.fault.dead else CALLER_DRAINED
+        if self.callee_died(call):
+            return {CANCELED: CALLEE_DIED, UNAVAILABLE: NOT_REROUTED if self.shared else None}.get(error)
+        return None
+
+    def callee_died(self, call: Message) -> bool:
+        return any(self.run.death(callee, call.sent, call.answered) for callee in self.callees)
+
+    def doubled(self, call: Message) -> Excuse | None:
+        return None
+
+    def reordered(self, call: Message) -> Excuse | None:
+        return None
+
+    def _count_runs(self) -> Counter[tuple[str, int]]:
+        runs: Counter[tuple[str, int]] = Counter()
+        for callee in self.callees:
+            newest: dict[str, int] = {}  # caller -> number
+            for arrival in self.run.since("got", callee, self.run.begin - IN_FLIGHT_S):
+                if arrival.uri != self.uri:
+                    continue
+                runs[arrival.sender, arrival.number] += 1
+                call, last = self.run.message(arrival), newest.get(arrival.sender, 0)
+                if call is None:
+                    self.verdict.broken(arrival.at, f"{self.uri} invented", f"{callee} got {arrival}")
+                elif arrival.number < last and self.run.judges(call.sent):
+                    self._broken(call, "reordered", f"reached {callee} after {last}", self.reordered(call))
+                newest[arrival.sender] = max(last, arrival.number)
+        return runs
+
+    def _broken(self, call: Message, kind: str, text: str, excuse: Excuse | None = None) -> None:
+        self.verdict.broken(call.sent, f"{self.uri} {kind}", f"{call} {text}", excuse)

@@ -1,0 +1,58 @@
+"""The features of the run."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.endurance.feature import Feature
+from tests.endurance.features import (
+    bridge,
+    calls,
+    components,
+    events,
+    mqtt,
+    ordered,
+    permissions,
+    plugins,
+    presence,
+    registrations,
+    resumable,
+    retained,
+    sessions,
+    tokens,
+    transports,
+    wills,
+)
+from tests.endurance.records import Run
+from tests.endurance.verdict import Verdict
+
+FEATURES: Final[tuple[Feature, ...]] = (
+    sessions.Sessions(),
+    tokens.Tokens(),
+    permissions.Permissions(),
+    plugins.Plugins(),
+    events.Events(),
+    ordered.OrderedHistories(),
+    retained.RetainedEvents(),
+    presence.Presence(),
+    calls.PackageCalls(),
+    registrations.Registrations(),
+    components.Components(),
+    resumable.ResumableSessions(),
+    transports.Transports(),
+    bridge.HttpBridge(),
+    mqtt.Mqtt(),
+    wills.Wills(),
+)
+
+
+def check(run: Run) -> Verdict:
+    verdict = Verdict()
+    for feature in FEATURES:
+        feature.check(run, verdict)
+    return verdict
+
+
+def unseen_effects(run: Run) -> list[str]:
+    seen = {record.uri for record in run.all("saw")}
+    return [effect for feature in FEATURES for effect in feature.effects if effect not in seen]

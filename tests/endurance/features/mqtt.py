@@ -1,0 +1,149 @@
+"""MQTT 3.1.1 and 5.0 with QoS 1 and 2 and kept sessions, from and to WAMP clients."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import time
+from typing import Final
+
+from tests.endurance.devices import PORT, Device
+from tests.endurance.feature import Config, Feature
+from tests.endurance.features.ordered import PREFIX as ORDERED
+from tests.endurance.features.resumable import fatal_death, lost_with_session
+from tests.endurance.load import Load
+from tests.endurance.packages import Plan, Python
+from tests.endurance.records import IN_FLIGHT_S, Message, Record, Run
+from tests.endurance.streams import Stream
+from tests.endurance.verdict import Excuse, Verdict
+
+QOS1, QOS2 = "qos1.", "qos2."
+SESSION_DIED: Final = Excuse("mqtt", "Kept sessions on that node, with their subscriptions and queues | **Lost.**")
+LAST_MOMENTS: Final = Excuse("mqtt", "A message that was acknowledged in the node's last moments may be lost")
+REPEATED: Final = Excuse("mqtt", "If the client repeats one with QoS 2, it may arrive twice.")
+AT_LEAST_ONCE: Final = Excuse("mqtt", "QoS 1 is at least once")
+PAHO: Final = Excuse("mqtt", "paho-mqtt 2.2 can send a message with QoS 2 twice")
+_FILTERS: Final = (QOS1, QOS2, ORDERED)
+_PENDING_MAX: Final = 10  # above paho's limit of 20, it changes the order of its messages
+
+
+class Mqtt(Feature):
+    effects = ("kept MQTT sessions",)
+
+    def configure(self, config: Config) -> None:
+        auth = {"ticket": {"tokens": ["users"]}}
+        listener = {"endpoint": f"tcp:{PORT}", "protocols": ["mqtt"], "mqtt": {"realm": config.realm_name}}
+        config.settings["listeners"].append({**listener, "auth": auth})
+
+    def start(self, load: Load) -> None:
+        Python(load, Plan("gateway-in", subscribes=[QOS1, QOS2]))
+        Python(load, Plan("gateway-out", publishes=[f"{QOS1}wamp"], period_s=0.5))
+        _Kept(load, "sensor-3", 3, publishes=True).start()
+        _Kept(load, "sensor-5", 5, publishes=True, stays_s=4).start()
+        _Kept(load, "display-3", 3).start()
+        _Kept(load, "display-5", 5).start()
+        _Kept(load, "sleeper-3", 3, stays_s=3, sleeps_s=2).start()
+        _Kept(load, "hopper-5", 5, stays_s=2).start()
+
+    def check(self, run: Run, verdict: Verdict) -> None:
+        _Qos(run, verdict, QOS1).check()
+        _Qos(run, verdict, QOS2).check()
+        _Qos(run, verdict, ORDERED).check_arrivals([who for who in run.attached(ORDERED) if run.all("kept", who)])
+        for record in run.judged("forgotten"):
+            if run.all("kept", record.who):
+                excuse = SESSION_DIED if fatal_death(run, record) else None
+                verdict.broken(record.at, "kept session lost", record.who, excuse)
+
+
+class _Qos(Stream):
+    """The promises of QoS 1 and 2."""
+
+    def receiver_lost(self, message: Message, receiver: str) -> Excuse | None:
+        if not self.run.all("kept", receiver):
+            return super().receiver_lost(message, receiver)
+        return SESSION_DIED if lost_with_session(self.run, message, receiver, self.prefix) else None
+
+    def sender_lost(self, message: Message) -> Excuse | None:
+        return LAST_MOMENTS if self.prefix != ORDERED and self._sender_died(message) else None
+
+    def doubled(self, message: Message, arrival: Record) -> Excuse | None:
+        run = self.run
+        if self.prefix != QOS2:
+            ends = (
+                each.end for who in (message.who, arrival.who) for each in run.connections[who] if run.all("kept", who)
+            )
+            return AT_LEAST_ONCE if any(message.sent <= end <= arrival.at for end in ends) else None
+        if any(run.message(each) is message for each in run.all("republished", message.who)):
+            return PAHO
+        return REPEATED if self._sender_died(message) else None
+
+    def _sender_died(self, message: Message) -> bool:
+        """Return True if a node died that had this message, even if the sender has left that node by itself."""
+        run, who = self.run, message.who
+        nodes = {
+            each.node for each in run.connections[who] if each.begin <= message.answered and each.end >= message.sent
+        }
+        faults = run.during(message.sent, message.answered + IN_FLIGHT_S)
+        losses = (each for each in run.all("forgotten", who) if message.sent < each.at <= message.answered)
+        return any(fault.dead and fault.node in nodes for fault in faults) or any(
+            fatal_death(run, each) for each in losses
+        )
+
+
+class _Kept:
+    """A publisher or subscriber with a kept session, which may change its node every `stays_s`."""
+
+    def __init__(
+        self,
+        load: Load,
+        name: str,
+        version: int,
+        *,
+        publishes: bool = False,
+        stays_s: float = math.inf,
+        sleeps_s: float = 0.1,
+    ) -> None:
+        self._load: Final = load
+        self._device: Final = Device(load, name, version, kept=True)
+        self._publishes: Final = publishes
+        self._stays_s: Final = stays_s
+        self._sleeps_s: Final = sleeps_s
+        self._numbers: Final = itertools.count(1)
+        self._is_subscribed = publishes
+
+    def start(self) -> None:
+        load, name = self._load, self._device.name
+        load.record(name, "client", detail=self._stays_s == math.inf)
+        load.record(name, "kept")
+        for prefix in () if self._publishes else _FILTERS:
+            load.record(name, "wants", prefix)
+        nodes = load.route()
+        load.thread(name, lambda: self._run(nodes))
+
+    def _run(self, nodes: list[str]) -> None:
+        load, device, has_session = self._load, self._device, False
+        for node in itertools.cycle(nodes):
+            if device.connect(node):
+                load.saw("kept MQTT sessions", device.session_present)
+                if not device.session_present:
+                    self._is_subscribed = self._publishes
+                    if has_session:
+                        load.record(device.name, "forgotten", detail="session present: 0")
+                has_session = True
+                self._is_subscribed = self._is_subscribed or device.subscribe(*_FILTERS)
+                if self._is_subscribed and self._work():
+                    time.sleep(self._sleeps_s)
+            time.sleep(0.1)
+
+    def _work(self) -> bool:
+        """Use the connection until it ends. Return True if the device has ended it."""
+        load, device, leaves = self._load, self._device, time.monotonic() + self._stays_s
+        while device.run(0.4):
+            if load.sending and self._publishes and len(device.pending) < _PENDING_MAX:
+                number = next(self._numbers)
+                device.publish(f"{QOS1}{device.name}", number, 1)
+                device.publish(f"{QOS2}{device.name}", number, 2)
+            if load.sending and time.monotonic() > leaves:
+                device.vanish()
+                return True
+        return False

@@ -1,0 +1,191 @@
+"""The checks notice each broken promise in made-up records, and accept an excuse only after its fault."""
+
+from __future__ import annotations
+
+import itertools
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.endurance import faults
+from tests.endurance.calling import CANCELED, UNAVAILABLE
+from tests.endurance.features.every import check, unseen_effects
+from tests.endurance.records import OWN, Record, Run
+from tests.endurance.verdict import Excuse
+
+R = Record
+Records = list[Record]
+STREAMS = ("plain.", "mixed.", "qos1.", "qos2.", "last.", "ordered.", "checked.good.", "private.guest.")
+PROCEDURES = ("calls.plain", "calls.shared", "served.queued", "hosted.one")
+HARMLESS = [{"kind": "cut"}, {"kind": "reset"}, {"kind": "far"}, {"kind": "pause", "node": "b"}]
+DEATH = {"kind": "kill", "node": "b", "dead": True}
+STOP = {"kind": "restart", "node": "b", "planned": True}
+RECEIVER = "ordered-receiver"
+
+
+def violations(records: Records) -> set[str]:
+    return {each.kind for each in check(Run(sorted(records, key=lambda record: record.at))).violations}
+
+
+def fault(kind: dict[str, Any], begin: float = 29, end: float = 36) -> Record:
+    return R(end, "operator", "fault", detail={"number": 1, "text": "", "begin": begin, "end": end, **kind})
+
+
+def traffic(attached: str, uri: str, arrivals: list[int], failed: dict[str, Any] | None = None) -> Records:
+    """Return five messages from node a to node b, at 10 s, 20 s and so on. With `failed`, the third one fails."""
+    records = [R(0, "sender", "up", "a"), R(0, RECEIVER, "up", "b"), R(0, RECEIVER, "wants", attached)]
+    for number in range(1, 6):
+        what, detail = ("failed", failed) if failed and number == 3 else ("done", number)
+        records.append(R(10 * number, "sender", "sent", uri, "sender", number))
+        records.append(R(10 * number + 0.2, "sender", what, uri, "sender", number, detail))
+    times = [10 * newest + 0.1 for newest in itertools.accumulate(arrivals, max)]
+    return records + [R(at, RECEIVER, "got", uri, "sender", n, [n, "e"]) for at, n in zip(times, arrivals, strict=True)]
+
+
+def events(prefix: str, *arrivals: int) -> Records:
+    return traffic(prefix, f"{prefix}topic", list(arrivals))
+
+
+def reconnect(uri: str, who: str = RECEIVER, reason: str = "reset") -> Records:
+    return [R(30, who, "down", detail=reason), R(33, who, "up", "c"), R(33.1, who, "attached", uri)]
+
+
+@pytest.mark.parametrize("prefix", STREAMS)
+@pytest.mark.parametrize(
+    ("arrivals", "kind"),
+    [((1, 2, 4, 5), "lost"), ((1, 2, 3, 4), "lost"), ((1, 2, 2, 3, 4, 5), "doubled"), ((1, 3, 2, 4, 5), "reordered")],
+)
+def test_a_dropped_doubled_or_swapped_event_is_a_violation(prefix: str, arrivals: tuple[int, ...], kind: str) -> None:
+    assert violations(events(prefix, 1, 2, 3, 4, 5)) == set()
+    assert violations(events(prefix, *arrivals)) == {prefix if prefix == "ordered." else f"{prefix} {kind}"}
+
+
+@pytest.mark.parametrize("uri", [*PROCEDURES, "calls.repeatable"])
+@pytest.mark.parametrize(
+    ("arrivals", "kind"), [([1, 2, 4, 5], "wrong"), ([1, 2, 2, 3, 4, 5], "doubled"), ([1, 3, 2, 4, 5], "reordered")]
+)
+def test_a_dropped_doubled_or_swapped_call_is_a_violation(uri: str, arrivals: list[int], kind: str) -> None:
+    assert violations(traffic(uri, uri, [1, 2, 3, 4, 5])) == set()
+    assert violations(traffic(uri, uri, arrivals)) == {f"{uri} {kind}"}
+
+
+@pytest.mark.parametrize("kind", [*HARMLESS, DEATH | {"node": "d"}])
+def test_only_a_death_or_stop_of_its_own_node_may_end_a_connection(kind: dict[str, Any]) -> None:
+    records = [*events("plain.", 1, 2, 4, 5), *reconnect("plain.")]
+    assert violations([*records, fault(DEATH)]) == violations([*records, fault(STOP)]) == set()
+    assert violations([*records, fault(kind)]) == {"disconnected", "plain. lost"}
+
+
+def test_a_death_excuses_no_earlier_or_later_loss_and_none_of_a_client_that_stayed() -> None:
+    for arrivals in ((1, 3, 4, 5), (1, 2, 3, 5)):
+        assert violations([*events("plain.", *arrivals), *reconnect("plain."), fault(DEATH)]) == {"plain. lost"}
+    assert violations([*events("plain.", 1, 2, 4, 5), fault(DEATH)]) == {"plain. lost"}
+    assert violations([*events("ordered.", 1, 2, 4, 5), *reconnect("ordered."), fault(DEATH)]) == {"ordered."}
+
+
+@pytest.mark.parametrize(("prefix", "marker"), [("qos2.", "kept"), ("plain.", "resumable")])
+def test_only_a_death_may_end_a_kept_or_resumable_session(prefix: str, marker: str) -> None:
+    records = [*events(prefix, 1, 2, 4, 5), *reconnect(prefix), R(0, RECEIVER, marker)]
+    assert violations([*records, fault(STOP)]) == {f"{prefix} lost"}
+    records.append(R(33.05, RECEIVER, "forgotten"))
+    assert violations([*records, fault(STOP)]) == {f"{prefix} lost", f"{marker} session lost"}
+    assert violations([*records, fault(DEATH)]) == set()
+
+
+def test_a_resume_explains_only_as_many_losses_as_it_reports() -> None:
+    hop = [*reconnect("plain.", reason=OWN), R(0, RECEIVER, "resumable"), R(33, RECEIVER, "resumed", number=1)]
+    assert violations([*events("plain.", 1, 2, 4, 5), *hop]) == set()
+    assert violations([*events("plain.", 1, 4, 5), *hop]) == {"plain. lost"}
+
+
+@pytest.mark.parametrize("error", [CANCELED, UNAVAILABLE])
+def test_the_planned_stop_of_a_callee_excuses_no_failed_call(error: str) -> None:
+    def failing(uri: str) -> Records:
+        return [*traffic(uri, uri, [1, 2, 4, 5], {"error": error, "may_have_run": True}), *reconnect(uri)]
+
+    assert violations([*failing("calls.shared"), fault(DEATH)]) == set()
+    assert violations([*failing("calls.shared"), fault(STOP)]) == {"calls.shared failed"}
+    assert violations([*failing("calls.repeatable"), fault(DEATH)]) == {"calls.repeatable failed"}
+
+
+def retained(value: int) -> Records:
+    writes = [record for record in events("retained.") if record.who == "sender"]
+    return [*writes, R(36, "reader", "read", "b", detail=[35, {"retained.topic": value}])]
+
+
+def lists(*users: list[str]) -> Records:
+    """Return a member's lists, one each 10 s. A visitor is there from 1 s to 3 s."""
+    records = [R(0, "ann", "wants", "room.lobby"), R(3, "visitor", "visited", "a", "bob", detail=1)]
+    return records + [R(2 + 10 * index, "ann", "list", detail=each) for index, each in enumerate(users)]
+
+
+def will(ending: str, detail: str | None, arrives: float) -> Records:
+    message = ("last.will", "device", 1)
+    records = [R(0, "heir", "wants", "last."), R(1, "device", "sent", *message), R(1, "device", "up", "a")]
+    return [*records, R(20, "device", ending, *message, detail), R(arrives, "heir", "got", *message)]
+
+
+def refusal(error: str, *more: Record) -> Records:
+    message = ("private.other.note", "guest", 1)
+    sent = [R(1, "guest", "sent", *message), R(2, "guest", "failed", *message, {"error": error})]
+    return [R(0, "warden", "wants", "private.other."), *sent, *more]
+
+
+def move(arrives: float) -> Records:
+    return [R(0, "x", "up", "a"), R(1, "x", "down", detail=OWN), R(2, "x", "tries", "b"), R(arrives, "x", "up", "b")]
+
+
+BOTH, DENIED = ["ann", "bob"], "wamp.error.not_authorized"
+CASES: list[tuple[str, Records, Records]] = [  # the violation, records without it, and records with it
+    ("stale retained value", retained(3), retained(2)),
+    ("false leave", lists(BOTH, BOTH, ["ann"]), lists(BOTH, ["ann"])),
+    ("false leave", lists(BOTH, BOTH, ["ann"]), lists(BOTH, ["bob"], ["ann"])),
+    ("ghost", lists(BOTH, BOTH, BOTH, ["ann"]), lists(BOTH, BOTH, BOTH, BOTH)),
+    ("never listed", lists(["ann"], BOTH), lists(["ann"], ["ann"])),
+    ("last. early", will("done", None, 21), will("done", None, 5)),
+    ("last. withdrawn", will("failed", "unconfirmed", 21), will("failed", "withdrawn", 21)),
+    ("private.other. not refused", refusal(DENIED), refusal(CANCELED)),
+    ("private.other. leaked", refusal(DENIED), refusal(DENIED, R(2, "warden", "got", "private.other.note"))),
+    ("outlived its token", [R(9, "x", "expired", "a", detail=1)], [R(9, "x", "expired", "a", detail=6)]),
+    ("ended early", [R(9, "x", "expired", "a", detail=0)], [R(9, "x", "expired", "a", detail=-1)]),
+    ("stranded", move(3), move(13)),
+    ("HTTP refused", [R(30, "http", "refused", "b"), fault(STOP)], [R(30, "http", "refused", "a"), fault(STOP)]),
+    ("gap", [], [R(30, "x", "gap"), fault(DEATH)]),
+    ("error", [], [R(30, "b", "error"), fault(DEATH)]),
+]
+
+
+@pytest.mark.parametrize(("kind", "right", "wrong"), CASES, ids=[case[0] for case in CASES])
+def test_each_other_promise_can_be_broken(kind: str, right: Records, wrong: Records) -> None:
+    assert violations(right) == set()
+    assert violations(wrong) == {kind}
+
+
+def test_the_checks_of_a_running_load_find_each_violation_once() -> None:
+    run, found = Run(sorted(events("plain.", 1, 1, 2, 5, 4), key=lambda record: record.at)), []
+    for run.begin, run.end in itertools.pairwise(range(5, 65, 10)):
+        found += check(run).violations
+    assert [each.kind for each in found] == ["plain. doubled", "plain. lost", "plain. reordered"]
+
+
+def test_a_feature_counts_only_if_a_client_has_seen_its_effect() -> None:
+    assert set(unseen_effects(Run())) - set(unseen_effects(Run([R(0, "load", "saw", "cookies")]))) == {"cookies"}
+
+
+def test_a_seed_fixes_the_order_of_the_faults() -> None:
+    def first(seed: int) -> list[str]:
+        return list(itertools.islice(faults.schedule(seed, [*faults.KINDS]), 30))
+
+    assert first(1) == first(1) != first(2)
+    assert set(first(1)) == set(faults.KINDS)
+
+
+def test_each_excuse_is_a_sentence_of_the_manual() -> None:
+    modules = [module for name, module in sys.modules.items() if name.startswith("tests.endurance.")]
+    excuses = {value for module in modules for value in vars(module).values() if isinstance(value, Excuse)}
+    guide = Path(__file__).parents[2] / "docs" / "guide"
+    pages = {each.page: " ".join((guide / f"{each.page}.md").read_text().split()) for each in excuses}
+    assert excuses
+    assert [each for each in excuses if each.sentence not in pages[each.page]] == []

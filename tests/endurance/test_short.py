@@ -1,0 +1,22 @@
+"""The short form of `make endurance`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.chaos.conftest import _permitted, namespaces_are_permitted  # noqa: F401 - fixtures
+from tests.endurance.driver import Driver
+
+pytestmark = pytest.mark.chaos
+
+
+def test_all_features_keep_their_promises_through_a_restart_a_cut_and_a_kill(tmp_path: Path) -> None:
+    driver = Driver(tmp_path, seed=1, election_timeout_s=2)  # so that a busy machine fences no node
+    verdict = driver.drive(["restart", "cut", "kill"])
+
+    assert verdict.violations == []
+    assert [fault.dead for fault in driver.run.faults] == [False, False, True]
+    assert any(kind == "disconnected" for kind, _ in verdict.excused), "no fault has hit a client"
+    assert all(verdict.checked.values()) and len(verdict.checked) > 20

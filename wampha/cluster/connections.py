@@ -184,7 +184,7 @@ class Connections:
         """
         if self._closed is None:
             self._closed = defer.Deferred()
-            for link in self.all:
+            for link in reversed(self.all):  # a detour needs an older link for its last frames
                 link.close()
             if self._port is None:
                 self._finish()

@@ -44,6 +44,7 @@ class Tunnel:
     _is_full: bool = attrs.field(init=False, default=False)  # the producer is paused
     _is_paused: bool = attrs.field(init=False, default=False)  # the protocol does not read
     _is_due: bool = attrs.field(init=False, default=False)  # `_deliver` is scheduled
+    _is_ending: bool = attrs.field(init=False, default=False)  # the other end has closed
     _is_closed: bool = attrs.field(init=False, default=False)
 
     @property
@@ -82,6 +83,8 @@ class Tunnel:
             except Exception:  # Twisted handles an error of a socket's protocol in the same way
                 self._log.failure("internal error in a detour through {via}; closing it", via=self.via)
                 self.abortConnection()
+        if self._is_ending and not self._unread and not self._is_paused:
+            self.abortConnection()
         self._send_pieces()
 
     def _send_pieces(self) -> None:
@@ -136,7 +139,8 @@ class Tunnel:
 
     def on_close(self) -> None:
         """End the tunnel after the bytes that have arrived, because the other end has closed it."""
-        self._clock.call_soon(self.abortConnection)
+        self._is_ending = True
+        self._schedule()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
         self._is_paused = True

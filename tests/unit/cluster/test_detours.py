@@ -207,6 +207,17 @@ def test_a_lost_piece_ends_the_tunnel_and_loses_no_message(network, monkeypatch)
     assert_whole(one, two, exchange(network, one, two, 1, count))
 
 
+def test_a_node_that_stops_closes_its_detours_after_their_last_frames(network):
+    one, two, _ = cluster(network)
+    cut(network, two, one, "reset")
+    settle(network.clock, 1)
+    one.take()
+    two.links.send_control("n1", b"last")
+    two.links.stop()
+    settle(network.clock)
+    assert one.of_kind("control", "down") == [("control", "n2", b"last"), ("down", "n2")]
+
+
 # ---- bad input
 
 

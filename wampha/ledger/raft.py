@@ -289,6 +289,10 @@ class RaftLedger:
         if self._peers.down(name, hung_up):
             self._schedule_processing()
 
+    def has_hung_up(self, name: str) -> bool:
+        """Return True if the peer has closed its control link, and has not reconnected."""
+        return name in self._peers.hung_up
+
     def received(self, name: str, data: bytes) -> None:
         """Handle a control frame from a connected peer. Invalid frames are counted and dropped."""
         if self._settled and (data == self._answers.get(name) or self._repeats_heartbeat(name, data)):

@@ -195,15 +195,12 @@ class LinkMessageDispatcher(LinkOwner):
         return owner.incarnation in self._parts.ledger.tables.dead
 
     def on_up(self, name: str, life: int, incarnation: int) -> None:
-        self._parts.cluster.hung_up.discard(name)
         self._raft.peer_up(name, life, incarnation)
 
     def on_control(self, name: str, data: bytes) -> None:
         self._raft.received(name, data)
 
     def on_down(self, name: str, hung_up: bool) -> None:
-        if hung_up:
-            self._parts.cluster.hung_up.add(name)
         self._raft.peer_down(name, hung_up)
 
     def on_chunk(self, link: StreamLink) -> None:
@@ -270,7 +267,6 @@ class ClusterLayer:
 
     def __attrs_post_init__(self) -> None:
         self._name, self._data_dir = self._settings.node.name, self._settings.node.data_dir
-        self.hung_up: set[str] = set()  # the peers that have closed their link, and have not reconnected
         self.files = ClusterFiles()
         self._next_journal: Journal | None = None  # opened by a reload that makes this observer a voter
         self.links: Links | None = None

@@ -290,7 +290,7 @@ class Node:
         return self.links is not None and name in self.links.connected()
 
     def has_hung_up(self, name: str) -> bool:
-        return name in self.cluster.hung_up
+        return self.cluster.raft is not None and self.cluster.raft.has_hung_up(name)
 
     def report_config_differences(self, differing: Differing) -> None:
         """Log which nodes have a different configuration, or that all agree again."""

@@ -91,6 +91,18 @@ def test_a_healed_link_reports_short_visits_but_brings_back_no_user_who_has_left
     assert watcher.users() == set()
 
 
+def test_users_cross_a_link_whose_answers_take_longer_than_a_meta_query_may() -> None:
+    world = World("a", "b")
+    watcher = world.watcher("b")
+    world.cut("a", "b")
+    world.subscriber("a", "ann")
+    for _ in range(16):
+        world.run(3, 0.1)
+        world.heal(gap=False)
+        world.cut("a", "b")
+    assert (watcher.users(), world["a"].counters["presence_restarts"]) == ({"ann"}, 0)
+
+
 def test_a_leave_waits_thirty_seconds_for_an_unreachable_node() -> None:
     world = World("a", "b")
     ann, watcher = world.subscriber("a", "ann"), world.watcher("a")

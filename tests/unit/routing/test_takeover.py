@@ -661,6 +661,42 @@ def test_a_move_succeeds_although_each_answer_takes_longer_than_a_meta_query_may
     assert numbers(again.opening[1:]) == [1]
 
 
+def give_up_link(cluster: Cluster, name: str, peer: str) -> None:
+    """Make node `name` drop its messages for `peer` from now on."""
+    node, forward = cluster[name], cluster[name].outbox.network
+    node.outbox.network = lambda owner, relayed: owner.name != peer and forward(owner, relayed)
+    cluster.wires[name, peer].clear()
+    node.router.node_lost(cluster[peer].owner)
+
+
+def test_a_move_takes_no_registration_if_the_link_to_the_old_node_is_given_up(cluster: Cluster) -> None:
+    peer = joined(cluster["a"])
+    registered(cluster, peer, "p")
+    peer.client_handler.lost()
+    again = asking(cluster["b"], peer)
+    cluster.carry("b", "a")
+    cluster.carry("a", "b")
+    give_up_link(cluster, "b", "a")
+    give_up_link(cluster, "a", "b")
+    assert may_return(arrived(cluster, again))
+    run(cluster, 12.0)
+    again = moved(cluster, "c", peer)
+    assert (again.session, gap_of(again)["unregistered"]) == (peer.session, [])
+
+
+def test_the_old_node_keeps_the_session_if_its_link_to_the_new_one_is_given_up(cluster: Cluster) -> None:
+    peer = joined(cluster["a"])
+    subscribed(cluster, peer, "t")
+    peer.client_handler.lost()
+    asking(cluster["b"], peer)
+    settled(cluster)
+    cluster.carry("b", "a")  # CutSession
+    give_up_link(cluster, "a", "b")
+    run(cluster)
+    assert peer.session in cluster["a"].router._sessions
+    assert not cluster["a"].router._sessions[peer.session].moving
+
+
 def cut_off(cluster: Cluster, peer: Peer) -> Peer:
     """Run a migration to node b until node a has cut the session, but still has its queue."""
     again = asking(cluster["b"], peer)

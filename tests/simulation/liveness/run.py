@@ -8,14 +8,17 @@ from dataclasses import dataclass
 from random import Random
 
 from tests.simulation.liveness.cluster import Cluster
-from tests.simulation.liveness.lasting import MIX, Lasting, PassingFaults, draw_fault
+from tests.simulation.liveness.lasting import MIX, Fault, Lasting, PassingFaults, draw_fault
 from tests.simulation.liveness.trial import Clients, Trial, TrialFailedError
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.run import FoundViolationsError
 
-PASSING = (*faults.LINKS, *faults.PROCESSES, *faults.RESTARTS, *faults.DISASTERS, "reset_channel", "slow_return")
+# Disasters are rare, because a new cluster forgets whatever had gone wrong in the previous one.
+_COMMON = (*faults.LINKS, *faults.PROCESSES, *faults.RESTARTS[:-1], "reset_channel", "slow_return", "slow_return")
+PASSING = (*_COMMON * 3, *faults.DISASTERS, "restart_in_turn")
 RECOVERY_S = 30.0  # a trial that begins this long after the last change must pass
 WATCH_S = (4.0, 4.0, 4.0, 4.0, 25.0)  # the length of the trial under lasting faults; a long one sees rare lapses
+ABSENT_VOTER_S = 60.0  # more, if the voters must found the cluster again without one of them (protocol rules 63, 67)
 RETRY_S = 0.5
 
 
@@ -97,6 +100,8 @@ def _play(world: Cluster, setting: Setting, draw: Random) -> None:
             lasting.begin(fault)
     for mover in itertools.chain(*clients.movers):
         mover.roams = False
+    if planned and draw.random() < 0.6:
+        _jolt(world, lasting, draw.choice(planned), draw)
     _recover(world, lasting, clients, draw.choice(WATCH_S), moves=True)
 
     lasting.repair()
@@ -107,13 +112,33 @@ def _play(world: Cluster, setting: Setting, draw: Random) -> None:
     _recover(world, lasting, clients, 1.0, moves=draw.random() < 0.2)
 
 
+def _jolt(world: Cluster, lasting: Lasting, fault: Fault, draw: Random) -> None:
+    """Pause or restart the leader or a member with this fault. Staying in a cluster is easier than getting back in."""
+    lasting.renew()
+    world.run(draw.uniform(0.0, 6.0))
+    leaders = [host.name for host in world.running if world.watch.leads(host)]
+    name = draw.choice([*fault.members, *fault.members, *leaders])
+    if not (world.hosts[name].running and lasting.runs(name)):
+        return
+    if draw.random() < 0.5:
+        world.pause(name)
+        world.run(draw.uniform(1.0, 4.0) * max(1.0, world.election_timeout_s))
+        world.wake(name)
+    else:
+        world.kill(name, power=draw.random() < 0.5)
+        world.run(draw.uniform(0.1, 2.0))
+        world.start(name, certified=draw.random() < 0.5)
+
+
 def _recover(world: Cluster, lasting: Lasting, clients: Clients, seconds: float, *, moves: bool) -> None:
     """Repeat the trial until it passes. Record a violation if it still fails after `RECOVERY_S`."""
-    deadline = world.timeline.time + RECOVERY_S
+    began, allowed_s = world.timeline.time, RECOVERY_S
     while True:
         lasting.renew()
         world.run(RETRY_S)
-        is_last = world.timeline.time >= deadline
+        if _waits_for_absent_voter(world, lasting):
+            allowed_s = RECOVERY_S + ABSENT_VOTER_S
+        is_last = world.timeline.time >= began + allowed_s
         try:
             Trial(world, lasting, clients).run(seconds, moves=moves)
         except TrialFailedError as failed:
@@ -125,3 +150,13 @@ def _recover(world: Cluster, lasting: Lasting, clients: Clients, seconds: float,
         else:
             world.note(f"trial {clients.trials} passes")
             return
+
+
+def _waits_for_absent_voter(world: Cluster, lasting: Lasting) -> bool:
+    """Return True if a voter is out of reach, and restarts have left no majority with votes among the others."""
+    for name in world.voters:
+        group = [world.hosts[each] for each in world.voters if lasting.reaches(name, each)]
+        voting = [host for host in group if host.process.alive and not host.node.ledger.recovering]
+        if len(group) == len(world.voters) or len(voting) > len(world.voters) // 2:
+            return False
+    return True

@@ -163,6 +163,12 @@ class Client:
         else:
             self._network.kill(self.process)
 
+    def ping(self) -> None:
+        """Make a machine that has lost the connection in a power failure answer with RST, as a real ping does."""
+        socket = self._protocol and self._protocol.transport
+        if socket and socket.open and not socket.peer.open:
+            self._network.segment(socket, "probe")
+
     def stop_reading(self) -> None:
         """Stop reading, but keep the socket open."""
         if self._protocol is not None:

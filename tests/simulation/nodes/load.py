@@ -59,6 +59,12 @@ class Load:
         client.connect(client.nodes[0])
         return client
 
+    def ping_stuck(self) -> None:
+        """Let each client notice a dead connection, if it has too many pending operations to send anything else."""
+        for client in self.clients:
+            if client.busy() >= BUSY_MAX:
+                client.ping()
+
     def stop(self) -> None:
         self._active = False
 

@@ -112,6 +112,7 @@ def _inject_faults_and_recover(world: World, setting: Setting, kind: type[Load])
     faults = Faults(world, load, kinds=setting.kinds, rate=setting.faults)
     world.run(setting.seconds)
     faults.heal()
+    load.ping_stuck()
     if operators:
         operators.rest()
     world.note("calm")

@@ -30,6 +30,7 @@ RETRY_S = (0.2, 0.6)
 ROUND_S = 0.7  # between a resident's rounds of events and calls
 ENTRY_S = 0.05  # between the writer's log entries
 STAY_S = (2.0, 8.0)  # of a mover at one member
+_SUBSCRIPTIONS_MAX = 5  # of the writer
 _CHALLENGE, _SUBSCRIBED = 4, 33
 _SPEECH = Speech("rawsocket", "msgpack")
 
@@ -155,7 +156,10 @@ class WampVisitor(Visitor):
 
 
 class Writer(WampVisitor):
-    """Adds log entries at even intervals, so that the log never pauses."""
+    """Subscribes and unsubscribes at even intervals, so that the log never pauses.
+
+    Stored events would not do: a node's next ones may wait for a round trip to a distant member.
+    """
 
     def __init__(self, world: Cluster, node: str) -> None:
         super().__init__(world, "writer", node)
@@ -163,7 +167,16 @@ class Writer(WampVisitor):
 
     def _write(self) -> None:
         self._reactor.callLater(ENTRY_S, self._write)
-        self.ask(16, {"retain": True, "acknowledge": True}, "state", [self._request])
+        if self.is_joined and len(self._topics) > _SUBSCRIPTIONS_MAX:
+            subscription = next(iter(self._topics))
+            self._request += 1
+            self.pending[self._request] = self.world.timeline.time, self._topics.pop(subscription)
+            self._connection.send([34, self._request, subscription])
+        else:
+            self.ask(32, {}, f"entry.{self._request}")
+
+    def _on_welcome(self, session: int, details: dict[str, Any]) -> None:
+        self._topics.clear()
 
 
 class Resident(WampVisitor):
@@ -205,7 +218,7 @@ class Resident(WampVisitor):
         if self.is_joined:
             self.number += 1
             self.ask(16, {"exclude_me": False}, PLAIN, [self.node, self.number])
-            self.ask(16, {"exclude_me": False, "acknowledge": True}, ORDERED, [self.node, self.number])
+            self.ask(16, {"exclude_me": False, "acknowledge": True, "retain": True}, ORDERED, [self.node, self.number])
             others = [name for name in self.world.names if name != self.node]
             self.ask(48, {}, procedure_at(others[self.number % len(others)]))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 import time
 from pathlib import Path
@@ -25,11 +26,14 @@ def main() -> int:
     parser.add_argument("--doubled", type=int, help="so many nodes have a second worker")
     parser.add_argument("--timeout", type=float, help="cluster.election_timeout_s")
     parser.add_argument("--seconds", type=float, default=Setting.seconds, help="of random faults")
+    parser.add_argument("--recovery", type=float, default=Setting.recovery, help="seconds until all must work")
     parser.add_argument("--passing", nargs="+", choices=sorted(set(PASSING)), help="kinds of random faults")
     parser.add_argument("--lasting", nargs="*", choices=KINDS, help="one lasting fault of each of these kinds")
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there")
     given = {key: tuple(each) if isinstance(each, list) else each for key, each in vars(parser.parse_args()).items()}
     first, count, trace = given.pop("seed"), given.pop("count"), given.pop("trace")
+    gc.freeze()  # each seed ends with a collection, which need not scan the modules
+    gc.set_threshold(50_000)
     failed = [seed for seed in range(first, first + count) if not _passes(seed, Setting(**given), trace)]
     print(f"{count - len(failed)} of {count} seeds passed" + f"; failed: {failed}" * bool(failed))
     return int(bool(failed))

@@ -27,8 +27,7 @@ from tests.simulation.nodes.wire import ClientProtocol, Speech
 PLAIN, LOBBY = "plain", f"{ROOMS}lobby"
 JOIN_S = 12.0  # longer than a node waits for a session's previous node
 RETRY_S = (0.2, 0.6)
-ROUND_S = 0.7  # between a resident's rounds of events and calls
-ENTRY_S = 0.05  # between the writer's log entries
+ROUND_S = 1.0  # between a resident's rounds of events and calls
 STAY_S = (2.0, 8.0)  # of a mover at one member
 _SUBSCRIPTIONS_MAX = 5  # of the writer
 _CHALLENGE, _SUBSCRIBED = 4, 33
@@ -161,12 +160,13 @@ class Writer(WampVisitor):
     Stored events would not do: a node's next ones may wait for a round trip to a distant member.
     """
 
-    def __init__(self, world: Cluster, node: str) -> None:
+    def __init__(self, world: Cluster, node: str, interval_s: float) -> None:
         super().__init__(world, "writer", node)
+        self.interval_s = interval_s
         self._write()
 
     def _write(self) -> None:
-        self._reactor.callLater(ENTRY_S, self._write)
+        self._reactor.callLater(self.interval_s, self._write)
         if self.is_joined and len(self._topics) > _SUBSCRIPTIONS_MAX:
             subscription = next(iter(self._topics))
             self._request += 1

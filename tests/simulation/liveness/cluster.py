@@ -195,7 +195,9 @@ class Cluster(World):
         return _VoterFile(self.disks[name])
 
     def _logged(self, event: dict[str, Any]) -> None:
-        """Accept the error that a member logs about its disk, if that disk really hangs."""
+        """Reject a report of a malformed frame. Accept the error that a member logs about its disk, if that disk really hangs."""
+        if "malformed" in event.get("sentence", ""):
+            self.violated("log", f"the network damages no data, but a link was reset: {event['sentence']}")
         process = self.timeline.current
         disk = process and self.disks.get(process.name)
         if not (disk and disk.hanging and event.get("failure") == "the disk does not respond"):

@@ -192,10 +192,17 @@ class PassingFaults(Faults):
         self.world.network.reset_lane(lane)
 
     def _slow_return(self) -> None:
-        """Restart an observer or worker, and keep it from the voters for a while. It still reaches the others."""
-        observers = self.world.names[len(self.world.voters) :]
-        if observers:
-            name = self._chance.choice(observers)
-            self._restart(name)
-            links = [pair for voter in self.world.voters for pair in ((name, voter), (voter, name))]
-            self._cut("cut", self._chance.uniform(2.0, 8.0), links)
+        """Restart an observer or worker. It links to its kind at once, but needs some seconds to join the cluster."""
+        observers = [name for name in self._runs() if name not in self.world.voters]
+        if not observers:
+            return
+        name, seconds = self._chance.choice(observers), self._chance.uniform(2.0, 8.0)
+
+        def start() -> None:
+            process = self.world.start(name).process
+            process.cost_s = 0.05  # otherwise it would join at once over a detour
+            self.world.timeline.after(seconds / 2, setattr, process, "cost_s", 0.0)
+
+        self.world.kill(name)
+        self._begin("kill", self._chance.uniform(0.05, 1.0), start, nodes=[name])
+        self._cut("cut", seconds, [pair for voter in self.world.voters for pair in ((name, voter), (voter, name))])

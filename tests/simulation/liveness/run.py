@@ -17,9 +17,10 @@ from tests.simulation.nodes.run import FoundViolationsError
 _COMMON = (*faults.LINKS, *faults.PROCESSES, *faults.RESTARTS[:-1], "reset_channel", "slow_return", "slow_return")
 PASSING = (*_COMMON * 3, *faults.DISASTERS, "restart_in_turn")
 RECOVERY_S = 30.0  # a trial that begins this long after the last change must pass
-WATCH_S = (4.0, 4.0, 4.0, 4.0, 25.0)  # the length of the trial under lasting faults; a long one sees rare lapses
+WATCH_S = (*[3.0] * 9, 25.0)  # the length of the trial under lasting faults; a long one sees rare lapses
 ABSENT_VOTER_S = 60.0  # more, if the voters must found the cluster again without one of them (protocol rules 63, 67)
 RETRY_S = 0.5
+ENTRY_S = (0.04, 0.25)  # between the writer's log entries; within this range, half of the shortest added round trip
 
 
 @dataclass(frozen=True)
@@ -30,7 +31,8 @@ class Setting:
     observers: int | None = None
     doubled: int | None = None  # nodes with a second worker
     timeout: float | None = None  # cluster.election_timeout_s
-    seconds: float = 8.0  # of random faults
+    seconds: float = 6.0  # of random faults
+    recovery: float = RECOVERY_S
     passing: tuple[str, ...] | None = None  # kinds of random faults
     lasting: tuple[str, ...] | None = None  # one lasting fault of each of these kinds
 
@@ -45,11 +47,11 @@ class Setting:
 
     def completed(self, draw: Random) -> Setting:
         """Return this setting with a drawn value in place of each None."""
-        voters = draw.choice((3, 3, 3, 3, 5))
+        voters = draw.choice((3, 3, 3, 3, 3, 5))
         drawn = {
             "voters": voters,
-            "observers": draw.choice((0, 1, 1, 2) if voters == 3 else (0, 0, 1)),
-            "doubled": draw.choice((0, 0, 1, 2) if voters == 3 else (0, 1)),
+            "observers": draw.choice((0, 0, 1, 1, 2) if voters == 3 else (0, 0, 0, 1)),
+            "doubled": draw.choice((0, 0, 0, 1, 1, 2) if voters == 3 else (0, 0, 0, 1)),
             "timeout": draw.choice((0.5, 0.5, 1.0, 2.0)),
             "passing": tuple(draw.sample(PASSING, draw.randint(2, 8))),
             "lasting": tuple(draw.choices(MIX, k=draw.choice((1, 2, 2)))),
@@ -85,11 +87,12 @@ def _play(world: Cluster, setting: Setting, draw: Random) -> None:
     core = sorted(draw.sample(world.voters, len(world.voters) // 2 + 1))
     world.start_all(certified=draw.random() < 0.5)
     world.until_serving()
-    clients, lasting = Clients(world, core), Lasting(world)
+    planned = [draw_fault(world, draw, kind, core) for kind in setting.lasting]
+    delays = [fault.seconds / 2 for fault in planned if fault.kind in ("far", "regions")]
+    clients, lasting = Clients(world, core, max(ENTRY_S[0], min([ENTRY_S[1], *delays]))), Lasting(world)
     world.run(1.0)
 
-    passing = PassingFaults(world, None, kinds=setting.passing, rate=draw.choice((0.2, 0.5, 1.0)))  # type: ignore[arg-type]
-    planned = [draw_fault(world, draw, kind, core) for kind in setting.lasting]
+    passing = PassingFaults(world, None, kinds=setting.passing, rate=draw.choice((0.3, 0.6, 1.0)))  # type: ignore[arg-type]
     early = [fault for fault in planned if fault.kind not in ("down", "hung") and draw.random() < 0.7]
     for fault in early:
         world.timeline.after(draw.uniform(0.0, setting.seconds), lasting.begin, fault)
@@ -102,14 +105,12 @@ def _play(world: Cluster, setting: Setting, draw: Random) -> None:
         mover.roams = False
     if planned and draw.random() < 0.6:
         _jolt(world, lasting, draw.choice(planned), draw)
-    _recover(world, lasting, clients, draw.choice(WATCH_S), moves=True)
+    _recover(world, lasting, clients, setting.recovery, draw.choice(WATCH_S), moves=True)
 
     lasting.repair()
-    if draw.random() < 0.5:  # a link that is open may still have lost its means of repair
-        world.note("all data links are reset")
-        for pair in itertools.combinations(world.names, 2):
-            world.network.reset_lane((*pair, "data"))
-    _recover(world, lasting, clients, 1.0, moves=draw.random() < 0.2)
+    for pair in itertools.combinations(world.names, 2):  # an open link may still have lost its means of repair
+        world.network.reset_lane((*pair, "data"))
+    _recover(world, lasting, clients, setting.recovery, 1.0, moves=draw.random() < 0.2)
 
 
 def _jolt(world: Cluster, lasting: Lasting, fault: Fault, draw: Random) -> None:
@@ -130,14 +131,14 @@ def _jolt(world: Cluster, lasting: Lasting, fault: Fault, draw: Random) -> None:
         world.start(name, certified=draw.random() < 0.5)
 
 
-def _recover(world: Cluster, lasting: Lasting, clients: Clients, seconds: float, *, moves: bool) -> None:
-    """Repeat the trial until it passes. Record a violation if it still fails after `RECOVERY_S`."""
-    began, allowed_s = world.timeline.time, RECOVERY_S
+def _recover(world: Cluster, lasting: Lasting, clients: Clients, recovery_s: float, seconds: float, *, moves: bool) -> None:
+    """Repeat the trial until it passes. Record a violation if it still fails after `recovery_s`."""
+    began, allowed_s = world.timeline.time, recovery_s
     while True:
         lasting.renew()
         world.run(RETRY_S)
         if _waits_for_absent_voter(world, lasting):
-            allowed_s = RECOVERY_S + ABSENT_VOTER_S
+            allowed_s = recovery_s + ABSENT_VOTER_S
         is_last = world.timeline.time >= began + allowed_s
         try:
             Trial(world, lasting, clients).run(seconds, moves=moves)

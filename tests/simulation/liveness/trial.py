@@ -30,8 +30,8 @@ class TrialFailedError(Exception):
 class Clients:
     """The whole load: one writer, and for each member one resident and two movers."""
 
-    def __init__(self, world: Cluster, core: list[str]) -> None:
-        self.writer = Writer(world, world.chance.choice(core))
+    def __init__(self, world: Cluster, core: list[str], entry_s: float) -> None:
+        self.writer = Writer(world, world.chance.choice(core), entry_s)
         self.residents = {name: Resident(world, name) for name in world.names}
         self.movers: list[list[Mover]] = [
             [kind(world, f"{prefix}{number}", name) for number, name in enumerate(world.names)]

@@ -1,0 +1,78 @@
+"""Wrong variants that leave a cluster stuck for good. The liveness simulation must notice each."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import pytest
+
+from tests.simulation.liveness.run import Setting
+from wampha.cluster.detours import Detours
+from wampha.cluster.dialer import Contacts
+from wampha.cluster.handshake import Channel
+from wampha.ledger.lease import LeaseBook
+from wampha.observe.status import cluster_status
+
+Patch = pytest.MonkeyPatch
+
+
+class Mutant(NamedTuple):
+    apply: Callable[[Patch], None]
+    setting: Setting
+    seed: int  # it has found the mutant
+    rules: tuple[str, ...]  # one of them must be violated
+
+
+def _stuck_data_dialer(patch: Patch) -> None:
+    """Start a data dialer only when a control link opens. A peer's death stops it."""
+    must_dial, outlived = Contacts._must_dial, set()
+
+    def only_for_new_links(self: Contacts, name: str, channel: Channel) -> bool:
+        control = self._current.get((name, Channel.CONTROL))
+        if control is not None and name not in self._addresses:
+            outlived.add(control)
+        return must_dial(self, name, channel) and not (channel is Channel.DATA and control in outlived)
+
+    patch.setattr(Contacts, "_must_dial", only_for_new_links)
+
+
+def _claim_waits_only_for_holders(patch: Patch) -> None:
+    grant = LeaseBook.grant
+
+    def only_after_the_claim(self: LeaseBook, owner: Any, applied: int, *args: Any, **kwargs: Any) -> float:
+        return grant(self, owner, applied, *args, **kwargs) if applied >= self.claim else 0.0
+
+    patch.setattr(LeaseBook, "grant", only_after_the_claim)
+
+
+def _no_detours(patch: Patch) -> None:
+    patch.setattr(Detours, "ask", lambda *_: None)
+
+
+def _silent_detours(patch: Patch) -> None:
+    patch.setattr(Detours, "problems", lambda _: ())
+
+
+def _workers_need_company(patch: Patch) -> None:
+    """Merge the workers' statuses only if a second worker answers."""
+    merge = cluster_status.merge_cluster_status
+
+    def only_with_workers(status: Any) -> Any:
+        return merge(status) if cluster_status.has_workers(node["name"] for node in status["nodes"]) else status
+
+    patch.setattr(cluster_status, "merge_cluster_status", only_with_workers)
+
+
+def _small(*lasting: str, observers: int = 0, doubled: int = 0, passing: str = "reset") -> Setting:
+    seconds = 0.0 if passing == "reset" else 3.0
+    return Setting(3, observers, doubled, timeout=0.5, seconds=seconds, recovery=15.0, passing=(passing,), lasting=lasting)
+
+
+MUTANTS = {
+    "stuck-data-dialer": Mutant(_stuck_data_dialer, _small(observers=2, passing="slow_return"), 0, ("detour",)),
+    "far-node-gets-no-lease": Mutant(_claim_waits_only_for_holders, _small("far"), 1, ("serving",)),
+    "cut-link-strands-sessions": Mutant(_no_detours, _small("cut"), 3, ("move",)),
+    "detour-is-not-shown": Mutant(_silent_detours, _small("data"), 0, ("status",)),
+    "dead-worker-is-not-shown": Mutant(_workers_need_company, _small("down", doubled=1), 0, ("status",)),
+}

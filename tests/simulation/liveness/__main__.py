@@ -27,6 +27,7 @@ def main() -> int:
     parser.add_argument("--timeout", type=float, help="cluster.election_timeout_s")
     parser.add_argument("--seconds", type=float, default=Setting.seconds, help="of random faults")
     parser.add_argument("--recovery", type=float, default=Setting.recovery, help="seconds until all must work")
+    parser.add_argument("--watch", type=float, help="seconds for which all must keep working")
     parser.add_argument("--passing", nargs="+", choices=sorted(set(PASSING)), help="kinds of random faults")
     parser.add_argument("--lasting", nargs="*", choices=KINDS, help="one lasting fault of each of these kinds")
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there")

@@ -245,6 +245,8 @@ class Mover(Visitor):
         self.sessions = 0  # how often it had to begin a new session
         self.letters: list[int] = []
         self.topic = f"letters.{name}"
+        self._client_id = name  # with MQTT
+        self._token: tuple[int, str] | None = None  # with WAMP
         self._reactor.callLater(world.chance.uniform(*STAY_S), self._roam)
 
     @property
@@ -255,6 +257,11 @@ class Mover(Visitor):
         self.node = node
         self.reconnect(after_s)
 
+    def start_over(self) -> None:
+        """Abandon the session. The next connection begins a new one."""
+        self._client_id = f"{self.name}-{self.joins}-{self.world.timeline.steps}"
+        self._token = None
+
     def _roam(self) -> None:
         if self.roams:
             self._reactor.callLater(self.world.chance.uniform(*STAY_S), self._roam)
@@ -263,8 +270,6 @@ class Mover(Visitor):
 
 class ResumingMover(Mover, WampVisitor):
     """A WAMP client with a resumable session."""
-
-    _token: tuple[int, str] | None = None
 
     def _hello(self) -> dict[str, Any]:
         resume = dict(zip(("resume-session", "resume-token"), self._token or (), strict=False))
@@ -288,7 +293,7 @@ class MqttMover(Mover):
     port = MQTT_PORT
 
     def buildProtocol(self, addr: Any) -> Protocol:  # noqa: N802 - Twisted's name
-        self._connection = _MqttProtocol(_text("MQTT") + bytes((4, 0, 0, 0)) + _text(self.name), self._received)
+        self._connection = _MqttProtocol(_text("MQTT") + bytes((4, 0, 0, 0)) + _text(self._client_id), self._received)
         return self._connection
 
     def _received(self, protocol: _MqttProtocol, kind: int, body: bytes) -> None:

@@ -195,7 +195,7 @@ class Cluster(World):
         return _VoterFile(self.disks[name])
 
     def _logged(self, event: dict[str, Any]) -> None:
-        """Reject a report of a malformed frame. Accept the error that a member logs about its disk, if that disk really hangs."""
+        """Reject a report of a malformed frame. Accept the error about a disk that really hangs."""
         if "malformed" in event.get("sentence", ""):
             self.violated("log", f"the network damages no data, but a link was reset: {event['sentence']}")
         process = self.timeline.current

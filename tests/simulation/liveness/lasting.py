@@ -14,9 +14,9 @@ from tests.simulation.nodes.faults import Faults
 from tests.simulation.nodes.network import LAN_S
 from wampha.names.workers import node_of
 
-CUTS = ("cut", "one_way", "data", "control", "isolated")
+CUTS = ("cut", "one_way", "data", "control", "isolated", "leaf")  # a leaf keeps its links to only one other node
 KINDS = (*CUTS, "far", "regions", "slow_disk", "hung_disk", "slow_node", "stutter", "down", "hung")
-MIX = (*KINDS, "cut", "cut", "one_way", "data", "control", "far", "far")
+MIX = (*KINDS, "cut", "cut", "one_way", "data", "control", "leaf", "far", "far")
 ROUND_TRIP_S = (0.002, 0.25)
 STUTTER_EVERY_S = 1.0
 _AMOUNTS = {
@@ -69,7 +69,10 @@ def draw_fault(world: Cluster, chance: Random, kind: str, core: list[str]) -> Fa
         return Fault(kind, members, others if kind == "far" else (), seconds)
     if kind not in CUTS:
         return Fault(kind, members)
-    if kind != "isolated":
+    if kind == "leaf":
+        kept = node_of(chance.choice(others))
+        others = tuple(name for name in others if node_of(name) != kept)
+    elif kind != "isolated":
         others = world.members_of(node_of(chance.choice(others)))
     if kind == "one_way" and chance.random() < 0.5:
         members, others = others, members

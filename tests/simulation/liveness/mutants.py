@@ -66,13 +66,23 @@ def _workers_need_company(patch: Patch) -> None:
 
 def _small(*lasting: str, observers: int = 0, doubled: int = 0, passing: str = "reset") -> Setting:
     seconds = 0.0 if passing == "reset" else 3.0
-    return Setting(3, observers, doubled, timeout=0.5, seconds=seconds, recovery=15.0, passing=(passing,), lasting=lasting)
+    return Setting(
+        3,
+        observers,
+        doubled,
+        timeout=0.5,
+        seconds=seconds,
+        recovery=12.0,
+        watch=1.0,
+        passing=(passing,),
+        lasting=lasting,
+    )
 
 
 MUTANTS = {
     "stuck-data-dialer": Mutant(_stuck_data_dialer, _small(observers=2, passing="slow_return"), 0, ("detour",)),
     "far-node-gets-no-lease": Mutant(_claim_waits_only_for_holders, _small("far"), 1, ("serving",)),
-    "cut-link-strands-sessions": Mutant(_no_detours, _small("cut"), 3, ("move",)),
+    "cut-link-strands-sessions": Mutant(_no_detours, _small("cut"), 1, ("move",)),
     "detour-is-not-shown": Mutant(_silent_detours, _small("data"), 0, ("status",)),
     "dead-worker-is-not-shown": Mutant(_workers_need_company, _small("down", doubled=1), 0, ("status",)),
 }

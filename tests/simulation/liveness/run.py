@@ -33,6 +33,7 @@ class Setting:
     timeout: float | None = None  # cluster.election_timeout_s
     seconds: float = 6.0  # of random faults
     recovery: float = RECOVERY_S
+    watch: float | None = None  # see `WATCH_S`
     passing: tuple[str, ...] | None = None  # kinds of random faults
     lasting: tuple[str, ...] | None = None  # one lasting fault of each of these kinds
 
@@ -55,6 +56,7 @@ class Setting:
             "timeout": draw.choice((0.5, 0.5, 1.0, 2.0)),
             "passing": tuple(draw.sample(PASSING, draw.randint(2, 8))),
             "lasting": tuple(draw.choices(MIX, k=draw.choice((1, 2, 2)))),
+            "watch": draw.choice(WATCH_S),
         }
         return dataclasses.replace(self, **{key: each for key, each in drawn.items() if getattr(self, key) is None})
 
@@ -105,7 +107,7 @@ def _play(world: Cluster, setting: Setting, draw: Random) -> None:
         mover.roams = False
     if planned and draw.random() < 0.6:
         _jolt(world, lasting, draw.choice(planned), draw)
-    _recover(world, lasting, clients, setting.recovery, draw.choice(WATCH_S), moves=True)
+    _recover(world, lasting, clients, setting.recovery, setting.watch, moves=True)
 
     lasting.repair()
     for pair in itertools.combinations(world.names, 2):  # an open link may still have lost its means of repair
@@ -131,7 +133,9 @@ def _jolt(world: Cluster, lasting: Lasting, fault: Fault, draw: Random) -> None:
         world.start(name, certified=draw.random() < 0.5)
 
 
-def _recover(world: Cluster, lasting: Lasting, clients: Clients, recovery_s: float, seconds: float, *, moves: bool) -> None:
+def _recover(
+    world: Cluster, lasting: Lasting, clients: Clients, recovery_s: float, seconds: float, *, moves: bool
+) -> None:
     """Repeat the trial until it passes. Record a violation if it still fails after `recovery_s`."""
     began, allowed_s = world.timeline.time, recovery_s
     while True:

@@ -3,7 +3,8 @@
 Two kinds of failure are excused, and `diagnosis.py` checks that the status shows both:
 
 * A member that does not reach the leader, directly or through one other member, need not serve.
-* Two members that do not reach each other in that way need not exchange plain events, calls, users or sessions.
+* Two members that do not reach each other in that way need not exchange plain events, calls, users or sessions. An
+  MQTT session that moves from or to one of them may get "session present: 0", but must still get its letter.
 """
 
 from __future__ import annotations
@@ -144,7 +145,11 @@ class Trial:
 
     def _move(self) -> None:
         trips = [trip for movers in self._clients.movers for trip in self._plan(movers)]
+        members = [owner.name for owner in self._leader.node.ledger.tables.up]
+        apart = {one for one, two in itertools.permutations(members, 2) if not self._lasting.reaches(one, two)}
         for mover, source, _ in trips:
+            if source in apart:  # the mover's session may be at a member that `source` does not reach
+                mover.start_over()
             mover.move(source)
         self._wait(MOVE_S, lambda: self._not_arrived(mover for mover, _, _ in trips))
         sessions = {mover: mover.sessions for mover, _, _ in trips}
@@ -158,7 +163,8 @@ class Trial:
 
         def unfinished() -> Iterator[tuple[str, str]]:
             for mover, source, target in trips:
-                if mover.sessions != sessions[mover]:
+                may_be_told = isinstance(mover, MqttMover) and not apart.isdisjoint((source, target))
+                if mover.sessions != sessions[mover] and not may_be_told:
                     yield "move", f"{mover.name} lost its session on the way from {source} to {target}"
                 elif not mover.is_ready:
                     yield "move", f"{mover.name} cannot move from {source} to {target}"

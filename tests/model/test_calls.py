@@ -212,7 +212,7 @@ class Fire:
             calls = node.router._calls
             assert not any(calls._outgoing.values())
             assert not any(calls._incoming.values())
-            assert not calls.queued
+            assert not (calls.queued._calls or calls.queued._free_slots)
             assert not node.router._call_holds.by_caller and node.router._call_holds.totals == HeldTotals()
             assert not calls._timeouts._heap
             assert calls._timeouts._timer is None

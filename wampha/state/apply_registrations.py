@@ -166,7 +166,7 @@ class RegistrationRules:
             self._drop(remove.realm, existing)
             vacancies = context.tables.vacancies
             if remove.session in vacancies.drained:
-                vacancies.add_drained(remove.realm, remove.match, remove.procedure, index)
+                vacancies.add_drained(remove.realm, remove.match, remove.procedure, index, remove.session)
             else:
                 vacancies.discard(remove.realm, remove.match, remove.procedure)
         else:

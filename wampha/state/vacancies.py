@@ -26,6 +26,7 @@ class Loss:
     index: int  # callees with a higher log index have registered since
     owner: Owner | None = None  # the node that died, if known
     since: float | None = None  # the start of the wait; routing sets it, because applying uses no clock
+    sessions: set[int] = attrs.Factory(set)  # the callees, if a drain has removed them
 
 
 class Vacancy(msgspec.Struct, frozen=True, gc=False):
@@ -42,19 +43,20 @@ class Vacancies:
     def __init__(self) -> None:
         self.by_realm: Final[dict[str, PatternIndex[Vacancy]]] = {}  # an empty realm has no entry
         self.losses: Final[dict[Loss, None]] = {}  # oldest first
-        self.drained: Final[dict[int, float]] = {}  # id of a drained callee's session -> time of the announcement
+        self.drained: Final[dict[int, float]] = {}  # id of a drained callee's session -> time of its last announcement
 
     def add(self, loss: Loss) -> None:
         del loss.procedures[_LOST_PROCEDURES_MAX:]
         self.losses[loss] = None
         self._index(loss, loss.procedures)
 
-    def add_drained(self, realm: str, match: str, procedure: str, index: int) -> None:
+    def add_drained(self, realm: str, match: str, procedure: str, index: int, session: int) -> None:
         """Add a procedure that a drain has removed. Those of one tick share a `Loss`, because there can be many."""
         loss = next(reversed(self.losses), None)
         if loss is None or (loss.realm, loss.owner, loss.since) != (realm, None, None):
             self.add(loss := Loss(realm, [], index))
         loss.index = index
+        loss.sessions.add(session)
         loss.procedures.append((match, procedure))
         self._index(loss, loss.procedures[-1:])
 

@@ -571,7 +571,7 @@ def test_a_callee_at_a_suspended_node_is_unavailable_not_unknown(cluster: Cluste
     assert callee.take() == []
 
 
-def test_a_suspended_node_does_not_choose_again(cluster: Cluster) -> None:
+def test_a_suspended_node_chooses_again_only_when_it_serves(cluster: Cluster) -> None:
     old, new, caller = registered(cluster, "b", "p"), cluster["c"].join(), cluster["a"].join()
     caller.call("p")
     old.client_handler.lost()
@@ -579,8 +579,13 @@ def test_a_suspended_node_does_not_choose_again(cluster: Cluster) -> None:
     cluster.commit()
     cluster["a"].ledger.is_serving = False
     cluster.settle()
-    assert caller.one().error == "wamp.error.unavailable"
-    assert [type(message) for message in new.take()] == [Registered]
+    cluster["a"].tick()
+    cluster.settle()
+    assert (caller.take(), [type(message) for message in new.take()]) == ([], [Registered])
+    cluster["a"].ledger.is_serving = True
+    cluster["a"].tick()
+    cluster.settle()
+    assert type(new.one()) is Invocation
 
 
 # ---- nodes that die

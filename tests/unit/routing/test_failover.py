@@ -395,11 +395,11 @@ def test_calls_wait_for_a_drained_callee(scene: Scene) -> None:
     assert not scene["a"].ledger.tables.vacancies.drained
 
 
-def test_a_silent_node_delays_a_drain_only_briefly(scene: Scene) -> None:
+def test_a_silent_node_delays_a_drain_by_at_most_answer_s(scene: Scene) -> None:
     old = scene.backend("b", "p")
     scene.hold("c")
     drain(scene["b"])
-    scene.run(0.5)
+    scene.run(1.1)
     assert old.client.finished
 
 
@@ -632,3 +632,97 @@ def test_waiting_calls_are_routed_in_portions(scene: Scene, monkeypatch: pytest.
     assert invoked(backend) == values[:2]
     scene.run()
     assert invoked(backend) == values[2:]
+
+
+# ---- planned stops, and calls that only their own callee can take (rules 2, 122, 127)
+
+
+def strand(scene: Scene) -> tuple[Peer, Peer, int]:
+    """Let node b return call 1 without a lease, after node c's callee got call 2. Return both, and the request."""
+    first, second = (scene.backend(name, "p", invoke="roundrobin") for name in "bc")
+    scene["b"].ledger.serve(False)
+    request = scene.caller.call("p", Payload.of([1]))
+    scene.call("p", 2)
+    assert (invoked(first), invoked(second), scene.errors()) == ([], [2], [])
+    return first, second, request
+
+
+def test_a_stranded_call_waits_for_its_callee_while_later_calls_continue(scene: Scene) -> None:
+    first, second, _ = strand(scene)
+    scene.call("p", 3, 4)
+    assert invoked(second) == [3, 4]
+    scene.run(0.2)
+    scene["b"].ledger.serve(True)
+    scene.run(0.2)
+    scene.call("p", 5, 6)
+    assert invoked(first) in ([1, 5], [1, 6])
+    assert not scene["a"].router._call_holds.by_caller
+
+
+def test_a_stranded_call_goes_to_a_new_callee(scene: Scene) -> None:
+    strand(scene)
+    assert invoked(scene.backend("a", "p", invoke="roundrobin")) == [1]
+
+
+def test_a_stranded_call_fails_when_its_wait_is_over(scene: Scene) -> None:
+    _, second, _ = strand(scene)
+    scene.run(WAIT_S - 0.2)
+    assert scene.errors() == []
+    scene.run(0.4)
+    assert (scene.errors(), invoked(second)) == ([UNAVAILABLE], [])
+    assert scene["a"].counters["calls_waited_in_vain"] == 1
+    assert not scene["a"].router._call_holds.by_caller
+
+
+def test_a_stranded_call_can_be_canceled(scene: Scene) -> None:
+    first, _, request = strand(scene)
+    scene.caller.cancel(request)
+    scene["b"].ledger.serve(True)
+    scene.run(0.2)
+    holds = scene["a"].router._call_holds
+    assert (scene.errors(), invoked(first), holds.by_caller, holds.totals.calls) == ([CANCELED], [], {}, 0)
+
+
+def test_a_call_on_its_way_does_not_overtake_a_returned_one(scene: Scene) -> None:
+    first, second = (scene.backend(name, "p", invoke="roundrobin") for name in "bc")
+    scene["b"].ledger.serve(False)
+    for value in (1, 2, 3, 4):
+        scene.caller.call("p", Payload.of([value]))
+    scene.carry("a", "b", 1)
+    scene["b"].ledger.serve(True)
+    scene.run(0.3)
+    assert (invoked(first), invoked(second), scene.errors()) == ([1, 3], [2, 4], [])
+
+
+def test_a_call_does_not_wait_for_a_shared_callee_that_leaves_by_itself(scene: Scene) -> None:
+    first, _ = (scene.backend(name, "p", invoke="roundrobin") for name in "bc")
+    first.client_handler.lost()
+    scene.call("p", 1, 2)
+    scene.run(0.2)
+    assert scene.errors() == [UNAVAILABLE]
+
+
+def test_calls_wait_for_a_callee_that_registered_late_in_its_drain(scene: Scene) -> None:
+    other, old = scene.backend("c", "q"), scene.backend("b")
+    old.call("q", Payload.of([0]))
+    drain(scene["b"])
+    scene.run(0.5)
+    old.call("q", Payload.of([0]))  # keeps the session through the second step
+    scene.run(0.7)
+    old.register("p")
+    scene.run(1.0)
+    assert old.client.finished
+    assert invoked(other) == [0, 0]
+    scene.call("p", 1)
+    assert invoked(scene.backend("c", "p")) == [1]
+
+
+def test_a_node_stops_only_when_the_calls_on_their_way_have_arrived(scene: Scene) -> None:
+    old, done = scene.backend("b", "p"), []
+    scene.caller.call("p", Payload.of([1]))
+    old.client_handler.lost()
+    scene.commit()
+    scene["b"].router.drain(spread_s=0, answer_s=1.0, done=lambda: done.append(True))
+    assert not done
+    scene.run()
+    assert (done, scene.errors()) == ([True], [MISSING])

@@ -870,7 +870,7 @@ def test_calls_go_to_other_callees_when_one_is_drained() -> None:
     for callee in (leaving, staying):
         callee.registered("p", invoke="first")
     session = node.router._sessions[leaving.session]
-    node.router._realms["realm1"].offers.retire(session)
+    node.router._realms["realm1"].offers.retire(session, lambda done: done())
     request = caller.call("p")
     staying.result(staying.one().request)
     assert caller.one() == Result(request, {}, NOTHING)

@@ -148,21 +148,21 @@ class SessionDrain:
         This is step 1 of the drain. It removes the registrations of a session that cannot migrate. When it ends, step 2
         begins, and the session's rate limit is lifted.
         """
+        realm, now = self._realms[session.realm], self._clock.now()
+        moves = self._resumes.may_move(session)
+        if not moves:
+            self._retire(realm, session)
         if departure.closing:
             return True
-        realm, now = self._realms[session.realm], self._clock.now()
-        moves, is_late = self._resumes.may_move(session), now >= departure.deadline
         if moves:
             busy = self._resumes.has_sent_invocations(session)
         else:
             self._resumes.cancel_move(session)  # the last other node may have left meanwhile
-            if not session.registrations or realm.dealer.failovers.announce_drain(session.id) or is_late:
-                realm.offers.retire(session)
             busy = bool(session.registrations or session.removals)
             busy = busy or bool(session.invocations or realm.broker.holds_up(session))
         busy = busy or bool(session.pending_requests) or departure.has_earlier_calls()
         busy = busy or session.client.has_input() or session.has_waiting_messages()
-        if busy and not is_late:
+        if busy and now < departure.deadline:
             return False
         departure.closing = True
         departure.refuses_calls = self._closes and not moves
@@ -171,6 +171,13 @@ class SessionDrain:
         realm.lift_rate_limit(session)
         return True
 
+    def _retire(self, realm: Realm, session: Session) -> None:
+        """Announce a callee until it is disconnected, and remove its registrations, also those that it adds later."""
+        failovers = realm.dealer.failovers
+        is_callee = session.registrations or session.pending_requests or failovers.drained_at(session.id) is not None
+        if is_callee and failovers.announce_drain(session.id, max(self._answer_s, _CLOSING_MIN_S) / 2):
+            realm.offers.retire(session, realm.dealer.holds.after_routed_calls)
+
     def _may_close(self, session: Session, departure: Departure) -> bool:
         """Return True once the session's remaining input is handled, or the time for step 2 of its drain is up.
 
@@ -178,5 +185,6 @@ class SessionDrain:
         """
         busy = session.client.has_input() and not (session.connection and session.connection.is_ending)
         if not self._resumes.may_move(session):
+            busy = busy or bool(session.registrations)
             busy = busy or departure.has_later_invocations() or (self._closes and departure.has_later_calls())
         return not busy or self._clock.now() >= departure.deadline

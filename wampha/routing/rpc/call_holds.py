@@ -7,13 +7,16 @@ The caller's node *holds* (delays) a call for two reasons:
   must not reach the new callee first. So a *barrier* holds both new and returned calls until all are back (rule 38).
 
 The held calls are then routed in their original order. Calls to other callees continue meanwhile.
+
+A returned call of a shared procedure is *stranded* if the other callees have later calls, or are full.
+It waits for its callee or a new one, while the caller's later calls continue at the others (rule 127).
 """
 
 from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from operator import attrgetter
@@ -24,13 +27,14 @@ import attrs
 from wampha.errors import RetryLater, Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.rpc.calls import Calls, forget_attempt
+from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.held_calls import HeldCalls, HeldTotals
+from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.sessions.session import PendingCall, Session
 from wampha.state.changes import RegistrationRemoved
 from wampha.state.commands import Owner
-from wampha.state.tables import Callee, Registration
+from wampha.state.tables import Registration
 
 _HOLD_S: Final = 2.0  # the longest wait for a node that lags behind; its lease has ended by then
 _RELEASED_MAX: Final = 500  # calls routed per event-loop iteration, about 10 ms
@@ -51,7 +55,14 @@ class AppliedIndex(Question, frozen=True, tag="AppliedIndex"):
 class HeldCallRouter(Protocol):
     """The `Dealer` methods that decide on held calls."""
 
+    @property
+    def waits(self) -> WaitPolicy: ...
+
     def is_failing_over(self, procedure: str) -> bool: ...
+
+    def registration(self, procedure: str) -> Registration | None: ...
+
+    def available(self, procedure: str) -> set[int]: ...
 
     def route_held(self, pending: PendingCall) -> None: ...
 
@@ -74,9 +85,11 @@ class _Hold:
     """The delayed calls of a caller, and the conditions for routing them."""
 
     calls: HeldCalls
+    stranded: HeldCalls
+    tried: dict[str, set[int]] = attrs.Factory(dict)  # URI -> indexes of callees that refuse its stranded calls
+    newest: int = 0  # callees with a higher index have registered since the calls were returned
     procedures: set[tuple[str, str]] = attrs.Factory(set)  # (match, URI) of registrations whose calls are held
     callees: set[int] = attrs.Factory(set)  # session ids of callees; calls to them are held
-    returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call -> the callee that returned it
     router: HeldCallRouter | None = None
     barrier: _Barrier | None = None
     vacant: float = math.inf  # the number of URIs that had no callee when calls last had to wait behind theirs
@@ -91,6 +104,7 @@ class CallHolds:
 
     def __init__(self, ports: Ports, *, calls: Calls, failovers: Failovers, cluster_queries: ClusterQueries) -> None:
         self.by_caller: Final[dict[Session, _Hold]] = {}
+        self._drains: Final[dict[int, tuple[_Barrier, list[Callable[[], None]]]]] = {}  # log index -> its waiters
         self.totals: Final = HeldTotals()
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -147,14 +161,16 @@ class CallHolds:
         hold, procedure = self.by_caller.get(pending.caller), pending.call.procedure
         if self._replacing and registration is not None:
             return True
-        if hold is None or (self._releasing and hold.barrier is None):
-            return False
+        if hold is None or (self._releasing and hold.barrier is None and not (hold.tried and hold.vacant == math.inf)):
+            return False  # the calls of a portion are in order, unless one has just been stranded
+        self._revive(hold)
         if procedure in hold.calls.by_procedure:
             return True
         return registration is not None and (
             (registration.match, registration.procedure) in hold.procedures
             or any(callee.session in hold.callees for callee in registration.callees)
             or self._failovers.has_vacancy(pending.caller.realm, procedure)
+            or (bool(hold.tried) and registration.callees[-1].index > hold.newest)  # it may take them soon
         )
 
     def has_calls(self, caller: Session, procedure: str) -> bool:
@@ -180,8 +196,7 @@ class CallHolds:
         if registration is not None:
             hold.procedures.add((registration.match, registration.procedure))
             hold.callees.update(callee.session for callee in registration.callees)
-        if pending.target is not None:
-            hold.returned[pending], pending.target = pending.target, None
+        pending.target = None
         if pending.call.procedure not in hold.calls.by_procedure:
             self.release_soon()
         hold.calls.enqueue(pending)
@@ -199,9 +214,31 @@ class CallHolds:
             barrier.awaited = {each.owner: 0 for each in registration.callees if each.owner != owner} | barrier.awaited
             self._ask()
 
+    def strand(self, pending: PendingCall, router: HeldCallRouter) -> None:
+        """Set a call aside until its procedure has a further callee, or its wait is over."""
+        hold, procedure = self._hold_of(pending.caller), pending.call.procedure
+        tried, returned = router.available(procedure), pending.failed_attempts().returned
+        if returned is not None and procedure not in hold.tried:
+            hold.newest, hold.vacant = returned.safe, math.inf
+        hold.tried[procedure] = tried & hold.tried.get(procedure, tried)
+        hold.router, pending.target = router, None
+        hold.stranded.enqueue(pending)
+
+    def _revive(self, hold: _Hold) -> None:
+        """Turn the stranded calls that have a further callee, or no time left, into ordinary held calls."""
+        for procedure, tried in list(hold.tried.items()):
+            assert hold.router is not None, "a stranded call has a router"
+            calls = hold.stranded.of(procedure) if procedure in hold.stranded.by_procedure else ()
+            if calls and hold.router.available(procedure) <= tried and hold.router.waits.has_time(next(iter(calls))):
+                continue
+            del hold.tried[procedure]
+            for pending in list(calls):
+                hold.stranded.dequeue(pending)
+                self.add(pending, hold.router.registration(procedure), hold.router)
+
     def _hold_of(self, caller: Session) -> _Hold:
         if caller not in self.by_caller:
-            self.by_caller[caller] = _Hold(HeldCalls(self.totals))
+            self.by_caller[caller] = _Hold(HeldCalls(self.totals), HeldCalls(self.totals))
         return self.by_caller[caller]
 
     def _barrier_of(self, hold: _Hold) -> _Barrier:
@@ -216,6 +253,24 @@ class CallHolds:
 
     # ---- barriers
 
+    def after_routed_calls(self, done: Callable[[], None]) -> None:
+        """Call `done` once the calls have arrived that other nodes routed here with an older table (rule 122).
+
+        `done` may be called before this returns. The wait for a node that lags behind ends after `_HOLD_S`.
+        """
+        index = self._ledger.applied
+        if index not in self._drains:
+            awaited = dict.fromkeys(self._failovers.linked_nodes(), index)
+            self._drains[index] = (_Barrier(self._clock.now() + _HOLD_S, awaited), [])
+        self._drains[index][1].append(done)
+        self._ask()
+        self._notify_drains()
+
+    def _notify_drains(self) -> None:
+        for index in [index for index, (barrier, _) in self._drains.items() if not barrier.awaited]:
+            for done in self._drains.pop(index)[1]:
+                done()
+
     def on_tick(self) -> None:
         """Route the delayed calls that need not wait any longer.
 
@@ -225,7 +280,7 @@ class CallHolds:
         if self._is_pausing:
             self._is_pausing = False
             self._outbox.unblock(self)
-        if not self.by_caller:
+        if not (self.by_caller or self._drains):
             return
         now = self._clock.now()
         for barrier in self._barriers():
@@ -235,9 +290,11 @@ class CallHolds:
                 barrier.index = 0
         self.release()
         self._ask()
+        self._notify_drains()
 
     def _barriers(self) -> list[_Barrier]:
-        return [hold.barrier for hold in self.by_caller.values() if hold.barrier is not None]
+        held = [hold.barrier for hold in self.by_caller.values() if hold.barrier is not None]
+        return held + [barrier for barrier, _ in self._drains.values()]
 
     def _may_lose_calls(self, owner: Owner) -> bool:
         """Return True if calls to a node without a link are undecided, so that they may have to be repeated."""
@@ -273,6 +330,7 @@ class CallHolds:
                     barrier.index = max(barrier.index, index)
                     del barrier.awaited[owner]
         self.release()
+        self._notify_drains()
 
     # ---- routing held calls
 
@@ -308,6 +366,7 @@ class CallHolds:
             if hold.barrier is not None and not hold.barrier.is_over(self._ledger.applied):
                 continue
             hold.barrier = None
+            self._revive(hold)
             portion = []
             for pending in self._routable(caller, hold, waits):
                 portion.append(pending)
@@ -320,7 +379,7 @@ class CallHolds:
                 if caller in self.by_caller:
                     self.by_caller[caller] = self.by_caller.pop(caller)  # the next portion starts with other callers
                 return _PAUSE_S, False
-            checked += len(hold.calls.by_procedure)
+            checked += len(hold.calls.by_procedure) + len(hold.tried)
         return checked * _CHECK_S if checked > _CHECKED_FREELY else 0.0, True
 
     def _routable(self, caller: Session, hold: _Hold, waits: dict[tuple[str, str], bool]) -> Iterator[PendingCall]:
@@ -338,10 +397,11 @@ class CallHolds:
             (vacant if waits[key] else ready).append(procedure)
         if not ready:
             return
-        if len(vacant) < hold.vacant:
-            hold.vacant, hold.passing_at = len(vacant), now + self._limits.order_wait_s
-        blocking = vacant if now < hold.passing_at else ()
-        first = min((next(iter(hold.calls.of(procedure))).order for procedure in blocking), default=math.inf)
+        lacking = [*map(hold.calls.of, vacant), *map(hold.stranded.of, hold.stranded.by_procedure)]
+        if len(lacking) < hold.vacant:
+            hold.vacant, hold.passing_at = len(lacking), now + self._limits.order_wait_s
+        blocking = lacking if now < hold.passing_at else ()
+        first = min((next(iter(calls)).order for calls in blocking), default=math.inf)
         for pending in heapq.merge(*map(hold.calls.of, ready), key=_order):
             if pending.order > first:
                 return
@@ -351,10 +411,9 @@ class CallHolds:
         for pending in portion:
             hold.calls.dequeue(pending)
         if not hold.calls.by_procedure:
-            del self.by_caller[caller]
-        if portion or not hold.calls.by_procedure:
-            for pending in sorted(hold.returned, key=_order, reverse=True):
-                forget_attempt(pending, hold.returned.pop(pending))
+            hold.procedures, hold.callees = set(), set()
+            if not hold.tried:
+                del self.by_caller[caller]
         for pending in portion:
             if hold.router is not None and not pending.ended:
                 hold.router.route_held(pending)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, TypeVar
 
@@ -24,7 +24,7 @@ from wampha.routing.rpc.outcomes import CallOutcomes, CallWatcher
 from wampha.routing.rpc.queued_calls import QueuedCalls
 from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.call_timeouts import Timeouts
-from wampha.routing.sessions.session import BaseCall, IncomingCall, PendingCall, Session
+from wampha.routing.sessions.session import BaseCall, IncomingCall, LastCalls, PendingCall, Session
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee
 
@@ -84,6 +84,7 @@ class Calls:
             last_calls = pending.caller.last_calls = {}
         # A call on its first attempt is the caller's latest, so no other call can have overtaken it.
         elif pending.attempts and _overtaken(pending, callee, last_calls):
+            pending.preceded_by = (pending.order, callee.owner)  # there is nothing for `forget_attempt` to undo
             return pending.failed_attempts().may_follow_later_calls(callee)
         elif len(last_calls) > pending.caller.bounds.calls:
             last_calls.clear()
@@ -442,17 +443,20 @@ class Calls:
         return answers
 
 
-def forget_attempt(pending: PendingCall, callee: Callee | None) -> None:
+def forget_attempt(pending: PendingCall, callee: Callee) -> None:
     """Undo `Calls.record_attempt` for a call that `callee` never got, so that it blocks no earlier call.
 
-    For several calls of one caller, call this for the newest first.
+    If later calls to that callee are still undecided, leave a note under (callee, call), in case they return too.
     """
-    last_calls = pending.caller.last_calls
-    if callee is not None and last_calls is not None and last_calls.get(callee.session, _NEVER)[0] == pending.order:
-        last_calls[callee.session] = pending.preceded_by or _NEVER
+    last_calls, before = pending.caller.last_calls, pending.preceded_by or _NEVER
+    if last_calls is None or not before[0] < pending.order <= (latest := last_calls.get(callee.session, _NEVER)[0]):
+        return
+    while (callee.session, before[0]) in last_calls:
+        before = last_calls.pop((callee.session, before[0]))
+    last_calls[callee.session if latest == pending.order else (callee.session, pending.order)] = before
 
 
-def _overtaken(pending: PendingCall, callee: Callee, last_calls: Mapping[int, tuple[int, Owner | None]]) -> bool:
+def _overtaken(pending: PendingCall, callee: Callee, last_calls: LastCalls) -> bool:
     """Return True if a later call of the same caller has gone to `callee`, or may have."""
     latest, home = last_calls.get(callee.session, _NEVER)
     before = pending.target

@@ -28,7 +28,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.replies import payload_options
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.call_holds import CallHolds
-from wampha.routing.rpc.calls import KILLNOWAIT, Calls, canceled_by_caller
+from wampha.routing.rpc.calls import KILLNOWAIT, Calls, canceled_by_caller, forget_attempt
 from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.held_calls import HeldCalls
 from wampha.routing.rpc.invocation_details import details_for_callee
@@ -81,7 +81,7 @@ class Dealer:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._calls: Final = calls
-        self._holds: Final = holds
+        self.holds: Final = holds
         self._holding: Final = holds.by_caller
         self.failovers: Final = failovers
         self._outages: Final = failovers.outages
@@ -115,8 +115,8 @@ class Dealer:
             return
         procedure, options, details = call.procedure, call.options, NO_OPTIONS
         self._uris.check(procedure)
-        if self._holding and self._holds.is_full and self._has_room_soon(caller, procedure):
-            raise self._holds.pause()
+        if self._holding and self.holds.is_full and self._has_room_soon(caller, procedure):
+            raise self.holds.pause()
         verdict = caller.permissions.require("call", procedure, options)
         if options or verdict is not PLAIN:
             details = call_details(caller, options, verdict)
@@ -145,23 +145,29 @@ class Dealer:
 
     def is_failing_over(self, procedure: str) -> bool:
         """Return True if calls of this URI must wait for a callee now."""
-        return self.waits.is_failing_over(procedure, self._registration(procedure))
+        return self.waits.is_failing_over(procedure, self.registration(procedure))
+
+    def available(self, procedure: str) -> set[int]:
+        """Return the indexes of this URI's callees that are connected and reachable."""
+        registration = self.registration(procedure)
+        present = () if registration is None else self._away.present(registration)
+        return {callee.index for callee in self.failovers.reachable(present)}
 
     def _has_room_soon(self, caller: Session, procedure: str) -> bool:
         """Return True if a new call would be held only briefly, so that at the limit it pauses its caller (rule 126).
 
         That is so while a broken link may still resume, and while the calls that have waited are being routed.
         """
-        registration = self._registration(procedure)
+        registration = self.registration(procedure)
         if registration is None or caller.authid == ROUTER_AUTHID:
             return False
         if self.waits.is_failing_over(procedure, registration):
             return self.failovers.may_resume(registration)
-        return self._holds.has_calls(caller, procedure)
+        return self.holds.has_calls(caller, procedure)
 
     def route_held(self, pending: PendingCall) -> None:
         """Route a call that was held, with its later parts. End it if it has waited in vain, or is now forbidden."""
-        error = self.waits.refusal(pending, self._registration(pending.call.procedure))
+        error = self.waits.refusal(pending, self.registration(pending.call.procedure))
         if error is not None:
             self._calls.refuse(pending, error)
             return
@@ -179,8 +185,8 @@ class Dealer:
 
         This keeps the caller's calls in order. Return False if the call can be routed now.
         """
-        registration = self._registration(pending.call.procedure)
-        if pending.has_begun() or not self._holds.applies(pending, registration):
+        registration = self.registration(pending.call.procedure)
+        if pending.has_begun() or not self.holds.applies(pending, registration):
             return False
         if not self._wait(pending, registration):
             self._add_held(pending, registration)
@@ -190,7 +196,7 @@ class Dealer:
         """Return True if the call's procedure is failing over. Then delay the call, or refuse it if too many wait."""
         if not self.waits.must_wait(pending, registration):
             return False
-        if self._holds.is_full and not pending.attempts:  # other calls are already in memory
+        if self.holds.is_full and not pending.attempts:  # other calls are already in memory
             self._calls.refuse(pending, self.waits.overflow(pending))
         else:
             self.waits.begin(pending)
@@ -202,11 +208,8 @@ class Dealer:
             pending.attempts = 1
             pending.caller.last_calls = pending.caller.last_calls or {}
         elif pending.target is not None:  # it was returned, and may try that callee again
-            attempts = pending.failed_attempts()
-            attempts.forget_absent((pending.target,))
-            if attempts.having(NotTaken.UNAVAILABLE, (pending.target,)):
-                pending.target = None  # that callee got the call, so keep the attempt on record
-        self._holds.add(pending, registration, self)
+            pending.failed_attempts().forget(NotTaken.ABSENT, (pending.target,))
+        self.holds.add(pending, registration, self)
 
     # ---- details of CALL
 
@@ -243,7 +246,7 @@ class Dealer:
         if call.request in caller.unfinished:
             return ()
         self._uris.check(call.procedure)
-        registration = self._registration(call.procedure)
+        registration = self.registration(call.procedure)
         owners = [] if registration is None else [callee.owner for callee in registration.callees]
         return owners[:1] if all(owner in self._outbox.behind for owner in owners) else ()
 
@@ -282,13 +285,13 @@ class Dealer:
             self._calls.refuse(pending, Canceled(message, {"outcome": "unknown"}))
 
     def _hold_part(self, pending: PendingCall, held: HeldCalls, more: bool, payload: Payload) -> None:
-        if self._holds.is_full:
+        if self.holds.is_full:
             held.dequeue(pending)
             self._calls.refuse(pending, self.waits.overflow(pending))
         else:
             held.add_part(pending, more, payload)
 
-    def _registration(self, procedure: str) -> Registration | None:
+    def registration(self, procedure: str) -> Registration | None:
         """Return the best match for a call (advanced profile, "Calls matching multiple registrations")."""
         rows = self._ledger.tables.registrations.get(self._realm)
         if rows is None:
@@ -301,7 +304,7 @@ class Dealer:
 
     def _route(self, pending: PendingCall) -> None:
         """Send the call to a callee that has not declined it yet, or to a router procedure. Else end it with ERROR."""
-        registration = self._registration(pending.call.procedure)
+        registration = self.registration(pending.call.procedure)
         if registration is not None:
             callees = registration.callees
             target = callees[0]
@@ -321,6 +324,7 @@ class Dealer:
             if reason is None:
                 return
             pending.failed_attempts().add(target, reason)
+            forget_attempt(pending, target)
             if self._retry_later(pending):
                 return
         elif self._wait(pending, None):
@@ -331,10 +335,12 @@ class Dealer:
         self._give_up(pending, registration)
 
     def _give_up(self, pending: PendingCall, registration: Registration | None) -> None:
-        """End a call that no callee took with ERROR, unless it can wait for nodes that have no lease."""
-        if registration is not None:
-            self.waits.note_suspended(pending, registration)
-        if not self._wait(pending, registration):
+        """End a call that no callee took with ERROR, unless it can wait for a callee that fails over."""
+        if self._wait(pending, registration):
+            return
+        if self.waits.strands(pending):
+            self.holds.strand(pending, self)
+        else:
             self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
 
     def _search(self, pending: PendingCall, registration: Registration) -> None:
@@ -349,6 +355,8 @@ class Dealer:
         listed: Sequence[Callee] = registration.callees
         if self._outages and self.waits.is_on(pending) and (reachable := self.failovers.reachable(listed)):
             listed, present = reachable, self.failovers.reachable(present)
+        if pending.refusals is not None and self.waits.may_wait(pending):  # these callees' outage has ended
+            pending.refusals.forget(NotTaken.SUSPENDED, self.failovers.reachable(present))
         while pending.attempts < self._limits.call_attempts_max:
             usable = present if pending.refusals is None else pending.refusals.queueable(present)
             callees = present if usable else listed
@@ -363,6 +371,7 @@ class Dealer:
             if reason is None:
                 return
             pending.failed_attempts().add(target, reason)
+            forget_attempt(pending, target)
         else:
             self._counters.add("call_attempts_reached")
         self._give_up(pending, registration)
@@ -376,7 +385,7 @@ class Dealer:
 
         A callee that has left this node counts only if a pattern can take the call after its removal.
         """
-        registration = self._registration(pending.call.procedure)
+        registration = self.registration(pending.call.procedure)
         if registration is None or not _may_wait(pending):
             return False
         if returned and registration.callees != (pending.target,) and self._ledger.serving():
@@ -386,12 +395,9 @@ class Dealer:
             for callee in registration.callees
             if returned or callee.owner != self._ledger.owner or self._hides_pattern(registration, callee, pending.call)
         ]
-        absent = pending.failed_attempts().forget_absent(listed)
-        if not absent:
+        if not pending.failed_attempts().forget(NotTaken.ABSENT, listed):
             return False
-        if pending.target not in absent:  # the target may have got the call, so keep that attempt on record
-            pending.target = None
-        self._holds.add_until_tick(pending, registration, self)
+        self.holds.add_until_tick(pending, registration, self)
         return True
 
     def _hides_pattern(self, registration: Registration, callee: Callee, call: Call) -> bool:
@@ -513,6 +519,9 @@ class Dealer:
         if pending.interrupted:
             self._calls.refuse(pending, canceled_by_caller())
             return
+        if reason < NotTaken.BEHIND:
+            forget_attempt(pending, pending.target)
+            self.waits.note_returned(pending, pending.target, reason)
         if reason is NotTaken.LOST and self.waits.repeats(pending):
             reason = NotTaken.ABSENT  # only the link may have failed, so the same callee may get the call again
         elif reason is NotTaken.LOST and (not pending.target.repeatable or pending.failed_attempts().losses):
@@ -520,7 +529,7 @@ class Dealer:
             return
         refusals = pending.failed_attempts()
         refusals.add(pending.target, reason)
-        serving, registration = self._ledger.serving(), self._registration(pending.call.procedure)
+        serving, registration = self._ledger.serving(), self.registration(pending.call.procedure)
         if self._wait(pending, registration) or self._hold(pending):
             return
         if reason is NotTaken.ABSENT and self._retry_later(pending, returned=True):
@@ -528,7 +537,7 @@ class Dealer:
         if serving and not pending.has_begun():
             self._counters.add("calls_rerouted")
             self._route(pending)
-        elif not serving and refusals.losses and not pending.has_begun():
+        elif not serving and (self.waits.may_wait(pending) or (refusals.losses and not pending.has_begun())):
             self._add_held(pending, registration)
         elif serving or refusals.invoked:
             self._calls.refuse(pending, refusals.error(pending.call.procedure))

@@ -25,7 +25,7 @@ from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration, Tables
 from wampha.state.vacancies import Loss, Vacancy
 
-_ANNOUNCING_S: Final = 0.25  # a drain waits no longer for a silent node; it has only `answer_s` for the session
+_REPEAT_S: Final = 0.5  # between the announcements of a drained callee that is still connected
 _DRAINED_S: Final = 60.0  # time for the log to remove a drained callee's registrations
 _VACANCIES_REPORTED_MAX: Final = 10_000  # vacancies in one answer, about 10 ms of work
 
@@ -33,7 +33,7 @@ Reported = tuple[str, int, float, list[tuple[str, str]]]  # a `Loss`: realm, ind
 
 
 class CalleesDrained(Question, frozen=True, tag="CalleesDrained"):
-    """Announce that a drain will now remove these sessions' registrations, so that calls wait for them."""
+    """Announce that a drain removes these sessions' registrations, so that calls wait for them from now on."""
 
     sessions: tuple[int, ...]
 
@@ -73,6 +73,7 @@ class Failovers:
         self._longest_wait_s: Final = longest_wait_s
         self._tables = ports.ledger.tables  # a snapshot or a new cluster replaces them
         self._asking_since: float | None = None  # set while `VacantProcedures` is pending
+        self._served_as: Owner | None = None  # the last incarnation of this node that had a lease
         self._announcing: Final[dict[int, float]] = {}  # local session id -> time until which its drain waits
         self._batch: list[int] = []  # sessions for the next `CalleesDrained`
         cluster_queries.answer(CalleesDrained, self._note_drained, answers=bool)
@@ -172,29 +173,50 @@ class Failovers:
             return
         outage.is_asked = False
 
+    def _confirm_returns(self) -> None:
+        """Ask each node whose calls were returned for an answer. It follows the calls that were on their way."""
+        returning = self._calls.queued.returning
+
+        def answered(owner: Owner, _: QueryResult) -> None:
+            returning.pop(owner, None)
+
+        for owner in [owner for owner, is_asked in returning.items() if not is_asked]:
+            returning[owner] = True
+            try:
+                self._cluster_queries.ask(IsServing(), partial(answered, owner), nodes=(owner,))
+            except Unavailable:
+                del returning[owner]
+
     # ---- drains
 
-    def announce_drain(self, session: int) -> bool:
+    def announce_drain(self, session: int, within_s: float) -> bool:
         """Announce to all nodes that a drain will remove this local callee. Return True once they know that.
 
-        The log does not show why a callee was removed, so the announcement must arrive first. Call this repeatedly.
+        The log does not show why a callee was removed, so the announcement must arrive first. A silent node gets
+        `within_s` for that. Call this repeatedly until the callee is disconnected: only then can it register again.
         """
         if len(self._ledger.tables.up) < 2:
             return True  # the callee has no node to fail over to
         now, drained = self._clock.now(), self._ledger.tables.vacancies.drained
         if session not in drained:
+            self._announcing[session] = now + within_s
+        if session not in drained or now >= drained[session] + _REPEAT_S:
             drained[session] = now
-            self._announcing[session] = now + _ANNOUNCING_S
             self._batch.append(session)
             if len(self._batch) == 1:
                 self._clock.call_later(0, self._announce)
         return now >= self._announcing.get(session, now)
 
+    def drained_at(self, session: int) -> float | None:
+        """Return when a drain last announced this callee, or None if it has not."""
+        return self._ledger.tables.vacancies.drained.get(session)
+
     def _announce(self) -> None:
         sessions, self._batch = tuple(self._batch), []
+        self._note_drained(CalleesDrained(sessions))
         done = partial(self._announced, sessions)
         try:
-            self._cluster_queries.ask(CalleesDrained(sessions), done, nodes=self._linked_nodes())
+            self._cluster_queries.ask(CalleesDrained(sessions), done, nodes=self.linked_nodes())
         except Unavailable:
             done(QueryResult({}, ()))
 
@@ -203,10 +225,14 @@ class Failovers:
             self._announcing.pop(session, None)
 
     def _note_drained(self, question: CalleesDrained) -> bool:
-        self._ledger.tables.vacancies.drained.update(dict.fromkeys(question.sessions, self._clock.now()))
+        vacancies, now, sessions = self._ledger.tables.vacancies, self._clock.now(), set(question.sessions)
+        vacancies.drained.update(dict.fromkeys(question.sessions, now))
+        for loss in vacancies.losses:
+            if not loss.sessions.isdisjoint(sessions):
+                loss.since = now
         return True
 
-    def _linked_nodes(self) -> list[Owner]:
+    def linked_nodes(self) -> list[Owner]:
         own = self._ledger.owner.name
         return [each for each in self._ledger.tables.up if each.name != own and self._node.is_linked(each.name)]
 
@@ -217,6 +243,8 @@ class Failovers:
         tables, now = self._ledger.tables, self._clock.now()
         if tables is not self._tables:
             self._adopt(tables)
+        if self._calls.queued.returning:
+            self._confirm_returns()
         vacancies = tables.vacancies
         if not (vacancies.losses or vacancies.drained or self.outages):
             return
@@ -233,12 +261,18 @@ class Failovers:
             elif owner not in self.unlinked and not outage.is_asked:
                 self._ask_for_lease(owner, outage)
 
+    def on_serving(self) -> None:
+        """Ask for the vacancies of the drains that were announced before this node joined."""
+        former, self._served_as = self._served_as, self._ledger.owner
+        if former != self._served_as and self.linked_nodes():
+            self.installed()
+
     def installed(self) -> None:
         """Find the vacancies in the log entries that a snapshot has skipped. Unregistered calls wait meanwhile."""
         self._adopt(self._ledger.tables)
         with suppress(Unavailable):
             self._asking_since = self._clock.now()
-            self._cluster_queries.ask(VacantProcedures(), self._add_reported, nodes=self._linked_nodes())
+            self._cluster_queries.ask(VacantProcedures(), self._add_reported, nodes=self.linked_nodes())
             return
         self._asking_since = None
 

@@ -101,8 +101,11 @@ class Callees:
         if not self._ledger.serving():
             self._queue_or_decline(source, invoke)
             return
-        if self._calls.queued:
+        if self._calls.queued.is_busy:
             self._calls.queued.release()  # queued calls arrived before this one
+            if source in self._calls.queued.returning:
+                self._calls.queued.decline(source, invoke)
+                return
         offer = self._active.get((invoke.registration, invoke.callee))
         if offer is None and "progress" not in invoke.details:
             offer = self.unacknowledged(invoke.procedure, invoke.callee)
@@ -135,7 +138,7 @@ class Callees:
         if row and len(row.callees) == 1 and "progress" not in invoke.details:
             self._calls.queued.queue(source, invoke, self.invoke)
         else:
-            self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri))
+            self._calls.queued.decline(source, invoke)
 
     def _owns(self, offer: Offer) -> bool:
         """Return True if the replicated table still lists this local callee under its registration id.
@@ -316,7 +319,7 @@ class Callees:
         """Deliver a later part of another node's call. End the call if this node has no lease (protocol rule 2)."""
         served.parts += 1
         if self._ledger.serving():
-            if self._calls.queued:
+            if self._calls.queued.is_busy:
                 self._calls.queued.release()  # queued calls arrived before this part
             self.send_part(served, part.more, part.payload)
         else:

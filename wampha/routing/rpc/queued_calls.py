@@ -40,12 +40,11 @@ class QueuedCalls:
         self._ledger: Final = ports.ledger
         self._calls: dict[tuple[Owner, int], QueuedCall] = {}  # key: the caller's node, the call's number there
         self._free_slots: dict[ConcurrencySlots, None] = {}  # slots to hand out as soon as this node serves again
+        self.returning: Final[dict[Owner, bool]] = {}  # node that may not know of a returned call -> it was asked
+        self.is_busy = False  # True if anything may be queued, or any node may be in `returning`
         self._bytes = 0
         self._resume_reading: list[Callable[[], None]] = []  # one for each node that was paused by backpressure
         self._deadline: float | None = None  # set by the first queued call; all calls are refused after it
-
-    def __bool__(self) -> bool:
-        return bool(self._calls or self._free_slots)
 
     def source_nodes(self) -> set[Owner]:
         return {source for source, _ in self._calls}
@@ -60,9 +59,10 @@ class QueuedCalls:
         now, size = self._clock.now(), _size(invoke)
         if self._deadline is None:
             self._deadline = now + self._limits.call_held_s
-        if now >= self._deadline:
+        if now >= self._deadline or source in self.returning:
             self._refuse(source, invoke)
             return
+        self.is_busy = True
         self._counters.add("calls_held")
         self._bytes += size
         self._calls[source, invoke.call] = QueuedCall(invoke, deliver, size)
@@ -72,15 +72,23 @@ class QueuedCalls:
     def queue_slots(self, slots: ConcurrencySlots) -> None:
         """Remember a callee with free concurrency slots, and deliver its queued calls once this node has a lease."""
         self._free_slots[slots] = None
+        self.is_busy = True
+
+    def decline(self, source: Owner, invoke: Invoke) -> None:
+        """Return a call for lack of a lease. The calls on their way from that node must not overtake it (rule 2)."""
+        self.returning.setdefault(source, False)
+        self.is_busy = True
+        self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri))
 
     def release(self) -> None:
         """Deliver all queued calls. Call this when the node has a lease again, and so may serve clients."""
         waiting, slots = self._take_all(), self._free_slots
-        self._deadline, self._free_slots = None, {}
+        self._deadline, self._free_slots, self.is_busy = None, {}, False
         for each in slots:
             each.hand_out()  # calls that wait for a slot arrived before the queued ones
         for (source, _), (invoke, deliver, _) in waiting.items():
             deliver(source, invoke)
+        self.is_busy |= bool(self.returning)
 
     def discard(self, source: Owner, number: int) -> bool:
         """Remove a call whose caller has canceled it or left. Return False if it is not queued."""
@@ -118,6 +126,7 @@ class QueuedCalls:
         The callers' nodes end those calls when they learn of that.
         """
         self._take_all()
+        self.returning.clear()
         self._free_slots = {}
         self._deadline = None
 
@@ -130,7 +139,7 @@ class QueuedCalls:
 
     def _refuse(self, source: Owner, invoke: Invoke) -> None:
         self._counters.add("calls_held_in_vain")
-        self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri))
+        self.decline(source, invoke)
 
 
 def _size(invoke: Invoke) -> int:

@@ -1,4 +1,4 @@
-"""Decide which calls of a realm wait for a failover, and which are repeated (protocol rules 120-126)."""
+"""Decide which calls of a realm wait for a failover, and which are repeated (protocol rules 120-127)."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from wampha.names.workers import node_of
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
-from wampha.routing.sessions.call_attempts import NotTaken, callee_lost
+from wampha.routing.sessions.call_attempts import NotTaken, Returned, callee_lost
 from wampha.routing.sessions.session import PendingCall
-from wampha.state.tables import Registration
+from wampha.state.tables import Callee, Registration
 
 REPEATS_MAX: Final = 2  # a call that loses more callees than this may be what kills them
 
@@ -61,12 +61,32 @@ class WaitPolicy:
             return False
         return caller.departure is None or len({node_of(owner.name) for owner in self._ledger.tables.up}) > 1
 
-    def note_suspended(self, pending: PendingCall, registration: Registration) -> None:
-        """Begin an outage for each node that has sent this call back because it has no lease, if all have."""
-        callees = self._failovers.reachable(registration.callees)
-        if callees == pending.failed_attempts().having(NotTaken.SUSPENDED, callees) and self.may_wait(pending):
-            for callee in callees:
-                self._failovers.suspended(callee.owner)
+    def note_returned(self, pending: PendingCall, callee: Callee, reason: NotTaken) -> None:
+        """Remember a callee that did not get the call because it fails over: it is drained, suspended or lost."""
+        is_drained = reason is NotTaken.ABSENT and self._failovers.drained_at(callee.session) is not None
+        if is_drained or reason in (NotTaken.SUSPENDED, NotTaken.UNREACHABLE):
+            attempts = pending.failed_attempts()
+            since = self._clock.now() if attempts.returned is None else attempts.returned.since
+            attempts.returned = Returned(callee, since, self._ledger.safe)
+        if reason is NotTaken.SUSPENDED and self.may_wait(pending):
+            self._failovers.suspended(callee.owner)
+
+    def strands(self, pending: PendingCall) -> bool:
+        """Let a returned call wait for its callee or a new one, and return True, if it may (rule 127)."""
+        if not (pending.failed_attempts().is_stranded and self.may_wait(pending)):
+            return False
+        if not self.has_time(pending):
+            self._counters.add("calls_waited_in_vain")
+            return False
+        self.begin(pending)
+        return True
+
+    def has_time(self, pending: PendingCall) -> bool:
+        """Return True until a returned call's wait is over. A drained callee's time counts from its disconnection."""
+        returned = pending.failed_attempts().returned
+        assert returned is not None, "only a returned call is stranded"
+        since = max(returned.since, self._failovers.drained_at(returned.callee.session) or returned.since)
+        return self._clock.now() < since + self._rules.wait_s(pending.call.procedure)
 
     def begin(self, pending: PendingCall) -> None:
         """Count a call that begins to wait, and let it try all callees again afterwards."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import math
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from wampha.errors import Canceled, ConcurrencyReached, NoAvailableCallee, NoSuchProcedure, Unavailable, WampError
 from wampha.messages.payload import Payload
@@ -26,10 +26,18 @@ class NotTaken(enum.IntEnum):
     LOST = 8  # it left or its node was lost; it may have done the work
 
 
+class Returned(NamedTuple):
+    """The return of a call by a callee that fails over."""
+
+    callee: Callee
+    since: float  # the call's first return
+    safe: int  # callees with a higher log index may be that callee's next session
+
+
 class FailedAttempts:
     """The callees that did not take one call, each with its reason."""
 
-    __slots__ = ("_reasons", "_waited_at", "begun", "has_waited", "losses", "may_wait", "parts")
+    __slots__ = ("_reasons", "_waited_at", "begun", "has_waited", "losses", "may_wait", "parts", "returned")
 
     def __init__(self) -> None:
         self._reasons: Final[dict[int, NotTaken]] = {}  # callee's index -> reason
@@ -37,12 +45,14 @@ class FailedAttempts:
         self.may_wait = False  # the callee that was tried last may queue the call for a slot
         self.has_waited = False  # the call has waited for a failover
         self.losses = 0  # callees that were lost during a call that the configuration declares repeatable
+        self.returned: Returned | None = None
         self._waited_at: float = math.inf  # the log index when it began to wait, until its next attempt fails
         self.parts: Final[list[tuple[bool, Payload]]] = []  # later parts that arrived while the call was held
 
     def add(self, callee: Callee, reason: NotTaken) -> None:
         self._reasons[callee.index] = reason
-        self._waited_at = math.inf
+        if reason is not NotTaken.OVERTAKEN:
+            self._waited_at = math.inf
 
     @property
     def is_waiting(self) -> bool:
@@ -63,9 +73,6 @@ class FailedAttempts:
         """
         return [callee for callee in callees if self._reasons.get(callee.index, NotTaken.FULL) is NotTaken.FULL]
 
-    def having(self, reason: NotTaken, callees: Iterable[Callee]) -> list[Callee]:
-        return [callee for callee in callees if self._reasons.get(callee.index) is reason]
-
     def start_waiting(self, index: int) -> None:
         """Allow another attempt at the callees that never got the call. `index` is the log's current index."""
         self.has_waited = True
@@ -73,17 +80,24 @@ class FailedAttempts:
         for callee in [callee for callee, reason in self._reasons.items() if reason < NotTaken.UNAVAILABLE]:
             del self._reasons[callee]
 
-    def forget_absent(self, callees: Iterable[Callee]) -> list[Callee]:
-        """Allow another attempt at each of `callees` whose node lacked the registration, and return those callees."""
-        absent = self.having(NotTaken.ABSENT, callees)
-        for callee in absent:
+    def forget(self, reason: NotTaken, callees: Iterable[Callee]) -> list[Callee]:
+        """Allow another attempt at each of `callees` that had this reason, and return those callees."""
+        found = [callee for callee in callees if self._reasons.get(callee.index) is reason]
+        for callee in found:
             del self._reasons[callee.index]
-        return absent
+        return found
 
     def mark_rest_full(self, callees: Sequence[Callee]) -> None:
         """Mark all untried callees as being at their concurrency limit. Call this when no candidate is left."""
         for callee in callees:
             self._reasons.setdefault(callee.index, NotTaken.FULL)
+
+    @property
+    def is_stranded(self) -> bool:
+        """True if the other callees are full or have later calls, but the one that returned the call may take it."""
+        if self.returned is None or self._reasons.get(self.returned.callee.index, NotTaken.ABSENT) >= NotTaken.BEHIND:
+            return False
+        return NotTaken.OVERTAKEN <= max(self._reasons.values(), default=NotTaken.ABSENT) <= NotTaken.QUEUE_FULL
 
     @property
     def invoked(self) -> bool:

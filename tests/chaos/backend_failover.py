@@ -3,35 +3,47 @@
     python -m tests.chaos.backend_failover --kills 30
     python -m tests.chaos.backend_failover --kills 6 --fault stop    # SIGTERM; `pause` sends SIGSTOP
     python -m tests.chaos.backend_failover --kills 0 --flood 1000000
+    python -m tests.chaos.backend_failover --rolling 20 --workers 2
 
 The backend is an unmodified Autobahn|Python component. A caller on each other node alternates between a repeatable
 procedure and another one, and neither waits for answers nor retries. No repeatable call may fail. Another call may fail
 only if it was sent to the lost node, and never runs twice. The backend gets each caller's calls in order.
 
 `--flood` then kills the backend for good, sends that many calls, and measures the memory of the callers' node.
+
+`--rolling` instead restarts all nodes in turn, that many times. Backends and callers then use the Python client
+package, and nothing is repeatable. Each node has a caller. A call may fail only while the node of its own caller stops.
 """
 
 from __future__ import annotations
 
+import asyncio
+import importlib
 import itertools
 import math
 import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from threading import Thread
 from typing import Any, Final
 
 from tests.chaos.results import Figure, Report, finish, options, times
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.ports import free_ports
 from tests.support.wampclient import CALL, ERROR, Session
 
 REPEATABLE, OTHER = "shop.read.price", "shop.order"
 _BACKEND: Final = Path(__file__).parents[1] / "integration" / "clients" / "autobahn_python_backend.py"
+_PACKAGE: Final = Path(__file__).parents[2] / "clients" / "python" / "src"
+SHARED: Final = "shop.shared"
+_WORK_S: Final = 0.02
 _BEAT_S: Final = 0.01
 _FLOOD_BATCH: Final = 1000
 _FLOOD_SESSIONS: Final = 4  # together they may have more pending calls than the node lets wait
@@ -226,25 +238,118 @@ def trial_on(cluster: Cluster, fault: str = "kill", per_s: float = 200) -> Itera
         backend.end()
 
 
+class RollingRestarts:
+    """Restarts each node once the previous one is ready. Two backends have `SHARED`, and the first also `OTHER`."""
+
+    def __init__(self, cluster: Cluster, workers: int, per_s: float) -> None:
+        self.report: Final = Report("backend_failover", f"rolling restarts, {workers} worker(s)")
+        self._cluster: Final = cluster
+        self._per_s: Final = per_s
+        self._monitoring: Final = dict(zip(cluster, free_ports(len(cluster.nodes)), strict=True))
+        self._stopping: NodeProcess | None = None
+        self._calling = True
+        self._counts: Final[Counter[str]] = Counter()
+        self._runs: Final[Counter[tuple[str, int]]] = Counter()  # by caller and number
+        self._latest: Final[dict[tuple[int, str, str], int]] = {}  # callee's session, procedure and caller -> number
+        self._stops: Final[Counter[str]] = Counter()  # by node
+        self._longest_s = 0.0
+        for node, port in self._monitoring.items():
+            node.settings["node"]["workers"] = workers
+            node.settings["cluster"]["election_timeout_s"] = 2
+            node.settings["monitoring"] = {"endpoint": f"tcp:{port}:interface=127.0.0.1"}
+
+    async def run(self, rounds: int) -> Report:
+        sys.path.append(str(_PACKAGE))
+        connect = partial(importlib.import_module("wampha_client.asyncio").Client, realm=REALM, timeout_s=START_S)
+        urls = [node.url for node in self._cluster.start()]
+        async with AsyncExitStack() as stack:
+            first, second = [await stack.enter_async_context(connect(each)) for each in (urls, urls[::-1])]
+            await first.register(OTHER, partial(self._serve, first)).ready()
+            for backend in (first, second):
+                await backend.register(SHARED, partial(self._serve, backend), invoke="roundrobin").ready()
+            callers = {node: await stack.enter_async_context(connect([node.url])) for node in self._cluster}
+            loads = [asyncio.create_task(self._load(*each)) for each in callers.items()]
+            for turn, node in itertools.product(range(rounds), self._cluster):
+                await self._restart(node)
+                print(f"round {turn + 1}, {node.name}: {len(self.report.violations)} violations", flush=True)
+            self._calling = False
+            await asyncio.gather(*loads)
+        self.report.add(Figure((), "restarts of a node", self._stops.total()))
+        self.report.add(*(Figure((), name, count) for name, count in sorted(self._counts.items())))
+        self.report.add(Figure((), "longest call of a caller that stayed connected", self._longest_s, "s", 10.0))
+        return self.report
+
+    async def _restart(self, node: NodeProcess) -> None:
+        self._stopping = node
+        self._stops[node.name] += 1
+        await asyncio.to_thread(node.stop)
+        await asyncio.sleep(0.1)  # the caller sees that its connection has closed
+        self._stopping = None
+        node.launch()
+        await asyncio.to_thread(eventually, partial(self._is_ready, node), START_S, f"{node.name} is ready", node.log)
+
+    def _is_ready(self, node: NodeProcess) -> bool:
+        with suppress(OSError), urllib.request.urlopen(f"http://127.0.0.1:{self._monitoring[node]}/readyz", timeout=5):
+            return True
+        return False
+
+    async def _serve(self, backend: Any, call: Any) -> int:
+        caller, number = call.args
+        self._runs[caller, number] += 1
+        key = (backend.session.id, call.procedure, caller)
+        if self._runs[caller, number] > 1 or number < self._latest.get(key, 0):
+            self.report.violations.append(f"call {number} from {caller} ran twice, or after a later one")
+        self._latest[key] = number
+        await asyncio.sleep(_WORK_S)
+        return int(number)
+
+    async def _load(self, node: NodeProcess, caller: Any) -> None:
+        async with asyncio.TaskGroup() as calls:
+            for number in itertools.takewhile(lambda _: self._calling, itertools.count(1)):
+                if caller.state == "connected":
+                    calls.create_task(self._call(node, caller, number))
+                await asyncio.sleep(1 / self._per_s)
+
+    async def _call(self, node: NodeProcess, caller: Any, number: int) -> None:
+        procedure, began, session = SHARED if number % 2 else OTHER, time.monotonic(), caller.session
+        self._counts["calls"] += 1
+        try:
+            result = await caller.call(procedure, node.name, number)
+        except Exception as error:
+            result = error
+        if isinstance(result, Exception) and node is self._stopping:
+            self._counts[f"calls on a stopping node that failed with {result}"] += 1
+        elif result != number:
+            self.report.violations.append(f"call {number} of {procedure} on {node.name} gave {result!r}")
+        elif caller.session is session:
+            self._longest_s = max(self._longest_s, time.monotonic() - began)
+
+
 def main() -> None:
     parser = options(__doc__)
     parser.add_argument("--kills", type=int, default=30, help="number of faults of the backend's node")
     parser.add_argument("--fault", choices=("kill", "stop", "pause"), default="kill")
     parser.add_argument("--rate", type=float, default=200, help="calls per second of each caller")
     parser.add_argument("--flood", type=int, default=0, help="calls for a backend that never returns")
+    parser.add_argument("--rolling", type=int, default=0, help="rolling restarts of all nodes, instead of the faults")
+    parser.add_argument("--workers", type=int, default=1, help="workers of each node, with --rolling")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder))
         try:
-            with trial_on(cluster, arguments.fault, arguments.rate) as trial:
-                for _ in range(arguments.kills):
-                    trial.fail_over()
-                if arguments.flood:
-                    trial.flood(arguments.flood)
+            if arguments.rolling:
+                report = asyncio.run(RollingRestarts(cluster, arguments.workers, arguments.rate).run(arguments.rolling))
+            else:
+                with trial_on(cluster, arguments.fault, arguments.rate) as trial:
+                    for _ in range(arguments.kills):
+                        trial.fail_over()
+                    if arguments.flood:
+                        trial.flood(arguments.flood)
+                report = trial.conclude()
         finally:
             cluster.tear_down()
         cluster.check_logs()
-    finish([trial.conclude()], arguments.record)
+    finish([report], arguments.record)
 
 
 if __name__ == "__main__":

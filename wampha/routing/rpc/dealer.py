@@ -341,7 +341,7 @@ class Dealer:
         if self.waits.strands(pending):
             self.holds.strand(pending, self)
         else:
-            self._calls.refuse(pending, pending.failed_attempts().error(pending.call.procedure))
+            self._calls.refuse(pending, self.waits.error(pending))
 
     def _search(self, pending: PendingCall, registration: Registration) -> None:
         """Try the registration's callees until one takes the call, or else send ERROR to the caller.

@@ -73,10 +73,7 @@ class WaitPolicy:
 
     def strands(self, pending: PendingCall) -> bool:
         """Let a returned call wait for its callee or a new one, and return True, if it may (rule 127)."""
-        if not (pending.failed_attempts().is_stranded and self.may_wait(pending)):
-            return False
-        if not self.has_time(pending):
-            self._counters.add("calls_waited_in_vain")
+        if not (pending.failed_attempts().is_stranded and self.may_wait(pending) and self.has_time(pending)):
             return False
         self.begin(pending)
         return True
@@ -133,7 +130,17 @@ class WaitPolicy:
         if registration is not None:
             if self._failovers.reachable(registration.callees):
                 return None
-            attempts.add(registration.callees[0], NotTaken.UNREACHABLE)
+            callee = registration.callees[0]
+            attempts.add(
+                callee, NotTaken.UNREACHABLE if callee.owner in self._failovers.unlinked else NotTaken.SUSPENDED
+            )
+        return self.error(pending, has_waited=True)
+
+    def error(self, pending: PendingCall, *, has_waited: bool = False) -> WampError:
+        """Build the ERROR for a call that no callee took, and count it if it has waited in vain."""
+        procedure, attempts = pending.call.procedure, pending.failed_attempts()
+        if not (has_waited or (attempts.has_waited and attempts.is_stranded)):
+            return attempts.error(procedure)
         self._counters.add("calls_waited_in_vain")
         error = attempts.error(procedure)
         return type(error)(

@@ -28,7 +28,7 @@ FAR_S = (0.12, 0.13)
 class Case:
     """A fault of the first backend's node. The other nodes have callers, and a second backend if `shared` is set."""
 
-    fault: str = "stop"  # or "drain" or "pause"
+    fault: str = "stop"  # or "drain", "pause", or "replace" by a backend on another node
     pause_s: float = 3.0
     hits_leader: bool = False
     shared: bool = False
@@ -61,12 +61,15 @@ class Backend(Client):
     """Registers its procedures one after another, in each session."""
 
     case = Case()
+    replaces = False
     sessions = 0
     next_work_s = 0.0
 
     def _send(self, message: list[Any]) -> None:
         if message[0] == 64 and self.case.concurrency:
             message[2]["concurrency"] = self.case.concurrency
+        if message[0] == 64 and self.replaces:
+            message[2]["force_reregister"] = True
         super()._send(message)
 
     def offer(self) -> None:
@@ -94,8 +97,9 @@ def play(seed: int, case: Case) -> tuple[list[Operation], list[Invocation]]:
             if name != far:
                 world.network.path(far, name).delay_s = world.network.path(name, far).delay_s = FAR_S
         (third,) = set(world.names) - {home, other}
+        serving: dict[str, Any] = {"case": case, "joined": Backend.offer, "answers": Backend.work}
         backends = [
-            world.client(node=name, kind=Backend, case=case, joined=Backend.offer, answers=Backend.work)
+            world.client(node=name, kind=Backend, **serving)
             for name in ((home, third) if case.shared else (home,))
         ]
         callers = [world.client(node=name, reconnects=False) for name in (other, third)]
@@ -126,6 +130,9 @@ def play(seed: int, case: Case) -> tuple[list[Operation], list[Invocation]]:
             world.pause(home)
             call_for(case.pause_s)
             world.wake(home)
+        elif case.fault == "replace":
+            place = world.chance.choice((other, third))
+            world.client(node=place, kind=Backend, replaces=True, **serving).connect(place)
         elif case.fault == "drain":
             host.process.enter(host.node.set_drained, True)
         else:

@@ -6,6 +6,7 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import takewhile
 
 from tests.checkers.excuses import Excuses
 from tests.checkers.history import OK, REPEATABLE, Event, History, Invocation, Operation, Violation
@@ -124,9 +125,8 @@ def _may_be_late(late: Invocation, history: History) -> bool:
     )
     passing = [
         each
-        for each in history.invocations
+        for each in takewhile(lambda each: each is not late, history.invocations)  # later ones may have the same time
         if (each.caller, each.session) == (late.caller, late.session) and each.number > late.number
-        if each.time <= late.time
     ]
     registers = [each for each in history.of("register") if each.session == late.session and each.returned is not None]
     since = max(each.time for each in passing) - _ORDER_WAIT_S

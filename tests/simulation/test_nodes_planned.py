@@ -99,8 +99,7 @@ def play(seed: int, case: Case) -> tuple[list[Operation], list[Invocation]]:
         (third,) = set(world.names) - {home, other}
         serving: dict[str, Any] = {"case": case, "joined": Backend.offer, "answers": Backend.work}
         backends = [
-            world.client(node=name, kind=Backend, **serving)
-            for name in ((home, third) if case.shared else (home,))
+            world.client(node=name, kind=Backend, **serving) for name in ((home, third) if case.shared else (home,))
         ]
         callers = [world.client(node=name, reconnects=False) for name in (other, third)]
         if case.concurrency:

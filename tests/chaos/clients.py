@@ -311,9 +311,13 @@ class Crowd:
             client.start()
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def quiet(self) -> None:
+        """Let no client start a new operation."""
         for client in self.clients:
             client.quiet()
+
+    def __exit__(self, *_: object) -> None:
+        self.quiet()
         deadline = time.monotonic() + ANSWER_S
         while not all(client.idle or not client.is_alive() for client in self.clients):
             if time.monotonic() >= deadline:

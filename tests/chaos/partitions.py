@@ -7,7 +7,8 @@ partitions isolate the leader, a follower, or two of five nodes including the le
 from sending or from receiving. In a bridge, two nodes cannot reach each other but both reach the rest.
 
 Each partition lasts longer than it takes to declare a node dead. A minority counts as serving until the last
-acknowledged publication on its nodes.
+acknowledged publication on its nodes. After healing, the clients work until every node serves and has its links. The
+measured time ends when all nodes then have equal tables at the same index.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class Found:
     terms: list[int] = field(default_factory=list)
 
 
-def make_one(nemesis: Nemesis, cut: Cut, found: Found, cut_s: float = CUT_S) -> None:
+def make_one(nemesis: Nemesis, crowd: Crowd, cut: Cut, found: Found, cut_s: float = CUT_S) -> None:
     """Apply one cut to a healthy cluster, and wait until it has recovered."""
     cluster = nemesis.cluster
     leader = cluster.leader()
@@ -106,6 +107,7 @@ def make_one(nemesis: Nemesis, cut: Cut, found: Found, cut_s: float = CUT_S) -> 
         if cut.has_minority:
             found.served_s += [probe.last_before(healed) - began for probe in probes]
     cluster.wait_until_whole()
+    crowd.quiet()  # nodes report their tables one after another, so these match only by chance while the log grows
     found.equal_s.append(_equal_after(cluster, healed))
 
 
@@ -133,7 +135,7 @@ def run(voters: str, cuts: tuple[Cut, ...], rounds: int, *, cut_s: float = CUT_S
         for turn in range(rounds):
             for cut in cuts:
                 with Crowd(cluster, 2, seed=seed * 1000 + turn, load=_LOAD) as crowd:
-                    make_one(nemesis, cut, found[cut.name], cut_s)
+                    make_one(nemesis, crowd, cut, found[cut.name], cut_s)
                 crowd.record_into(nemesis.history)
                 one = found[cut.name]
                 served = ", ".join(f"{seconds:.3f}" for seconds in one.served_s[-2:]) or "-"

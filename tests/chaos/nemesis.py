@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import Final
 
+from tests.chaos.namespaces import run
 from tests.chaos.nodes import HostCluster, HostNode
 from tests.checkers.history import Fault, Gap, History
 
@@ -27,6 +28,7 @@ class Nemesis:
     def __init__(self, cluster: HostCluster) -> None:
         self.cluster: Final = cluster
         self.history: Final = History()
+        self._resetting: Final[set[str]] = set()  # hosts with a rule of `reset`
 
     # ---- nodes
 
@@ -88,6 +90,19 @@ class Nemesis:
         self.cluster.network.cut(*pairs)
         return now
 
+    def reset(self, *pairs: tuple[str, str]) -> float:
+        """Answer all TCP packets from the first to the second of each pair with a reset, and return the time."""
+        now = time.monotonic()
+        self.history.add(Fault("cut", now, math.inf, links=pairs))
+        for source, target in pairs:
+            self._resetting.add(target)
+            rule = f"ip saddr {self.cluster.network[source].address} tcp flags & rst == 0 reject with tcp reset"
+            self._nft(target, f"table ip resets {{\nchain input {{\ntype filter hook input priority 0;\n{rule}\n}}\n}}")
+        return now
+
+    def _nft(self, host: str, rules: str) -> None:
+        run("ip", "netns", "exec", self.cluster.network[host].namespace, "nft", "-f", "-", stdin=rules + "\n")
+
     def lose(self, share: float, *pairs: tuple[str, str]) -> float:
         """Drop this share of the packets from the first to the second of each pair, and return the time."""
         now = time.monotonic()
@@ -104,6 +119,8 @@ class Nemesis:
         """Remove all network faults, and return the time."""
         began = time.monotonic()
         self.cluster.network.heal()
+        while self._resetting:
+            self._nft(self._resetting.pop(), "delete table ip resets")
         now = time.monotonic()
         # Healing takes a moment too, so an isolation may end as soon as the healing starts.
         for fault in self.history.faults:

@@ -69,7 +69,7 @@ ROWS: Final = (
         "bridge: two that see a third, not each other",
         (
             f"{_FAULTS}::test_a_partial_partition_with_a_bridge_node_is_tolerated",
-            f"{_NODES}::test_a_bridge_loses_nothing_in_silence",
+            f"{_NODES}::test_a_cut_link_costs_no_message_call_or_session",
             "tests/chaos/test_detours.py::test_a_cut_link_to_the_leader_loses_nothing_with_tls",
         ),
     ),

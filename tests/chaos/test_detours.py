@@ -6,6 +6,6 @@ from tests.chaos.detours import Cut, Setup, cut_link, running
 
 
 def test_a_cut_link_to_the_leader_loses_nothing_with_tls() -> None:
-    with running(Setup("3 voters", election_timeout_s=2.0, tls=True)) as site:
+    with running(Setup("3 voters", election_timeout_s=1.0, tls=True)) as site:
         report = cut_link(site, Cut(to_leader=True, resets=False, one_way=False), seconds=3.0)
     assert report.violations == []

@@ -137,10 +137,11 @@ class Load:
         if now < self._lag_ends or not all(host.serves() for host in world.hosts.values()):
             return
         self._lag_ends = now + 3.0
-        name, leader = self._chance.choice(world.followers), world.leader.name
+        name = self._chance.choice(world.followers)
+        others = [other for other in world.names if other != name]  # each could offer a detour
         world.note(f"{name} lags")
-        world.network.cut("lag", [(name, leader), (leader, name)])
-        world.network.reset_between(name, leader)
+        world.network.cut("lag", [pair for other in others for pair in ((name, other), (other, name))])
+        world.network.reset_between(name, world.leader.name)
         world.timeline.after(0.95, world.network.heal, "lag")
 
     def _stall(self, client: Member) -> None:

@@ -71,6 +71,7 @@ def test_a_command_proposed_before_an_older_node_joined_is_refused_everywhere(ol
     world.until_serving()
     data = commands.encode(AddRegistration(world.leader.ledger.owner, 9, REALM, "exact", "a.procedure", "single", 7))
     world.leader.engine.propose(data, lambda result, code: None)
+    world.leader.ledger._schedule_processing()  # as `RaftLedger.propose` does
     world.run(1.0)
     assert all(host.counters["apply_failures"] == 1 for host in world.alive)
     assert late.ledger.serving()

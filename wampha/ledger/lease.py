@@ -238,6 +238,9 @@ class LeaseBook:
         """
         if self.start is None or now - self.since <= self._timing.stretched_lease_s:
             return []
+        for owner, index in tables.up.items():
+            if index > self.start and owner not in self.records:  # it joined in this term, before its first ping
+                self.records[owner] = LeaseRecord(-math.inf, 0, now)
         newest = _newest(tables.up)
         dead = [
             owner

@@ -303,3 +303,11 @@ class TestDeath:
 
     def test_a_leader_never_declares_itself_dead(self) -> None:
         assert an_old_book(5.0).mark_dying(ME, tables(ME), 100.0, {}) == []
+
+
+def test_rule_26_the_silence_of_a_new_member_counts_from_its_joining() -> None:
+    book, up = a_book(0.0), tables(ME)
+    up.up[B] = START + 1
+    assert book.mark_dying(ME, up, 60.0, {}) == []
+    assert book.mark_dying(ME, up, 60.0 + D - 0.1, {}) == []
+    assert book.mark_dying(ME, up, 60.0 + D + 0.1, {}) == [B]

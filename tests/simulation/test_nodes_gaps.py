@@ -242,6 +242,16 @@ def test_subscribers_stay_connected_after(sites: Any, fault: str) -> None:
     assert site.device(site.z, "online", **KEPT).connack.present
 
 
+def test_a_third_node_that_restarts_during_a_move_is_no_gap(sites: Any) -> None:
+    site = sites()
+    site.subscriber(site.x, "mover").disconnect()
+    site.kill(site.y)
+    site.broken += [{site.x, site.y}, {site.y, site.z}]  # the new incarnation connects, but cannot replace the old one
+    site.run(0.01)
+    site.start(site.y)
+    assert site.device(site.z, "mover", **KEPT).connack.present
+
+
 def test_a_long_queue_moves_between_distant_nodes(sites: Any) -> None:
     site = sites(2.0)
     site.subscriber(site.x, "hoarder").disconnect()

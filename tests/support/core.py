@@ -86,6 +86,9 @@ class FakeLocalNode:
     def is_linked(self, name: str) -> bool:
         return name not in self.unlinked
 
+    def has_restarted(self, owner: Owner) -> bool:
+        return False
+
     def has_hung_up(self, name: str) -> bool:
         return name in self.hung_up
 

@@ -168,6 +168,7 @@ class Links:
         self.forward: Final = self._streams.forward  # bound directly, to save a call per message
         # A live view of the slow peers, whose queue has exceeded a quarter of `link_queue_bytes_max`.
         self.behind: Final[Collection[Owner]] = self._streams.behind
+        self.has_restarted: Final = self._streams.has_restarted
         self._flush_due = False
         self._flush_follows: Final = flush_follows
         self._ticker: Final = PostponedTimer(self._clock, self._on_timer)

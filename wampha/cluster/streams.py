@@ -486,6 +486,9 @@ class Streams:
                 self._end_stream(entry)
                 self._report_lost(owner)
 
+    def has_restarted(self, owner: Owner) -> bool:
+        return owner in self._entries and self._entries[owner].replaced
+
     def on_dead(self, owner: Owner) -> None:
         """Mark a peer that the ledger declared dead. Discard its queued messages now, or when its link closes."""
         entry = self._entries.get(owner)

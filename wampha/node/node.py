@@ -57,6 +57,7 @@ from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.failures import RecentFailures
 from wampha.routing.ports import Clock, Differing, Ports
 from wampha.routing.router import Router
+from wampha.state.commands import Owner
 from wampha.state.machine import Machine
 from wampha.status import ClusterReport, NodeStatus
 from wampha.system.clock import MonotonicClock, ReactorClock
@@ -288,6 +289,9 @@ class Node:
 
     def is_linked(self, name: str) -> bool:
         return self.links is not None and name in self.links.connected()
+
+    def has_restarted(self, owner: Owner) -> bool:
+        return self.links is not None and self.links.has_restarted(owner)
 
     def has_hung_up(self, name: str) -> bool:
         return self.cluster.raft is not None and self.cluster.raft.has_hung_up(name)

@@ -53,7 +53,7 @@ class QueryResult(NamedTuple):
     answers: Mapping[Owner, Any]
     missing: tuple[str, ...]  # names of live nodes that gave no answer in time
     unable: tuple[Owner, ...] = ()  # the missing nodes that replied that they cannot answer
-    unreachable: tuple[Owner, ...] = ()  # the missing nodes whose link was given up before the question
+    unreachable: tuple[Owner, ...] = ()  # the missing nodes whose link is given up, and that have not restarted
 
     @property
     def partial(self) -> bool:
@@ -93,6 +93,7 @@ class ClusterQueries:
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
+        self._node: Final = ports.node
         self._kinds: Final[dict[type[Question], _Kind]] = {}
         self._decoder: msgspec.msgpack.Decoder[Any] | None = None  # for all registered questions; slow to build
         self._pending: Final[dict[int, _PendingQuery]] = {}  # by number, oldest first
@@ -155,7 +156,8 @@ class ClusterQueries:
             if owner == self._ledger.owner:
                 kind.handler(question, partial(self._answered_here, pending, owner))
             elif not self._outbox.forward(owner, message):
-                pending.unreachable.append(owner)
+                if not self._node.has_restarted(owner):
+                    pending.unreachable.append(owner)
                 self._record_missing(pending, owner)
         if self.stopped:
             del self._pending[pending.number]

@@ -288,6 +288,9 @@ class LocalNode(Protocol):
     def is_linked(self, name: str) -> bool:
         """Return True if this node's cluster connection (link) to the named node is up."""
 
+    def has_restarted(self, owner: Owner) -> bool:
+        """Return True if a later incarnation of this member has connected. The member is then about to be removed."""
+
     def has_hung_up(self, name: str) -> bool:
         """Return True if the named node has closed its link, as a killed process does, and has not reconnected."""
 
@@ -304,6 +307,9 @@ class _NoNode:
 
     def is_linked(self, name: str) -> bool:
         return True
+
+    def has_restarted(self, owner: Owner) -> bool:
+        return False
 
     def has_hung_up(self, name: str) -> bool:
         return False

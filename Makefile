@@ -10,7 +10,7 @@ JS_CLIENT := clients/js
 NODE_RED := tests/integration/mqtt/node_red
 INBOX := examples/inbox
 INBOX_PACKAGES := $(JS_CLIENT)/dist/node.js $(INBOX)/node_modules/.package-lock.json .venv-inbox/.ready
-CHAOS := kills workers availability partitions pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers borrowed power recovery
+CHAOS := kills workers availability partitions detours pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers borrowed power recovery
 QUIETLY := --quiet --disable-pip-version-check
 COMPILE := $(BIN)/pip-compile --quiet --strip-extras --allow-unsafe --generate-hashes \
 	--no-emit-index-url --no-emit-trusted-host --no-emit-find-links
@@ -118,7 +118,7 @@ SEEDS ?= 100
 soak: $(READY) ## simulate SEEDS more seeds of each configuration, continuing soak.log (make soak SEEDS=200)
 	$(BIN)/python -m tests.simulation.soak --seeds $(SEEDS)
 
-chaos: $(READY) chaos-tools ## run the full fault tests on real nodes and record the figures (two hours, as root)
+chaos: $(READY) chaos-tools ## run the full fault tests on real nodes and record the figures (three hours, as root)
 	@failed=; for command in $(CHAOS); do echo "== $$command"; \
 		$(BIN)/python -m tests.chaos.$$command --record || failed="$$failed $$command"; done; \
 	$(MAKE) --no-print-directory reliability; [ -z "$$failed" ] || { echo "promises were broken in:$$failed" >&2; exit 1; }

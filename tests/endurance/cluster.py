@@ -19,7 +19,7 @@ from tests.support.nodes import ALL_RIGHTS, MEANT, REALM
 from wampha import certs
 
 WORKERS: Final = {"a": 1, "b": 2, "c": 1, "d": 2}  # a voter and the observer have workers
-_MONITORING_PORT: Final = 9180
+MONITORING_PORT: Final = 9180
 
 
 class FeatureCluster(HostCluster):
@@ -45,7 +45,7 @@ class FeatureCluster(HostCluster):
             settings["realms"].append(realm)
         settings["node"] |= {"workers": WORKERS[name], "data_dir": f"{name}.data", "run_dir": f"{name}.run"}
         settings["node"]["drain"] = {"spread_s": 1}
-        settings["monitoring"] = {"endpoint": f"tcp:{_MONITORING_PORT}"}
+        settings["monitoring"] = {"endpoint": f"tcp:{MONITORING_PORT}"}
         settings["limits"]["order_wait_s"] = 2 * election_timeout_s  # as reliability.md advises
         settings["cluster"]["election_timeout_s"] = election_timeout_s
         settings["cluster"]["tls"] = {"certificate": f"{name}.pem", "key": f"{name}.key", "ca": "node-ca.pem"}
@@ -60,7 +60,7 @@ class FeatureCluster(HostCluster):
 
     def get(self, node: HostNode, path: str) -> tuple[int, str]:
         """Request a page of the monitoring port. The status is 0 if the node does not answer."""
-        connection = HTTPConnection(node.host.address, _MONITORING_PORT, timeout=5)
+        connection = HTTPConnection(node.host.address, MONITORING_PORT, timeout=5)
         try:
             with self.clients.inside(), contextlib.closing(connection):
                 connection.request("GET", path)

@@ -74,10 +74,17 @@ class Device:
             self._load.record(self.name, "attached", prefix)
         return True
 
-    def publish(self, topic: str, number: int, qos: int) -> None:
+    def publish(self, topic: str, number: int, qos: int, *, retain: bool = False) -> None:
         self._load.record(self.name, "sent", topic, self.sender, number)
-        sent = self.paho.publish(topic.replace(".", "/"), json.dumps([self.sender, number]), qos)
+        sent = self.paho.publish(topic.replace(".", "/"), json.dumps([self.sender, number]), qos, retain)
         self.pending[sent.mid] = (topic, self.sender, number)
+
+    def leave_will(self, topic: str, number: int, delay_s: int = 0) -> None:
+        """Set the will of the next connections. Only MQTT 5.0 has a delay."""
+        properties = Properties(PacketTypes.WILLMESSAGE) if delay_s else None
+        if properties:
+            properties.WillDelayInterval = delay_s
+        self.paho.will_set(topic.replace(".", "/"), json.dumps([self.sender, number]), 1, properties=properties)
 
     def vanish(self) -> None:
         """Close the connection without DISCONNECT."""

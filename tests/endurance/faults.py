@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import random
 import signal
+import socket
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -16,7 +18,7 @@ from typing import Final
 from tests.chaos.namespaces import run
 from tests.chaos.nemesis import Nemesis
 from tests.chaos.nodes import HostNode
-from tests.endurance.cluster import WORKERS, FeatureCluster
+from tests.endurance.cluster import MONITORING_PORT, WORKERS, FeatureCluster
 from tests.endurance.distance import delayed
 from tests.endurance.records import Fault
 from tests.support import warm
@@ -108,6 +110,7 @@ class Injector:
         """Reset the connections between two nodes, and refuse new ones for a moment or for long."""
         self._link()
         with _resetting(self._node, self._other), _resetting(self._other, self._node):
+            assert self._round_trip_s() == math.inf, "the reset has no effect"
             self._last(*self._chance.choice([(0.5, 1.5), _CUT_S]))
 
     def far(self) -> None:
@@ -115,6 +118,7 @@ class Injector:
         round_trip_ms = self._chance.choice([20, 80, 150, 250])
         self._fault.text = f"{self._node.name}, round trip {round_trip_ms} ms"
         with delayed(self._cluster.network, self._links(self._node), round_trip_ms / 2000):
+            assert round_trip_ms / 1000 <= self._round_trip_s() < math.inf, "the distance has no effect"
             self._last(5.0, 10.0)
 
     # ---- helpers
@@ -138,6 +142,13 @@ class Injector:
     def _links(self, node: HostNode) -> list[tuple[str, str]]:
         others = [other.name for other in self._cluster.others(node)]
         return [pair for other in others for pair in ((node.name, other), (other, node.name))]
+
+    def _round_trip_s(self) -> float:
+        """Return the time that a connection between the two nodes' hosts needs to open, or infinity."""
+        began, address = time.monotonic(), (self._other.host.address, MONITORING_PORT)
+        with contextlib.suppress(OSError), self._node.host.inside(), socket.create_connection(address, 10):
+            return time.monotonic() - began
+        return math.inf
 
     def _last(self, shortest_s: float, longest_s: float) -> None:
         duration_s = self._chance.uniform(shortest_s, longest_s)
@@ -163,8 +174,8 @@ class Injector:
             self._silence(WORKERS[self._hit(self._node).name])
 
     def _command(self, node: HostNode, *arguments: str) -> None:
-        socket = self._cluster.folder / f"{node.name}.run" / "admin.sock"
-        result = warm.run([_WAMPHA, *arguments, "--socket", str(socket)], 90)
+        admin = self._cluster.folder / f"{node.name}.run" / "admin.sock"
+        result = warm.run([_WAMPHA, *arguments, "--socket", str(admin)], 90)
         assert result.returncode == 0, f"wampha {arguments[0]} failed: {result.stdout!r} {result.stderr!r}"
 
 

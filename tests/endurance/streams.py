@@ -40,7 +40,8 @@ class Stream:
 
     def failed(self, message: Message) -> Excuse | None:
         """Return the excuse for a publication that was not acknowledged."""
-        return UNACKNOWLEDGED if self.run.outage(message.who, message.sent, message.answered) else None
+        is_lost = message.failed and self.run.outage(message.who, message.sent, message.answered)
+        return UNACKNOWLEDGED if is_lost else None
 
     def lost(self, message: Message, receiver: str) -> Excuse | None:
         return self.sender_lost(message) or self.receiver_lost(message, receiver)

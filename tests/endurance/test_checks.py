@@ -138,6 +138,7 @@ def move(arrives: float) -> Records:
 
 
 BOTH, DENIED = ["ann", "bob"], "wamp.error.not_authorized"
+DELAYED = [R(0, RECEIVER, "up", "b"), *reconnect(""), R(31, "heir-py", "got", "delayed.will", RECEIVER, 1)]
 CASES: list[tuple[str, Records, Records]] = [  # the violation, records without it, and records with it
     ("stale retained value", retained(3), retained(2)),
     ("false leave", lists(BOTH, BOTH, ["ann"]), lists(BOTH, ["ann"])),
@@ -150,6 +151,8 @@ CASES: list[tuple[str, Records, Records]] = [  # the violation, records without 
     ("private.other. leaked", refusal(DENIED), refusal(DENIED, R(2, "warden", "got", "private.other.note"))),
     ("outlived its token", [R(9, "x", "expired", "a", detail=1)], [R(9, "x", "expired", "a", detail=6)]),
     ("ended early", [R(9, "x", "expired", "a", detail=0)], [R(9, "x", "expired", "a", detail=-1)]),
+    ("delayed will", [*DELAYED, R(33.05, RECEIVER, "forgotten"), fault(DEATH)], [*DELAYED, fault(STOP)]),
+    ("plain. failed", events("plain.", 1, 2, 3, 4, 5), [R(30, "x", "sent", "plain.x", "x", 1), fault(DEATH)]),
     ("stranded", move(3), move(13)),
     ("HTTP refused", [R(30, "http", "refused", "b"), fault(STOP)], [R(30, "http", "refused", "a"), fault(STOP)]),
     ("gap", [], [R(30, "x", "gap"), fault(DEATH)]),

@@ -18,6 +18,7 @@ from tests.endurance.streams import Stream
 from tests.endurance.verdict import Excuse, Verdict
 
 QOS1, QOS2 = "qos1.", "qos2."
+DELAYED_WILLS: Final = "delayed."  # `wills.py` checks that only a death publishes them
 SESSION_DIED: Final = Excuse("mqtt", "Kept sessions on that node, with their subscriptions and queues | **Lost.**")
 LAST_MOMENTS: Final = Excuse("mqtt", "A message that was acknowledged in the node's last moments may be lost")
 REPEATED: Final = Excuse("mqtt", "If the client repeats one with QoS 2, it may arrive twice.")
@@ -105,6 +106,8 @@ class _Kept:
     ) -> None:
         self._load: Final = load
         self._device: Final = Device(load, name, version, kept=True)
+        if version == 5:
+            self._device.leave_will(f"{DELAYED_WILLS}will", 1, delay_s=120)
         self._publishes: Final = publishes
         self._stays_s: Final = stays_s
         self._sleeps_s: Final = sleeps_s

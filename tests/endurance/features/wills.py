@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import json
 from typing import Final
 
 from tests.endurance import raw
 from tests.endurance.connections import ENDED
 from tests.endurance.devices import Device
 from tests.endurance.feature import Feature
-from tests.endurance.features.mqtt import LAST_MOMENTS
+from tests.endurance.features.mqtt import DELAYED_WILLS, LAST_MOMENTS
+from tests.endurance.features.resumable import fatal_death
 from tests.endurance.load import Load
 from tests.endurance.packages import Plan, Python, javascript
 from tests.endurance.records import IN_FLIGHT_S, Fault, Message, Record, Run
@@ -29,11 +29,12 @@ WITHDRAWN, UNCONFIRMED = "withdrawn", "unconfirmed"
 WILL_AT_DEATH: Final = Excuse("mqtt", "Wills of its clients | Each is published once, without its delay.")
 WILL_AT_DRAIN: Final = Excuse("mqtt", "A drain closes connections, so it publishes their wills.")
 _STAY_S: Final = 2.0
+_RETURN_S: Final = 20.0  # a device learns within this time that its session is lost
 
 
 class Wills(Feature):
     def start(self, load: Load) -> None:
-        Python(load, Plan("heir-py", subscribes=[PREFIX]))
+        Python(load, Plan("heir-py", subscribes=[PREFIX, DELAYED_WILLS]))
         javascript(load, Plan("heir-js", subscribes=[PREFIX]))
         for name, version in (("mortal-3", 3), ("mortal-5", 5)):
             load.thread(name, lambda name=name, version=version: _leave_wills(load, name, version))
@@ -41,6 +42,11 @@ class Wills(Feature):
 
     def check(self, run: Run, verdict: Verdict) -> None:
         _Wills(run, verdict, PREFIX).check_arrivals(run.attached(PREFIX))
+        for will in run.since("got", "heir-py", run.begin):
+            if will.uri.startswith(DELAYED_WILLS) and run.judges(will.at):
+                losses = (each for each in run.all("forgotten", will.sender) if abs(each.at - will.at) < _RETURN_S)
+                excuse = WILL_AT_DEATH if any(fatal_death(run, each) for each in losses) else None
+                verdict.broken(will.at, "delayed will", f"{will.sender} has returned in time", excuse)
 
 
 class _Wills(Stream):
@@ -93,7 +99,7 @@ def _leave_wills(load: Load, name: str, version: int) -> None:
     nodes, client_id = itertools.cycle(load.route()), name
     for life in load.turns(0.2):
         device, will = Device(load, name, version, kept=False, client_id=client_id), (WILL, client_id, 2 * life + 1)
-        device.paho.will_set(WILL.replace(".", "/"), json.dumps(will[1:]), qos=1)
+        device.leave_will(WILL, 2 * life + 1)
         load.record(name, "sent", *will)
         if not device.connect(next(nodes)):
             device.vanish()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import time
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 from autobahn.twisted.util import sleep
 from autobahn.twisted.wamp import ApplicationSession
 from autobahn.wamp.types import RegisterOptions
+from twisted.internet.defer import CancelledError
 
 
 class Hosted(ApplicationSession):
@@ -26,7 +28,8 @@ class Hosted(ApplicationSession):
 
         async def serve(caller: str, number: int) -> int:
             record("got", caller, number)
-            await sleep(0.3)  # type: ignore[no-untyped-call]
+            with contextlib.suppress(CancelledError):  # the caller has left; Autobahn would log a traceback
+                await sleep(0.3)  # type: ignore[no-untyped-call]
             return number
 
         if extra["logins"]:  # a client's authid names its role

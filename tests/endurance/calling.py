@@ -16,17 +16,15 @@ CLOSED: Final = "connection closed"  # clients without a package record this in 
 CALLER_DIED: Final = Excuse("failover", "Calls from that node | They get no answer, and may have run.")
 CALLER_DRAINED: Final = Excuse("reliability", "The caller's session is drained or moves to another node.")
 CALLEE_DIED: Final = Excuse("failover", "Calls that are running on that node | They fail, and may have run.")
-NOT_REROUTED: Final = Excuse("shared", "A call that never reached a callee fails with `wamp.error.unavailable`.")
 
 
 class Calls:
     """The calls of one procedure that is not repeatable. A failure's `detail` has `error` and `may_have_run`."""
 
-    def __init__(self, run: Run, verdict: Verdict, uri: str, *, shared: bool = False) -> None:
+    def __init__(self, run: Run, verdict: Verdict, uri: str) -> None:
         self.run: Final = run
         self.verdict: Final = verdict
         self.uri: Final = uri
-        self.shared: Final = shared
         self.callees: Final = run.attached(uri)
 
     def check(self) -> None:
@@ -51,9 +49,7 @@ class Calls:
         outage = self.run.outage(call.who, call.sent, call.answered)
         if outage and error in (CANCELED, UNAVAILABLE, CLOSED):
             return CALLER_DIED if outage.fault.dead else CALLER_DRAINED
-        if self.callee_died(call):
-            return {CANCELED: CALLEE_DIED, UNAVAILABLE: NOT_REROUTED if self.shared else None}.get(error)
-        return None
+        return CALLEE_DIED if error == CANCELED and self.callee_died(call) else None
 
     def callee_died(self, call: Message) -> bool:
         return any(self.run.death(callee, call.sent, call.answered) for callee in self.callees)

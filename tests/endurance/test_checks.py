@@ -105,7 +105,7 @@ def test_the_planned_stop_of_a_callee_excuses_no_failed_call(error: str) -> None
     def failing(uri: str) -> Records:
         return [*traffic(uri, uri, [1, 2, 4, 5], {"error": error, "may_have_run": True}), *reconnect(uri)]
 
-    assert violations([*failing("calls.shared"), fault(DEATH)]) == set()
+    assert bool(violations([*failing("calls.shared"), fault(DEATH)])) == (error == UNAVAILABLE)
     assert violations([*failing("calls.shared"), fault(STOP)]) == {"calls.shared failed"}
     assert violations([*failing("calls.repeatable"), fault(DEATH)]) == {"calls.repeatable failed"}
 

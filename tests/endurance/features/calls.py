@@ -31,7 +31,7 @@ class PackageCalls(Feature):
 
     def check(self, run: Run, verdict: Verdict) -> None:
         Calls(run, verdict, PLAIN).check()
-        Calls(run, verdict, SHARED, shared=True).check()
+        Calls(run, verdict, SHARED).check()
         _RepeatableCalls(run, verdict, REPEATABLE).check()
 
 

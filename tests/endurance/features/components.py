@@ -31,7 +31,7 @@ class Components(Feature):
 
     def check(self, run: Run, verdict: Verdict) -> None:
         for uri in PROCEDURES:
-            _HostedCalls(run, verdict, uri, shared=uri == PROCEDURES[0]).check()
+            _HostedCalls(run, verdict, uri).check()
 
 
 class _HostedCalls(Calls):

@@ -38,7 +38,7 @@ class Registrations(Feature):
 
     def check(self, run: Run, verdict: Verdict) -> None:
         for uri in PROCEDURES:
-            Calls(run, verdict, uri, shared=uri == SHARED).check()
+            Calls(run, verdict, uri).check()
 
 
 class _NewVersion(raw.Callee):

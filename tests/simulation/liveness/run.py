@@ -30,7 +30,7 @@ class Setting:
     voters: int | None = None
     observers: int | None = None
     doubled: int | None = None  # nodes with a second worker
-    timeout: float | None = None  # cluster.election_timeout_s
+    timeout: float | None = None  # cluster.election_timeout_s; a drawn one is raised to fit the distance
     seconds: float = 6.0  # of random faults
     recovery: float = RECOVERY_S
     watch: float | None = None  # see `WATCH_S`
@@ -76,7 +76,7 @@ def run(seed: int, setting: Setting | None = None) -> Cluster:
     ) as world:
         world.note(f"{setting}, stores={stores}")
         try:
-            _play(world, setting, draw)
+            _play(world, setting, draw, adapts=given.timeout is None)
         except AssertionError:
             if not world.violations:
                 raise
@@ -85,12 +85,16 @@ def run(seed: int, setting: Setting | None = None) -> Cluster:
     return world
 
 
-def _play(world: Cluster, setting: Setting, draw: Random) -> None:
+def _play(world: Cluster, setting: Setting, draw: Random, *, adapts: bool) -> None:
     core = sorted(draw.sample(world.voters, len(world.voters) // 2 + 1))
-    world.start_all(certified=draw.random() < 0.5)
-    world.until_serving()
+    is_certified = draw.random() < 0.5
     planned = [draw_fault(world, draw, kind, core) for kind in setting.lasting]
     delays = [fault.seconds / 2 for fault in planned if fault.kind in ("far", "regions")]
+    if delays and adapts:  # as "Distance between nodes" in docs/guide/operations.md says
+        world.election_timeout_s = max(world.election_timeout_s, 16 * max(delays))
+        world.limits["order_wait_s"] = 2 * world.election_timeout_s
+    world.start_all(certified=is_certified)
+    world.until_serving()
     clients, lasting = Clients(world, core, max(ENTRY_S[0], min([ENTRY_S[1], *delays]))), Lasting(world)
     world.run(1.0)
 

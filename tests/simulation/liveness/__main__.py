@@ -44,7 +44,8 @@ def _passes(seed: int, setting: Setting, trace: Path | None) -> bool:
     began = time.process_time()
     try:
         world = run(seed, setting)
-        result = f"{world.timeline.time - 1000:.0f} s simulated, {time.process_time() - began:.2f} s of CPU"
+        recoveries = " and ".join(f"{each:.1f}" for each in world.recoveries)
+        result = f"recovered in {recoveries} s, {time.process_time() - began:.2f} s of CPU"
     except FoundViolationsError as found:
         world = found.world
         result = f"{world.violations[0]}\n    repeat: {setting.command(seed)}"

@@ -132,6 +132,7 @@ class Cluster(World):
         self.disks = {name: Disk() for name in self.names}
         self.disk_delays: dict[str, float] = {}  # member -> seconds between the operations of its slow disk
         self.kept_down: set[str] = set()  # members that no fault restarts
+        self.recoveries: list[float] = []  # seconds until all worked, under the lasting faults and after their repair
         self._directories: dict[str, _Directory] = {}
         self.watch.check_nothing_left = lambda host: None  # type: ignore[method-assign]  # a migration leaves a timer
         self._patches = contextlib.ExitStack()

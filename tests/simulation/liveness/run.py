@@ -147,17 +147,18 @@ def _recover(
         world.run(RETRY_S)
         if _waits_for_absent_voter(world, lasting):
             allowed_s = recovery_s + ABSENT_VOTER_S
-        is_last = world.timeline.time >= began + allowed_s
+        waited_s = world.timeline.time - began
         try:
             Trial(world, lasting, clients).run(seconds, moves=moves)
         except TrialFailedError as failed:
             rule, sentence = failed.args
             world.note(f"trial {clients.trials} fails: {sentence}")
-            if is_last:
+            if waited_s >= allowed_s:
                 world.violated(rule, f"{sentence} [{'; '.join(map(str, lasting.faults)) or 'all is repaired'}]")
                 world.check()
         else:
             world.note(f"trial {clients.trials} passes")
+            world.recoveries.append(waited_s)
             return
 
 

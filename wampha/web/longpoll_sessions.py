@@ -23,7 +23,7 @@ from typing import Any, Final, Protocol
 import attrs
 
 from wampha.errors import Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.cluster_queries import LINK_DECIDED_S, ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ledger, Outbox
 from wampha.state.commands import Owner
 from wampha.transport.backpressure import Reactor
@@ -175,6 +175,7 @@ class LongPollSessions:
 
         The outcome is the node's answer, False if the node is dead, or None if no answer arrived. While the send
         queue to that node is long or too many queries are pending, retry for about 5 s. Then give up, with None.
+        A question that was sent waits as long as the link does, because the node may be only paused.
         """
 
         def on_result(result: QueryResult) -> None:
@@ -185,7 +186,7 @@ class LongPollSessions:
             return
         if owner not in self._outbox.behind:
             try:
-                self._cluster_queries.ask(question, on_result, nodes=[owner])
+                self._cluster_queries.ask(question, on_result, nodes=[owner], extra_s=LINK_DECIDED_S)
             except Unavailable:  # too many pending queries
                 pass
             else:

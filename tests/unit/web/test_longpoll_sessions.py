@@ -131,7 +131,7 @@ def test_a_lost_reply_is_resent_or_ends_the_session() -> None:
     balanced.settle()
     balanced.sites["a"].bench.pass_time(5.1)  # the answer is on its way,
     wires["a", "b"].clear()  # and lost
-    balanced.cluster["a"].run(2.5)
+    balanced.cluster["a"].router.node_lost(balanced.cluster["b"].owner)
     balanced.pass_time(2)
     assert waiting.answer().status == 204
     waiting = balanced.client.begin("receive")
@@ -140,7 +140,7 @@ def test_a_lost_reply_is_resent_or_ends_the_session() -> None:
     for _ in range(2):
         balanced.sites["a"].bench.turn()
     wires["a", "b"].clear()  # with a message
-    balanced.cluster["a"].run(2.5)
+    balanced.cluster["a"].router.node_lost(balanced.cluster["b"].owner)
     balanced.pass_time(2)
     assert (waiting.answer().status, balanced.conversation.losses) == (404, 1)
 
@@ -189,3 +189,12 @@ def test_a_node_that_stops_releases_the_polls_that_it_has_forwarded() -> None:
     balanced.cluster["b"].router.close()
     balanced.sites["b"].bench.pass_time(1.1)
     assert waiting.answer().status == 204
+
+
+def test_a_request_waits_for_a_paused_node() -> None:
+    balanced = Balanced()
+    sending = balanced.client.begin("send", b"[1]")
+    balanced.sites["b"].bench.turn()
+    balanced.cluster["b"].run(7.0)
+    balanced.settle()
+    assert sending.answer().status == 204

@@ -19,6 +19,7 @@ KINDS = (*CUTS, "far", "regions", "slow_disk", "hung_disk", "slow_node", "stutte
 MIX = (*KINDS, "cut", "cut", "one_way", "data", "control", "leaf", "far", "far")
 ROUND_TRIP_S = (0.002, 0.25)
 STUTTER_EVERY_S = 1.0
+_RETURN_S = 4.0
 _AMOUNTS = {
     "far": ROUND_TRIP_S,
     "regions": ROUND_TRIP_S,
@@ -194,12 +195,22 @@ class PassingFaults(Faults):
         self._begin("reset", 0.0, links=[lane[:2]])
         self.world.network.reset_lane(lane)
 
+    def finish(self) -> None:
+        """End all faults. Then let one slow return play out, because other faults mostly disturb it."""
+        self.heal()
+        observers = sorted(name for name in self._runs() if name not in self.world.voters)
+        if "slow_return" in self.kinds and len(observers) > 1:
+            self._return_slowly(observers[0], _RETURN_S)  # the others dial this one
+            self.world.run(_RETURN_S)
+            self.heal()
+
     def _slow_return(self) -> None:
-        """Restart an observer or worker. It links to its kind at once, but needs some seconds to join the cluster."""
         observers = [name for name in self._runs() if name not in self.world.voters]
-        if not observers:
-            return
-        name, seconds = self._chance.choice(observers), self._chance.uniform(2.0, 8.0)
+        if observers:
+            self._return_slowly(self._chance.choice(observers), self._chance.uniform(2.0, 8.0))
+
+    def _return_slowly(self, name: str, seconds: float) -> None:
+        """Restart an observer or worker. It links to its kind at once, but needs some seconds to join the cluster."""
 
         def start() -> None:
             process = self.world.start(name).process

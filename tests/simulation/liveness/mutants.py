@@ -65,13 +65,12 @@ def _workers_need_company(patch: Patch) -> None:
 
 
 def _small(*lasting: str, observers: int = 0, doubled: int = 0, passing: str = "reset") -> Setting:
-    seconds = 0.0 if passing == "reset" else 3.0
     return Setting(
         3,
         observers,
         doubled,
         timeout=0.5,
-        seconds=seconds,
+        seconds=0.0,
         recovery=12.0,
         watch=1.0,
         passing=(passing,),
@@ -80,7 +79,7 @@ def _small(*lasting: str, observers: int = 0, doubled: int = 0, passing: str = "
 
 
 MUTANTS = {
-    "stuck-data-dialer": Mutant(_stuck_data_dialer, _small(observers=2, passing="slow_return"), 0, ("detour",)),
+    "stuck-data-dialer": Mutant(_stuck_data_dialer, _small(observers=2, passing="slow_return"), 4, ("detour",)),
     "far-node-gets-no-lease": Mutant(_claim_waits_only_for_holders, _small("far"), 1, ("serving",)),
     "cut-link-strands-sessions": Mutant(_no_detours, _small("cut"), 1, ("move",)),
     "detour-is-not-shown": Mutant(_silent_detours, _small("data"), 0, ("status",)),

@@ -103,7 +103,7 @@ def _play(world: Cluster, setting: Setting, draw: Random, *, adapts: bool) -> No
     for fault in early:
         world.timeline.after(draw.uniform(0.0, setting.seconds), lasting.begin, fault)
     world.run(setting.seconds)
-    passing.heal()
+    passing.finish()
     for fault in planned:
         if fault not in early:
             lasting.begin(fault)

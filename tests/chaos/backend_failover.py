@@ -253,9 +253,10 @@ class RollingRestarts:
         self._latest: Final[dict[tuple[int, str, str], int]] = {}  # callee's session, procedure and caller -> number
         self._stops: Final[Counter[str]] = Counter()  # by node
         self._longest_s = 0.0
+        cluster.peer_ports.update((node.name, free_ports(workers)[0]) for node in cluster)  # workers take the next ones
         for node, port in self._monitoring.items():
             node.settings["node"]["workers"] = workers
-            node.settings["cluster"]["election_timeout_s"] = 2
+            node.settings["cluster"] = cluster.cluster_settings(node.name) | {"election_timeout_s": 2}
             node.settings["monitoring"] = {"endpoint": f"tcp:{port}:interface=127.0.0.1"}
 
     async def run(self, rounds: int) -> Report:

@@ -23,7 +23,7 @@ from typing import Any
 from tests.support.core import EVERYTHING, Cluster, Peer
 from wampha.messages.model import Error, Event, Goodbye, Invocation, Published, Result, Welcome
 from wampha.messages.payload import NOTHING, Payload
-from wampha.messages.relayed import CancelInvoke, Forward, Invoke, InvokeMore, Reply
+from wampha.messages.relayed import CancelInvoke, Forward, Invoke, InvokeMore, Query, QueryReply, Reply
 from wampha.state.commands import Down
 
 
@@ -62,6 +62,7 @@ class Player:
         for (source, target), wire in self._cluster.wires.items():
             waiting = list(wire)
             new = waiting[self._shown.get((source, target), 0) :]
+            new = [each for each in new if not isinstance(each[2], Query | QueryReply)]  # no client's traffic
             lines += [f"{source} -> {target} {_relayed(relayed)}" for _, _, relayed in new]
             self._shown[source, target] = len(waiting)
         return lines

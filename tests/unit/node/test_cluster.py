@@ -28,6 +28,7 @@ class Parts:
     def __init__(self) -> None:
         self.calls: list[tuple[Any, ...]] = []
         self.router = self.delivery = self.ledger = Recorder(self.calls)
+        self.router.gaps = Recorder(self.calls)
         self.cluster = SimpleNamespace(raft=None)
 
 
@@ -37,7 +38,8 @@ def test_the_sender_announces_a_gap_everywhere_and_the_receiver_locally(noticed_
     LinkMessageDispatcher(noticed_first, cast(Any, parts)).on_gap(Gap("a", "b", 3))
     everywhere = noticed_first == "a"
     details = {"frames": 3, "noticed_by": noticed_first}
-    assert parts.calls == [("announce", "wampha.link.on_gap", ["a", "b"], details, everywhere)]
+    assert parts.calls[0] == ("announce", "wampha.link.on_gap", ["a", "b"], details, everywhere)
+    assert parts.calls[1:] == ([] if everywhere else [("report",)]), "only the receiver's extensions are notified"
 
 
 def test_link_events_reach_the_router_and_delivery() -> None:

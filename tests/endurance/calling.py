@@ -15,6 +15,11 @@ CLOSED: Final = "connection closed"  # clients without a package record this in 
 
 CALLER_DIED: Final = Excuse("failover", "Calls from that node | They get no answer, and may have run.")
 CALLER_DRAINED: Final = Excuse("reliability", "The caller's session is drained or moves to another node.")
+CALLER_STOPPING: Final = Excuse(
+    "failover",
+    "A caller on the stopping node gets `wamp.error.unavailable` for the calls that it makes just before its own "
+    "disconnection; they have not run.",
+)
 CALLEE_DIED: Final = Excuse("failover", "Calls that are running on that node | They fail, and may have run.")
 
 
@@ -46,6 +51,8 @@ class Calls:
 
     def failed(self, call: Message, error: str) -> Excuse | None:
         """Return the excuse for a failure. The planned stop of a callee's node is none."""
+        if error == UNAVAILABLE and self._is_caller_draining(call):
+            return CALLER_STOPPING
         outage = self.run.outage(call.who, call.sent, call.answered)
         if outage and error in (CANCELED, UNAVAILABLE, CLOSED):
             return CALLER_DIED if outage.fault.dead else CALLER_DRAINED
@@ -59,6 +66,11 @@ class Calls:
 
     def reordered(self, call: Message) -> Excuse | None:
         return None
+
+    def _is_caller_draining(self, call: Message) -> bool:
+        """Return True if the call was made during a planned stop that then ended the caller's connection."""
+        used = (each for each in self.run.connections[call.who] if each.begin <= call.answered <= each.end)
+        return any(fault and fault.planned and fault.begin <= call.answered for fault in map(self.run.cause, used))
 
     def _count_runs(self) -> Counter[tuple[str, int]]:
         runs: Counter[tuple[str, int]] = Counter()

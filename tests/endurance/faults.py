@@ -46,7 +46,9 @@ class Injector:
 
     def kill(self) -> None:
         node = self._hit(self._node, dead=True)
-        _signal(self._cluster.pids(node), signal.SIGKILL)
+        pids = self._cluster.pids(node)
+        for number in (signal.SIGSTOP, signal.SIGKILL):  # so that no process sees another one die
+            _signal(pids, number)
         node.exit_status()
         self._last(0.0, 4.0)
         node.launch()

@@ -110,6 +110,13 @@ def test_the_planned_stop_of_a_callee_excuses_no_failed_call(error: str) -> None
     assert violations([*failing("calls.repeatable"), fault(DEATH)]) == {"calls.repeatable failed"}
 
 
+def test_a_stopping_node_may_refuse_the_calls_of_its_own_clients() -> None:
+    refused = traffic("calls.plain", "calls.plain", [1, 2, 4, 5], {"error": UNAVAILABLE, "may_have_run": False})
+    refused += [R(34, "sender", "down"), R(35, "sender", "up", "c")]
+    assert violations([*refused, fault(STOP | {"node": "a"})]) == set()
+    assert violations([*refused, fault(STOP | {"node": "a"}, begin=31)]) == {"calls.plain failed"}
+
+
 def retained(value: int) -> Records:
     writes = [record for record in events("retained.") if record.who == "sender"]
     return [*writes, R(36, "reader", "read", "b", detail=[35, {"retained.topic": value}])]

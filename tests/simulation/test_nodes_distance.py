@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -134,3 +135,17 @@ def test_a_death_is_no_gap_with_a_long_election_timeout(power: bool) -> None:
         world.kill(dead, power)
         world.run(16.0)
         assert world.count("link_gaps") == 0
+
+
+@pytest.mark.parametrize("round_trip_s", [0.02, 0.25])
+def test_two_callees_that_replace_each_other_at_once_both_succeed_beside_a_far_node(round_trip_s: float) -> None:
+    def register(client: Client) -> Any:
+        send = client._send
+        with patch.object(client, "_send", lambda message: send([*message[:2], {"force_reregister": True}, "p"])):
+            return client.register("p", "single")
+
+    with Regions(1, 1.0, (0.001, round_trip_s, round_trip_s)) as world:
+        clients, proposals = [world.joined("v0"), world.joined("v1")], world.count("proposals")
+        requests = [register(client) for client in clients]
+        assert world.run(2.0, lambda: all(request.outcome == OK for request in requests))
+        assert world.count("proposals") - proposals < 10

@@ -151,6 +151,7 @@ CASES: list[tuple[str, Records, Records]] = [  # the violation, records without 
     ("false leave", lists(BOTH, BOTH, ["ann"]), lists(BOTH, ["ann"])),
     ("false leave", lists(BOTH, BOTH, ["ann"]), lists(BOTH, ["bob"], ["ann"])),
     ("ghost", lists(BOTH, BOTH, BOTH, ["ann"]), lists(BOTH, BOTH, BOTH, BOTH)),
+    ("ghost", *([*lists(*[BOTH] * count), fault(DEATH | {"node": "a"}, 15, 20)] for count in (4, 5))),
     ("never listed", lists(["ann"], BOTH), lists(["ann"], ["ann"])),
     ("last. early", will("done", None, 21), will("done", None, 5)),
     ("last. withdrawn", will("failed", "unconfirmed", 21), will("failed", "withdrawn", 21)),

@@ -23,6 +23,7 @@ AWAY: Final = Excuse(
     "presence", "The user leaves `leave_s` after its last subscription has ended, for whatever reason."
 )
 UNREPORTED: Final = Excuse("presence", "dies before it has reported the user to the watcher's node.")
+NODE_GONE: Final = Excuse("presence", "A node dies or stops | Its users leave `leave_s` after the cluster")
 _LAG_S: Final = 10.0  # covers the longest pause of a member, and the time until a death is declared
 _VISITOR: Final = "visitor"
 
@@ -74,7 +75,13 @@ def _check_change(run: Run, verdict: Verdict, before: Record, now: Record, left:
         verdict.broken(now.at, "false leave", f"{user} at {now.who}", excuse)
     for user in now.detail:
         if user in left and now.at > left[user].at + LEAVE_S + _LAG_S:
-            verdict.broken(now.at, "ghost", f"{now.who} still lists {user}")
+            visit = left[user]
+            faults = run.during(visit.at, visit.at + LEAVE_S)
+            is_hit = any(
+                each.node == visit.uri and (each.dead or each.planned) and now.at <= each.begin + LEAVE_S + _LAG_S
+                for each in faults
+            )
+            verdict.broken(now.at, "ghost", f"{now.who} still lists {user}", NODE_GONE if is_hit else None)
 
 
 def _visit(load: Load) -> None:

@@ -262,3 +262,22 @@ def test_a_long_queue_moves_between_distant_nodes(sites: Any) -> None:
     device = site.device(site.y, "hoarder", **KEPT)
     assert device.connack.present
     assert [len(device.message().payload) for _ in range(24)] == [500_000] * 24
+
+
+def test_a_device_takes_its_client_id_from_a_wamp_session_that_never_stops_publishing(sites: Any) -> None:
+    allow = {"call": True, "publish": True}
+    permissions = [{"uri": uri, "allow": allow} for uri in ("wampha.session.claim", "state")]
+    site = sites(roles=[{"name": "anonymous", "permissions": permissions}])
+    line, got = site.session(site.x, roles={"publisher": {}, "caller": {}})
+    line.send([48, 1, {}, "wampha.session.claim", ["taken"]])
+    assert site.run(2, lambda: got[-1][0] == 50), got[-1]
+    site.network.path(site.x, site.z).delay_s = (0.05, 0.05)  # so an event is always on its way to the log
+
+    def publish(request: int) -> None:
+        if not line.closed:
+            line.send([16, request, {"retain": True, "acknowledge": True}, "state", [request]])
+            site.reactor.callLater(0.03, publish, request + 1)
+
+    publish(2)
+    site.device(site.y, "taken")
+    assert site.run(2, lambda: line.closed or got[-1][0] == 6), "the WAMP session ends"

@@ -164,7 +164,7 @@ class Opening:
                     state = None
                 if only and state is None:
                     raise Refused("the session cannot continue here", Reason.SERVER_UNAVAILABLE)
-                if holder is not None and state is None and holder.owner != self._host.ledger.owner:
+                if holder is not None and state is None and self._may_act_late(holder):
                     settle = self._host.router.session_manager.former_sessions.settle  # protocol rule 193
                     await self._wait(self._answer(partial(settle, holder.owner, (holder.id, None))))
                 expected = None if clean else self._expected(holder, state)
@@ -177,6 +177,10 @@ class Opening:
                 if state is not None and holder is not None and holder.owner != self._host.ledger.owner:
                     self._host.counters.add("mqtt_sessions_moved")
                 return state is not None
+
+    def _may_act_late(self, holder: SessionRow) -> bool:
+        """Return True for an MQTT holder on another node. A WAMP holder stays connected, and may never be idle."""
+        return holder.owner != self._host.ledger.owner and holder.transport.type.startswith("mqtt")
 
     def _may_continue(self, holder: SessionRow) -> bool:
         """Return True if the session may get the holder's messages. Those may be only for the holder's role."""

@@ -694,6 +694,20 @@ def test_a_call_on_its_way_does_not_overtake_a_returned_one(scene: Scene) -> Non
     assert (invoked(first), invoked(second), scene.errors()) == ([1, 3], [2, 4], [])
 
 
+def test_a_node_that_reports_its_lease_returns_no_further_call(scene: Scene) -> None:
+    only = scene.backend("b", "q")
+    strand(scene)
+    scene["b"].ledger.serve(True)
+    scene["a"].tick()
+    scene.hear("a")  # node a learns of the lease before node b's next tick
+    scene.caller.call("q", Payload.of([1]))
+    scene["b"].tick()
+    scene.carry("b", "a")
+    scene.caller.call("q", Payload.of([2]))
+    scene.run(0.3)
+    assert (invoked(only), scene.errors()) == ([1, 2], [])
+
+
 def test_a_call_does_not_wait_for_a_shared_callee_that_leaves_by_itself(scene: Scene) -> None:
     first, _ = (scene.backend(name, "p", invoke="roundrobin") for name in "bc")
     first.client_handler.lost()

@@ -78,7 +78,7 @@ class Failovers:
         self._batch: list[int] = []  # sessions for the next `CalleesDrained`
         cluster_queries.answer(CalleesDrained, self._note_drained, answers=bool)
         cluster_queries.answer(VacantProcedures, self._report_vacancies, answers=list[Reported])
-        cluster_queries.answer(IsServing, lambda _: self._ledger.serving() and not calls.is_closed, answers=bool)
+        cluster_queries.answer(IsServing, self._report_lease, answers=bool)
 
     # ---- questions from the dealer
 
@@ -172,6 +172,12 @@ class Failovers:
             self._cluster_queries.ask(IsServing(), answered, nodes=(owner,))
             return
         outage.is_asked = False
+
+    def _report_lease(self, _: IsServing) -> bool:
+        is_serving = self._ledger.serving() and not self._calls.is_closed
+        if is_serving:
+            self._confirm_returns()  # first, so that the calls that follow this answer are not returned (rule 2)
+        return is_serving
 
     def _confirm_returns(self) -> None:
         """Ask each node whose calls were returned for an answer. It follows the calls that were on their way."""

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -26,14 +24,31 @@ from tests.support.wampclient import (
 BURST = 30
 
 
+BACKEND = """
+from autobahn.twisted.util import sleep
+from autobahn.twisted.wamp import ApplicationSession
+
+
+class Hosted(ApplicationSession):
+    async def onJoin(self, details):
+        async def serve(caller, number):
+            with open("served.txt", "a") as served:
+                print(caller, number, file=served)
+            await sleep(0.3)
+            return number
+
+        await self.register(serve, "slow")
+"""
+
+
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One voter `a` with a rate limit, and an observer `b` that has a component."""
     folder = tmp_path_factory.mktemp("planned")
-    shutil.copy(Path(__file__).parents[1] / "pairs" / "backend.py", folder)
+    (folder / "backend.py").write_text(BACKEND)
     cluster = Cluster(folder, 1)
     backend = {"name": "each", "class": "backend.Hosted", "realm": RESUMABLE_REALM, "role": ALL_RIGHTS["name"]}
-    cluster.observer("b").settings["components"] = [{**backend, "extra": {"procedure": "slow", "logins": False}}]
+    cluster.observer("b").settings["components"] = [backend]
     cluster["a"].settings["limits"] = {"session_messages_per_s": 50, "session_messages_burst": 2}
     try:
         yield cluster.start()

@@ -25,7 +25,7 @@ Patch = pytest.MonkeyPatch
 CALM = Setting(seconds=8.0, faults=0.0, small_log=False, small_history=False, mix=(("stall", 0), ("lag", 0)))
 STALLS = dataclasses.replace(CALM, mix=(("stall", 10), ("lag", 0)))
 TESTAMENTS = dataclasses.replace(CALM, mix=(*CALM.mix, ("unstorable", 0), ("testament", 10)))
-MOVES = dataclasses.replace(CALM, mix=(("stall", 0), ("lag", 0), ("reconnect", 30)), lag_s=0.2)
+MOVES = dataclasses.replace(CALM, mix=(("stall", 0), ("lag", 0), ("reconnect", 30)), lag_s=0.35)
 LAGS = dataclasses.replace(CALM, small_log=True, mix=(("stall", 0), ("lag", 10), ("reconnect", 0)))
 OVERFLOWS = dataclasses.replace(LAGS, small_history=True)
 

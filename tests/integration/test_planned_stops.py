@@ -76,8 +76,8 @@ def test_throttled_messages_survive_a_lost_connection_and_precede_later_ones(clu
     """The acknowledgements go to a closed socket, which resets the connection."""
     with subscriber(cluster["a"], "burst") as reader:
         lost, resume = join(cluster["a"])
-        for number in range(BURST):
-            lost.send([PUBLISH, number + 1, {"acknowledge": True}, "burst", [number]])
+        # One write, because the reset would discard those that this end's kernel has not sent yet.
+        lost.send_many([PUBLISH, number + 1, {"acknowledge": True}, "burst", [number]] for number in range(BURST))
         lost.close()
         with join(cluster["a"], **resume)[0] as again:
             again.send([PUBLISH, BURST + 1, {}, "burst", [BURST]])

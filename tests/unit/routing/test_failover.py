@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from tests.support.core import ALL, EVERYTHING, Cluster, Node, Peer
 from wampha.errors import RetryLater
@@ -15,6 +16,7 @@ from wampha.messages.model import Error, Event, Invocation, Registered, Result
 from wampha.messages.payload import Payload
 from wampha.routing.rpc import call_holds, failover
 from wampha.routing.rpc.waiting import REPEATS_MAX
+from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.realm_rules import RealmRules
@@ -393,6 +395,33 @@ def test_calls_wait_for_a_drained_callee(scene: Scene) -> None:
     assert invoked(scene.backend("c", "p", "q")) == [1, 2]
     scene.run(failover._DRAINED_S)
     assert not scene["a"].ledger.tables.vacancies.drained
+
+
+@pytest.mark.parametrize("caller", ["a", "b"])
+@pytest.mark.parametrize(("lapse", "waits"), [("lasts", True), ("has ended", True), ("is long over", False)])
+def test_rule_128_calls_wait_for_a_component_that_ends_for_lack_of_a_lease(
+    scene: Scene, lapse: str, waits: bool, caller: str
+) -> None:
+    scene.caller = scene[caller].join(features=EVERYTHING)
+    component, ledger = scene.backend("b", "p"), scene["b"].ledger
+    session = scene["b"].router.session_manager.sessions[component.session]
+    session.grant = structs.replace(session.grant, authmethod=COMPONENT)
+    ledger.serve(False)
+    ledger.serve(True)
+    scene.run(2)
+    ledger.serve(False)
+    if lapse != "lasts":
+        ledger.serve(True)
+        scene.run(0.1 if waits else 2)
+    component.client_handler.lost()
+    scene.run(0.2 if lapse == "lasts" else 0)
+    ledger.serve(True)
+    scene.call("p", 1)
+    scene.run(2)
+    assert not ledger.tables.registration("realm1", "exact", "p")
+    scene.call("p", 2)
+    assert scene.errors() == ([] if waits else [MISSING] * 2)
+    assert invoked(scene.backend("b", "p")) == ([1, 2] if waits else [])
 
 
 def test_a_silent_node_delays_a_drain_by_at_most_answer_s(scene: Scene) -> None:

@@ -45,6 +45,7 @@ from wampha.routing.rpc.holders import Holders
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.registrations import Offers
 from wampha.routing.rpc.uncarried import UncarriedCalls
+from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.rate_limit import RateLimiter
 from wampha.routing.rules.realm_rules import RealmRules
@@ -493,7 +494,8 @@ class Realm:
         for pending_request in list(session.pending_requests):
             pending_request.withdraw()
         self.subscriptions.leave(session, moves=moves)
-        self.offers.leave(session)
+        is_hosted = session.registrations and session.grant.authmethod == COMPONENT
+        self.offers.leave(session, self.dealer.failovers.announce_component if is_hosted else None)
         self.dealer.leave(session)
         self.sessions.pop(session, None)
         if not self.sessions:

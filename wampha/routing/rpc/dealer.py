@@ -383,7 +383,7 @@ class Dealer:
         means that this answer has just arrived. In that case, return False if there are other callees and this node
         serves, so that the call tries those first. A call that is sent in parts is never delayed.
 
-        A callee that has left this node counts only if a pattern can take the call after its removal.
+        A callee that has left this node counts only if it restarts, or if a pattern can then take the call.
         """
         registration = self.registration(pending.call.procedure)
         if registration is None or not _may_wait(pending):
@@ -393,7 +393,10 @@ class Dealer:
         listed = [
             callee
             for callee in registration.callees
-            if returned or callee.owner != self._ledger.owner or self._hides_pattern(registration, callee, pending.call)
+            if returned
+            or callee.owner != self._ledger.owner
+            or callee.session in self.failovers.restarting
+            or self._hides_pattern(registration, callee, pending.call)
         ]
         if not pending.failed_attempts().forget(NotTaken.ABSENT, listed):
             return False

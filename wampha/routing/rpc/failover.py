@@ -7,6 +7,7 @@ the second phase. `call_holds.py` keeps the calls that wait meanwhile.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -26,6 +27,8 @@ from wampha.state.tables import Callee, Registration, Tables
 from wampha.state.vacancies import Loss, Vacancy
 
 _REPEAT_S: Final = 0.5  # between the announcements of a drained callee that is still connected
+_LAPSE_S: Final = 1.0  # after its lease has returned, a node has noticed by then that a component was killed
+_POLL_S: Final = 0.02
 _DRAINED_S: Final = 60.0  # time for the log to remove a drained callee's registrations
 _VACANCIES_REPORTED_MAX: Final = 10_000  # vacancies in one answer, about 10 ms of work
 
@@ -65,6 +68,7 @@ class Failovers:
         """`longest_wait_s(realm)` is the time for which the realm's vacancies must be kept."""
         self.outages: Final[dict[Owner, _Outage]] = {}  # by node
         self.unlinked: Final[set[Owner]] = set()  # the nodes among those that have no data link; others lack a lease
+        self.restarting: Final[set[int]] = set()  # the sessions of components that `announce_component` has delayed
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._node: Final = ports.node
@@ -74,6 +78,7 @@ class Failovers:
         self._tables = ports.ledger.tables  # a snapshot or a new cluster replaces them
         self._asking_since: float | None = None  # set while `VacantProcedures` is pending
         self._served_as: Owner | None = None  # the last incarnation of this node that had a lease
+        self._serving_since = -math.inf  # when this node last regained its lease
         self._announcing: Final[dict[int, float]] = {}  # local session id -> time until which its drain waits
         self._batch: list[int] = []  # sessions for the next `CalleesDrained`
         cluster_queries.answer(CalleesDrained, self._note_drained, answers=bool)
@@ -213,6 +218,28 @@ class Failovers:
                 self._clock.call_later(0, self._announce)
         return now >= self._announcing.get(session, now)
 
+    def announce_component(self, session: int, remove: Callable[[], None]) -> None:
+        """Call `remove` for a component's callee that has left, normally at once.
+
+        If this node has just been without a lease, its guard has probably killed the component, which now restarts.
+        Then announce the callee like a drained one first, so that calls wait (rule 128).
+        """
+        has_lapsed = not self._ledger.serving() or self._clock.now() < self._serving_since + _LAPSE_S
+        if has_lapsed and self._served_as == self._ledger.owner:
+            self.restarting.add(session)
+            self._clock.call_later(_DRAINED_S, self.restarting.discard, session)
+            self._await_announcement(self._ledger.owner, session, remove)
+        else:
+            remove()
+
+    def _await_announcement(self, owner: Owner, session: int, done: Callable[[], None]) -> None:
+        if owner != self._ledger.owner or self._cluster_queries.stopped:
+            return  # the node's end removes its callees
+        if self._ledger.serving() and self.announce_drain(session, _LAPSE_S):
+            done()
+        else:
+            self._clock.call_later(_POLL_S, self._await_announcement, owner, session, done)
+
     def drained_at(self, session: int) -> float | None:
         """Return when a drain last announced this callee, or None if it has not."""
         return self._ledger.tables.vacancies.drained.get(session)
@@ -270,7 +297,9 @@ class Failovers:
     def on_serving(self) -> None:
         """Ask for the vacancies of the drains that were announced before this node joined."""
         former, self._served_as = self._served_as, self._ledger.owner
-        if former != self._served_as and self.linked_nodes():
+        if former == self._served_as:
+            self._serving_since = self._clock.now()
+        elif self.linked_nodes():
             self.installed()
 
     def installed(self) -> None:

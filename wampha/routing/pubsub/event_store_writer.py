@@ -320,6 +320,20 @@ class EventStoreWriter(LogWriter[Write]):
         command: Keep = kind(self._ledger.owner, self._number, topics_max, bytes_max, requests)
         return command
 
+    def restore_turns(self) -> list[tuple[str, StoredEvent]]:
+        """Make the pending batch's early events wait for their turn if a snapshot has skipped its entry (rule 106).
+
+        Return a stand-in for each, since the tables may lack the event. It has no realm, so no subscriber gets it.
+        """
+        own, turns, stand_ins = self._ledger.owner, self._log_delivery.turns, []
+        handled = self._ledger.tables.kept.handled_of(own)
+        for place, write in enumerate(self._batch if handled.number == self._number else ()):
+            if write.has_turn and isinstance(write.request, Entrusted):
+                turns.waiting.append((position := position_at(handled.index, place), own))
+                turns.own[position] = write.has_turn
+                stand_ins.append(("", StoredEvent(handled.index, place, write.request.event)))
+        return stand_ins
+
     def installed(self) -> None:
         """Continue the pending batch if a snapshot has skipped its entry."""
         own = self._ledger.owner

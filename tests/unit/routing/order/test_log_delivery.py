@@ -449,6 +449,25 @@ def test_a_publisher_is_answered_although_a_snapshot_skipped_its_entry(cluster: 
     assert (got(peer), got(publisher)) == ([1], [Published])
 
 
+@pytest.mark.parametrize("has_subscriber", [True, False])
+def test_a_node_that_skips_its_own_early_events_keeps_their_turns(cluster: Cluster, has_subscriber: bool) -> None:
+    """Its markers would give them their turn on the other nodes, whose subscribers are told of no gap."""
+    peers, b = [subscriber(cluster, name) for name in ("ab" if has_subscriber else "a")], cluster["b"]
+    publisher = b.join()
+    publish(b.join(), "first")
+    for number in range(5):
+        publish(publisher, number, (STORED, PLAIN)[number % 2])
+    b.ledger.commit()
+    cluster.log.append(b.ledger.forget()[0])
+    cluster["a"].ledger.apply()
+    b.ledger.serve(False)
+    install(cluster, "b")
+    run(cluster, 0.03)
+    b.ledger.serve(True)
+    run(cluster, 0.03)
+    assert [got(peer) for peer in peers] == [["first", 0, 1, 2, 3, 4]] * len(peers)
+
+
 # ---- other readers
 
 
@@ -490,7 +509,8 @@ def test_a_session_that_moves_does_not_get_its_own_waiting_events() -> None:
     cluster = make(resumption=RULES)
     peer = cluster["a"].join(resumable=True, features=EVERYTHING)
     peer.subscribe("t.", match="prefix"), subscriber(cluster, "b")
-    publish(peer, 1), publish(peer, 2, PLAIN)
+    for number, topic in enumerate((STORED, STORED, STORED, PLAIN)):  # the second and third are delivered together
+        publish(peer, number, topic)
     proposal = cluster["a"].ledger.forget()
     moved = asking(cluster["b"], peer)
     run(cluster)

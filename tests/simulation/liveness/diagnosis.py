@@ -38,6 +38,15 @@ def check(
         yield "status", f"{asked} does not report that {sentence}, but only {problems}"
 
 
+def check_strangers(world: Cluster, strangers: list[str], leader: str) -> Iterator[tuple[str, str]]:
+    """Yield (rule, sentence) for each node that cannot join, and does not name its missing link to the leader."""
+    for name in strangers:
+        status = world.hosts[name].node.status()
+        said = (status["waits_for"] or "").partition(";")[0]
+        if status["ready"] or leader not in said.partition("no link to ")[2].split(", "):
+            yield "status", f"{name} cannot join without a link to {leader}, but {reasons(world, [name])}"
+
+
 def _check_member(world: Cluster, lasting: Lasting, name: str) -> Iterator[tuple[str, str]]:
     status = with_problems(world.hosts[name].node.status())
     for problem in status["problems"]:

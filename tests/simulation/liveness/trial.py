@@ -1,8 +1,10 @@
 """One attempt to see the cluster do everything that its lasting faults allow.
 
-Two kinds of failure are excused, and `diagnosis.py` checks that the status shows both:
+Three kinds of failure are excused, and `diagnosis.py` checks that the status shows each:
 
 * A member that does not reach the leader, directly or through one other member, need not serve.
+* Nor need an observer or worker that has not joined, if it and each possible node in between have no link, and
+  neither has the other's address (protocol rule 183).
 * Two members that do not reach each other in that way need not exchange plain events, calls, users or sessions. An
   MQTT session in memory that moves from or to one of them may get "session present: 0", but must
   still get its letter.
@@ -54,7 +56,9 @@ class Trial:
         if not leaders:
             raise TrialFailedError("leader", f"no leader; {diagnosis.reasons(world, world.voters)}")
         self._leader = max(leaders, key=world.watch.term)
-        self._members = [name for name in world.names if lasting.reaches(name, self._leader.name)]
+        reaching = [name for name in world.names if lasting.reaches(name, self._leader.name)]
+        self.strangers = [name for name in reaching if self._is_stranger(name)]
+        self._members = [name for name in reaching if name not in self.strangers]
         self._residents = [clients.residents[name] for name in self._members]
         self._joins = [resident.joins for resident in self._residents]
         self._pairs = [
@@ -62,6 +66,20 @@ class Trial:
             for one, two in itertools.product(self._residents, repeat=2)
             if lasting.reaches(one.node, two.node)
         ]
+
+    def _is_stranger(self, name: str) -> bool:
+        """Return True if `name` is no member, and cannot find any of the nodes through which it reaches the leader."""
+        world, leader, is_whole = self._world, self._leader.name, self._lasting.is_whole
+        if self._knows(leader, name) or is_whole(name, leader):
+            return False
+        between = [each for each in world.names if is_whole(name, each) and is_whole(each, leader)]
+        linked = world.hosts[name].node.status()["links"]
+        return not any(self._knows(name, each) or self._knows(each, name) or each in linked for each in between)
+
+    def _knows(self, one: str, two: str) -> bool:
+        """Return True if the configuration or the tables of `one` have the address of `two`."""
+        members = self._world.hosts[one].node.ledger.tables.up
+        return two in self._world.voters or any(owner.name == two for owner in members)
 
     def run(self, seconds: float, *, moves: bool) -> None:
         """Watch the load for at least `seconds`. With `moves`, move a session of each kind out of each member."""
@@ -195,6 +213,7 @@ class Trial:
 
     def _check_status(self) -> None:
         world, reports = self._world, []
+        self._wait(0.0, lambda: diagnosis.check_strangers(world, self.strangers, self._leader.name))
         host = world.hosts[world.chance.choice(self._members)]
         host.process.enter(host.node.monitor._cluster_status.ask, reports.append)
         self._wait(ANSWER_S, lambda: [("status", f"{host.name} gives no status")] * (not reports))

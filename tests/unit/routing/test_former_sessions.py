@@ -255,3 +255,13 @@ def test_a_fenced_node_asks_again(cluster):
     new = Client(cluster["b"], old.handle)
     cluster.run()
     assert new.is_open
+
+
+def test_a_bug_in_one_login_does_not_stop_the_others_of_its_round(cluster):
+    waits, done = cluster["b"].router._clients.former_sessions, []
+    for number, callback in enumerate([list, lambda: 1 / 0, lambda: done.append(True)]):  # the last two share a round
+        waits.settle(cluster["a"].owner, (number + 1, ""), callback)
+    with pytest.raises(ZeroDivisionError):
+        cluster.run()
+    cluster.run()
+    assert done

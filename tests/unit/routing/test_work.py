@@ -126,3 +126,9 @@ def test_the_pause_after_a_very_long_step_is_limited(bench: Bench) -> None:
     bench.work.run("lane", Job(iter([10.0])))
     bench.work.run("other", Job(bench.steps("a", 1)))
     assert bench.taken(1.01 * work._PAUSE_MAX_S) == "a"
+
+
+def test_a_failing_item_does_not_spare_the_later_ones(bench: Bench) -> None:
+    with pytest.raises(ZeroDivisionError):
+        bench.work.begin("lane", in_steps([1, 0, 2], lambda number: bench.done.append(str(2 // number))))
+    assert bench.taken() == "21"

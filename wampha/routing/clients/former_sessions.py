@@ -25,7 +25,6 @@ from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.rounds import Rounds
-from wampha.routing.runtime.work import Job
 from wampha.routing.sessions.end_reasons import REPLACED, Ending, EndReason
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session
@@ -136,11 +135,11 @@ class FormerSessions(Part):
 
     def _finish(self, waits: _Waits) -> None:
         self._order.link_order.follow_log()
-        for former, _ in waits:
+        for former, done in waits:
+            self._ports.work.call(self, done)  # a login checks the lease itself
             self._finished[former] = None
             if len(self._finished) > _FORMERS_MAX:
                 self._finished.popitem(last=False)
-        self._ports.work.run_later(self, Job((done() for _, done in waits), needs_lease=False))  # a login checks that
 
     # ---- the former session's node
 

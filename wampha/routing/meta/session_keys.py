@@ -215,8 +215,10 @@ class SessionKeys(Part):
 
     def _on_confirmed(self, requests: list[_Request]) -> None:
         """Answer in a job, because that needs the lease, and each client may have sent much."""
-        self._work.run(self, Job(request.done(self._refusal(request)) for request in requests))
-        self._granted.end(requests)
+        try:
+            self._work.run(self, Job(request.done(self._refusal(request)) for request in requests))
+        finally:  # a bug in one answer must not stop later rounds
+            self._granted.end(requests)
 
     # ---- confirming
 

@@ -28,13 +28,21 @@ NEW_RULES: Final = "sessions that still have the rules from before a reload"  # 
 
 
 def in_steps(items: Iterable[_Item], handle: Callable[[_Item], int | None], size: int = 10) -> Steps:
-    """Pass each item to `handle`, `size` of them in one step. `handle` may return how many more an item counts for."""
-    count = 0
+    """Pass each item to `handle`, `size` of them in one step. `handle` may return how many more an item counts for.
+
+    The first exception is raised only after the last item. A bug in one killed session must not spare the others.
+    """
+    count, failure = 0, None
     for item in items:
         if count >= size:  # never after the last item, so that a short job ends in its first step
             count = 0
             yield None
-        count += 1 + (handle(item) or 0)
+        try:
+            count += 1 + (handle(item) or 0)
+        except Exception as error:
+            count, failure = count + 1, failure or error
+    if failure is not None:
+        raise failure
 
 
 class Job(NamedTuple):

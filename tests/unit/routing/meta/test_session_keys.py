@@ -345,3 +345,12 @@ def test_an_older_node_that_joins_meanwhile_blocks_no_session_updates(devices: D
     tables = devices["old"].ledger.tables
     assert (tables.newest, tables.session_table.all_testaments()) == (1, {})
     assert tables.session_table.has(later.session)
+
+
+def test_a_bug_in_one_answer_does_not_stop_later_requests(devices: Devices) -> None:
+    devices["a"].router.session_keys.take(session_of(devices["a"].join()), "k", lambda _: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        devices.run()
+    outcomes = devices.take(devices["a"].join(), "other")
+    devices.run()
+    assert outcomes == [None]

@@ -119,11 +119,6 @@ class GuestRealm:
         return self._realm.subscriptions.by_id
 
     @property
-    def stored_bytes_max(self) -> int:
-        """The size of the largest event that can be retained."""
-        return self._realm.retention.event_bytes_max
-
-    @property
     def slow_policy(self) -> SlowPolicy:
         return self._realm.rules.slow_clients
 

@@ -13,7 +13,6 @@ from wampha.errors import RetryLater, WampError
 from wampha.messages import model
 from wampha.mqtt.channel import Channel
 from wampha.mqtt.durable import Durable
-from wampha.mqtt.message import DETAIL
 from wampha.mqtt.payloads import Value
 from wampha.mqtt.repeats import Repeats
 from wampha.mqtt.translator import ACKNOWLEDGED_OPTIONS, PLAIN_OPTIONS
@@ -34,7 +33,6 @@ from wampha.mqtt.wire.packets import (
 )
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.ports import Cancellable
-from wampha.state.stored_event import OVERHEAD_BYTES
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
 _DROPPED: Final = "the client has repeated the message, which is now dropped"
@@ -184,10 +182,6 @@ class Publisher:
         except WampError as error:
             raise wamp.denied(topic, error) from None
         options = wamp.translator.options(packet, decoded, self.origin)
-        room = wamp.guest.realm.stored_bytes_max - OVERHEAD_BYTES if packet.retain and packet.qos else None
-        if room is not None and len(decoded.payload.data) > room:  # the router would refuse it, and not deliver it
-            extras = {**options.get(DETAIL, {}), "qos": packet.qos}
-            options = {**options, "acknowledge": False, DETAIL: extras}
         return model.Publish(wamp.request_id(), options, topic.uri, decoded.payload)
 
     def _request(self, request: model.Publish, receipt: _Receipt | None) -> None:
@@ -204,9 +198,6 @@ class Publisher:
             if receipt is not None and receipt.kind == PUBREC:
                 self.received.discard(receipt.id)
             raise
-        if receipt is not None and not request.options["acknowledge"]:
-            del self._pending[request.request]
-            receipt.reason = _SUCCESS
 
     def _unaliased(self, packet: Publish) -> bytes:
         alias = packet.properties["topic_alias"]

@@ -1,0 +1,41 @@
+"""A message that is too large to keep still reaches connected subscribers (docs/guide/mqtt.md)."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.mqtt.test_durable import durable, inboxes, subscriber, taken
+from wampha.limits import KIB, Limits
+from wampha.state.stored_event import OVERHEAD_BYTES
+
+LIMITS = Limits(kept_event_bytes_max=64 * KIB, standalone_event_bytes_max=0)
+ONLY_WITH_ITS_TOPIC = 64 * KIB - OVERHEAD_BYTES - 10  # the payload alone would fit
+
+
+@pytest.mark.parametrize("size", [ONLY_WITH_ITS_TOPIC, 200 * KIB])
+@pytest.mark.parametrize(("version", "qos"), [(4, 1), (5, 0), (5, 1), (5, 2)])
+@pytest.mark.parametrize("retain", [False, True])
+def test_each_kind_of_connected_subscriber_gets_it_once(retain, version, qos, size):
+    node, topic, large = durable(LIMITS), "zigbee2mqtt/bridge/devices", "x" * size
+    readers = [
+        subscriber(node, topic),
+        subscriber(node, topic, name="passing", clean=True, session_expiry=0),
+        subscriber(node, f"$share/g/{topic}", name="member"),
+    ]
+    with node.connect("bridge", version, clean=False) as publisher:
+        assert publisher.publish(topic, "old", 1, retain) == 0
+        assert [taken(node, each) for each in readers] == [["old"]] * 3
+        assert publisher.publish(topic, large, qos, retain) == 0
+        assert [[*map(len, taken(node, each))] for each in readers] == [[size]] * 3
+        publisher.subscribe(topic)
+        assert publisher.pending() == []
+
+
+@pytest.mark.parametrize("retain", [False, True])
+def test_its_loss_is_counted_for_an_offline_session(retain):
+    node = durable(LIMITS)
+    subscriber(node).disconnect()
+    with node.connect() as publisher:
+        assert publisher.publish("cmd", "x" * 200 * KIB, 1, retain) == 0
+    assert len(inboxes(node)) == 1
+    assert node.core.counters["inbox_events_dropped"] == 1

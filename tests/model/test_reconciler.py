@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.core import FakeClock, FakeLedger, Log
+from tests.support.rows import rows_on
 from wampha.metrics import Counters
-from wampha.routing.reconciler import NOTHING, REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Rows, Want
-from wampha.routing.runtime.work import Work
+from wampha.routing.reconciler import NOTHING, REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Want
 from wampha.state.commands import AddRegistration, Command, Outcome, Owner, RemoveRegistration, Up
 
 OWN, OTHER = Owner("a", 1), Owner("b", 2)
@@ -56,7 +56,7 @@ class World:
         self.ledger = FakeLedger(self.log, OWN, None, self.counters)
         self.ledger.apply()
         clock = FakeClock()
-        self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=clock, work=Work(clock, self.ledger))
+        self.rows = rows_on(self.ledger, self.counters, clock)
         self.ledger.events = self
         self.applied = self.rows.applied
         self.installed = self.rows.installed

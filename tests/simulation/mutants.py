@@ -129,8 +129,8 @@ def _whoever_offers_it_is_called(original: Any, self: Callees, source: Any, invo
 
 
 @_wrapped("3-registered", Callees, "__init__")
-def _called_before_registered(original: Any, self: Callees, ports: Any, *, offers: Offers, **kwargs: Any) -> None:
-    original(self, ports, offers=offers, **kwargs)
+def _called_before_registered(original: Any, self: Callees, *args: Any, offers: Offers, **kwargs: Any) -> None:
+    original(self, *args, offers=offers, **kwargs)
     self._active = _Offered(offers)
 
 

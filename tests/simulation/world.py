@@ -14,13 +14,13 @@ import msgspec
 from tests.simulation.clock import SkewedClock, Timer, VirtualClock
 from tests.simulation.invariants import Invariants, Knowledge, could_decide
 from tests.simulation.network import Network
+from tests.support.rows import rows_on
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.frames import VoterList
 from wampha.ledger.raft import RaftLedger
 from wampha.metrics import Counters
-from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Rows
-from wampha.routing.runtime.work import Work
+from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey
 from wampha.state.changes import NodeGone
 from wampha.state.commands import Outcome, Owner
 from wampha.state.machine import Machine
@@ -162,7 +162,7 @@ class Host:
             voter_store=world.voter_store(name),
         )
         clock = HostClock(self, world.machine_clock(name))
-        self.rows = Rows(ledger=self.ledger, counters=self.counters, clock=clock, work=Work(clock, self.ledger))
+        self.rows = rows_on(self.ledger, self.counters, clock)
 
     # ---- the ledger's links
 

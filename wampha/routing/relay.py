@@ -25,9 +25,9 @@ from wampha.messages.relayed import (
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.order.link_order import asks_for_arrival, marked_position
-from wampha.routing.order.log_delivery import LogDelivery
+from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.realms.realm import Realm
+from wampha.routing.realms.realms import Realms
 from wampha.routing.rpc.calls import KILLNOWAIT, Calls
 from wampha.routing.rpc.held_calls import not_delivered
 from wampha.routing.runtime.parts import Part
@@ -60,21 +60,14 @@ def _size(relayed: Relayed) -> int:
 
 class Relay(Part):
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        realms: Mapping[str, Realm],
-        calls: Calls,
-        cluster_queries: ClusterQueries,
-        meta: MetaApis,
-        log_delivery: LogDelivery,
+        self, ports: Ports, queries: ClusterQueries, order: OrderParts, *, realms: Realms, calls: Calls, meta: MetaApis
     ) -> None:
         self._delayed: Final[dict[Owner, _Delayed]] = {}  # by sender
         self._bypasses: Final[dict[Owner, Cancellable]] = {}  # the timers of `link_broke`
-        self._log_delivery: Final = log_delivery
-        self._realms: Final = realms
+        self._log_delivery: Final = order.log_delivery
+        self._realms: Final = realms.by_name
         self._calls: Final = calls
-        self._cluster_queries: Final = cluster_queries
+        self._cluster_queries: Final = queries
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
@@ -86,7 +79,7 @@ class Relay(Part):
             Reply: self._replied,
             CancelInvoke: calls.cancel_incoming,
             Query: self._asked,
-            QueryReply: cluster_queries.answered,
+            QueryReply: queries.answered,
             SessionsReported: self._reported,
         }
 

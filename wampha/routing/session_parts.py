@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
-from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.steps import RandomSource
+from wampha.routing.access.authentication import LoginSetup
 from wampha.routing.access.internal_session import InternalSessions
 from wampha.routing.access.local_procedures import LocalProcedures
 from wampha.routing.clients.former_sessions import FormerSessions
@@ -15,12 +13,11 @@ from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.inboxes.inboxes import Inboxes
-from wampha.routing.meta.renewal import RenewalApi
 from wampha.routing.meta.session_keys import SessionKeys
 from wampha.routing.meta.testaments import TestamentApi
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.order.parts import OrderParts
-from wampha.routing.ports import Ports, Workers
+from wampha.routing.ports import Ports
 from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.realms.realm import RealmServices
 from wampha.routing.realms.realms import RealmHost, Realms
@@ -41,17 +38,13 @@ class SessionParts(Group):
         self,
         ports: Ports,
         queries: ClusterQueries,
+        setup: LoginSetup,
         *,
         host: RealmHost,
         calls: CallParts,
         order: OrderParts,
         store: StoreParts,
-        workers: Workers,
-        random_source: RandomSource,
-        listener_auths: Sequence[ListenerAuth],
-        agent: str,
     ) -> None:
-        pipelines, log_waits, log_delivery, rows = order.pipelines, order.log_waits, order.log_delivery, order.rows
         self.requests: Final = PendingRequests(ports, order)
         self.configuration_check: Final = ConfigurationCheck(ports, cluster_queries=queries)
         self.realms: Final = Realms(ports, host=host)
@@ -66,21 +59,18 @@ class SessionParts(Group):
         )
         manager = SessionManager(
             ports,
+            setup,
             realms=self.realms,
             calls=calls.calls,
-            pipelines=pipelines,
+            pipelines=order.pipelines,
             cluster_queries=queries,
             internal_sessions=self.internal_sessions,
-            workers=workers,
-            random_source=random_source,
-            listener_auths=listener_auths,
-            agent=agent,
         )
         self.registry: Final = manager.session_registry
         self.auth_calls: Final = manager.authentication.questions
         self.manager: Final = manager
         realms, sessions, updates = self.realms.by_name, manager.sessions, self.registry.session_updates
-        self.holders: Final = Holders(ports, cluster_queries=queries, rows=rows, pipelines=pipelines, sessions=sessions)
+        self.holders: Final = Holders(ports, queries, order, sessions=sessions)
         self.read_index: Final = ReadIndex(ports, cluster_queries=queries, order=order, session_updates=updates)
         self.former_sessions: Final = FormerSessions(
             ports=ports,
@@ -90,52 +80,34 @@ class SessionParts(Group):
             session_updates=updates,
             order=order,
             cluster_queries=queries,
-            random_source=random_source,
+            random_source=setup.random_source,
         )
         manager.former_sessions = self.former_sessions
         self.history_upkeep: Final = HistoryUpkeep(
             ports, realms=self.realms, event_store_writer=store.writer, session_manager=manager
         )
         self.declarations: Final = self.history_upkeep.declarations
-        self.testaments: Final = TestamentApi(ports, realms=realms, session_registry=self.registry, pipelines=pipelines)
-        self.keys: Final = SessionKeys(
-            ports,
-            realms=realms,
-            sessions=sessions,
-            session_updates=updates,
-            read_index=self.read_index,
-            cluster_queries=queries,
-            order=order,
+        self.testaments: Final = TestamentApi(
+            ports, realms=realms, session_registry=self.registry, pipelines=order.pipelines
         )
-        self.inboxes: Final = Inboxes(ports, store=store, log_delivery=log_delivery)
+        self.keys: Final = SessionKeys(ports, order, realms=self.realms, manager=manager, read_index=self.read_index)
+        self.inboxes: Final = Inboxes(ports, store=store, log_delivery=order.log_delivery)
         self.meta: Final = MetaApis(
             ports,
+            queries,
+            order,
+            store,
             realms=self.realms,
-            cluster_queries=queries,
-            session_updates=updates,
+            manager=manager,
             read_index=self.read_index,
             configuration_check=self.configuration_check,
-            policy_reload=manager.policy_reload,
-            pipelines=pipelines,
-            log_waits=log_waits,
-            retained_clears=store.clears,
             declarations=self.declarations,
-            log_delivery=log_delivery,
-            erasures=store.erasures,
-            renewals=RenewalApi(ports, session_manager=manager),
             testaments=self.testaments,
         )
         self.announcements: Final = Announcements(
-            ports,
-            order=order,
-            cluster_queries=queries,
-            read_index=self.read_index,
-            session_updates=updates,
-            meta_events=self.meta,
+            ports, order, read_index=self.read_index, updates=updates, meta=self.meta
         )
-        self.relay: Final = Relay(
-            ports, realms=realms, calls=calls.calls, cluster_queries=queries, meta=self.meta, log_delivery=log_delivery
-        )
+        self.relay: Final = Relay(ports, queries, order, realms=self.realms, calls=calls.calls, meta=self.meta)
         self.traffic_meter: Final = TrafficMeter(
             realms=realms, calls=calls.calls, ledger=ports.ledger, clock=ports.clock
         )

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.support.core import FakeClock, FakeLedger, Log
+from tests.support.rows import rows_on
 from wampha.metrics import Counters
 from wampha.routing import reconciler
 from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Rows, Want
-from wampha.routing.runtime.work import Work
 from wampha.state.apply_registrations import FORCED
 from wampha.state.commands import AddRegistration, AddRoute, Leave, Outcome, Owner, RemoveRegistration, RemoveRoute, Up
 
@@ -45,9 +45,7 @@ class Bench:
         self.ledger = FakeLedger(self.log, OWNER, None, self.counters)
         self.ledger.apply()
         self.clock = FakeClock()
-        self.rows = Rows(
-            ledger=self.ledger, counters=self.counters, clock=self.clock, work=Work(self.clock, self.ledger)
-        )
+        self.rows = rows_on(self.ledger, self.counters, self.clock)
         self.ledger.events = Events(self.rows)
         self.ledger.hold = True
         self.watcher = Watcher()

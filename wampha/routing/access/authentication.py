@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from wampha.auth.anonymous import METHOD as ANONYMOUS
 from wampha.auth.anonymous import Anonymous
@@ -33,22 +33,24 @@ from wampha.routing.rules.permissions import Permissions, Rights
 from wampha.routing.sessions.session import Session
 
 
+class LoginSetup(NamedTuple):
+    """The node's resources and settings for logins."""
+
+    workers: Workers
+    random_source: RandomSource
+    listener_auths: Sequence[ListenerAuth]  # the authentication settings of all listeners
+    agent: str  # names the router in WELCOME
+
+
 class Authentication:
     """A node's entry point for logins. It also gives each new session its permissions."""
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        workers: Workers,
-        random_source: RandomSource,
-        internal_sessions: InternalSessions,
-        cookies: KnownCookies,
-        realms: Realms,
+        self, ports: Ports, setup: LoginSetup, *, internal: InternalSessions, cookies: KnownCookies, realms: Realms
     ) -> None:
-        self.workers: Final = workers
-        self._rng: Final = random_source
-        self.questions: Final = AuthCalls(ports, internal_sessions)
+        self.workers: Final = setup.workers
+        self._rng: Final = setup.random_source
+        self.questions: Final = AuthCalls(ports, internal)
         self._cookies: Final = cookies
         self._outbox: Final = ports.outbox
         self._timeout_s: Final = ports.limits.authenticator_timeout_s

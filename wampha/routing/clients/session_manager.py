@@ -6,12 +6,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from wampha.auth.cookie import is_cookie_login
-from wampha.auth.listener_methods import ListenerAuth
-from wampha.auth.steps import Grant, LoginRequest, RandomSource, RealmGrant, login_unavailable
+from wampha.auth.steps import Grant, LoginRequest, RealmGrant, login_unavailable
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options, TextMap
 from wampha.names.peer import ClientAddress
-from wampha.routing.access.authentication import Authentication
+from wampha.routing.access.authentication import Authentication, LoginSetup
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.expiries import Expiries
 from wampha.routing.access.internal_session import InternalSessions
@@ -22,7 +21,7 @@ from wampha.routing.clients.former_sessions import FormerSessions
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.kinds import END, MOOT, MOOT_IF_UNWATCHED, PASSES
 from wampha.routing.order.pipeline import Pipelines
-from wampha.routing.ports import Cancellable, Client, Ports, Workers
+from wampha.routing.ports import Cancellable, Client, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.resume.resume import ResumeCoordinator
@@ -96,21 +95,14 @@ class SessionManager(Part):
     def __init__(
         self,
         ports: Ports,
+        setup: LoginSetup,
         *,
         realms: Realms,
         calls: Calls,
         pipelines: Pipelines,
         cluster_queries: ClusterQueries,
         internal_sessions: InternalSessions,
-        workers: Workers,
-        random_source: RandomSource,
-        listener_auths: Sequence[ListenerAuth],
-        agent: str,
     ) -> None:
-        """Create the manager. `agent` names the router in WELCOME.
-
-        `listener_auths` has the authentication settings of all listeners.
-        """
         self.counters: Final = ports.counters
         self._audit: Final = ports.audit
         self._limits: Final = ports.limits
@@ -120,7 +112,7 @@ class SessionManager(Part):
         self._realms: Final = realms
         self._calls: Final = calls
         self._pipelines: Final = pipelines
-        self._agent: Final = agent
+        self._agent: Final = setup.agent
         self._connections: Final[dict[Connection, None]] = {}  # oldest first
         self._newcomers: Final[dict[Connection, float]] = {}  # without a session -> deadline, in `_run_s` time
         self._run_s = 0.0  # running time of this process at the last tick, without pauses
@@ -130,25 +122,20 @@ class SessionManager(Part):
         self._session_drain: SessionDrain | None = None  # set when the node stops
         self._client_drain: SessionDrain | None = None  # the last drain that an operator started
         self.drained = False  # True while an operator's drain refuses ordinary clients
-        self._listener_auths: Final = listener_auths
+        self._listener_auths: Final = setup.listener_auths
         self._component_drain: SessionDrain | None = None
         self._session_killer: Final = SessionKiller(ports.work, self)
         self.session_registry: Final = SessionRegistry(ports, session_killer=self._session_killer)
         self.expiries: Final = Expiries(self.sessions, self._session_killer, ports.clock, ports.work, ports.counters)
-        self._cookies: Final = KnownCookies(ports, listener_auths)
+        self._cookies: Final = KnownCookies(ports, setup.listener_auths)
         self.authentication: Final = Authentication(
-            ports,
-            workers=workers,
-            random_source=random_source,
-            internal_sessions=internal_sessions,
-            cookies=self._cookies,
-            realms=realms,
+            ports, setup, internal=internal_sessions, cookies=self._cookies, realms=realms
         )
         self.policy_reload: Final = PolicyReload(
             sessions=self.sessions,
             realms=realms.by_name,
             authentication=self.authentication,
-            revalidation=Revalidation(listener_auths),
+            revalidation=Revalidation(setup.listener_auths),
             session_killer=self._session_killer,
             work=ports.work,
         )

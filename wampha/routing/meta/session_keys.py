@@ -8,7 +8,7 @@ requests that wait when it starts.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -16,21 +16,21 @@ import msgspec
 
 from wampha.auth.users import Name, User, kind_to_store
 from wampha.errors import InvalidArgument, NotAuthorized, Unavailable, WampError
-from wampha.routing.cluster_queries import ClusterQueries
+from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.meta.sessions import undecided
 from wampha.routing.meta.testaments import check_members, count_added
-from wampha.routing.order.confirmations import AtIndex, Callback, Confirmations
+from wampha.routing.order.confirmations import AtIndex, Callback
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.pubsub.broker import Broker
 from wampha.routing.realms.realm import Realm
+from wampha.routing.realms.realms import Realms
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.runtime.work import ENDS, Job
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.session import Session
-from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.apply_sessions import replacing
 from wampha.state.session_table import NAME_KIND, SessionRow
 from wampha.state.session_updates import DETACHED, Claim, Modify, Testament
@@ -59,22 +59,14 @@ class SessionKeys(Part):
     """Takes keys for this node's sessions."""
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        realms: Mapping[str, Realm],
-        sessions: Mapping[int, Session],
-        session_updates: SessionUpdates,
-        read_index: ReadIndex,
-        cluster_queries: ClusterQueries,
-        order: OrderParts,
+        self, ports: Ports, order: OrderParts, *, realms: Realms, manager: SessionManager, read_index: ReadIndex
     ) -> None:
         self._latest: Final[dict[Session, _Request]] = {}  # session -> its last proposed request, until that is decided
         self._granted: Final = Rounds(self._confirm)  # the log has decided these, and all nodes must confirm that
         self._answers: Final[dict[Callback, Cancellable]] = {}  # `StoredDelivered` answer that waits -> its timeout
-        self._realms: Final = realms
-        self._sessions: Final = sessions
-        self._session_updates: Final = session_updates
+        self._realms: Final = realms.by_name
+        self._sessions: Final = manager.sessions
+        self._session_updates: Final = manager.session_registry.session_updates
         self._read_index: Final = read_index
         self._order: Final = order
         self._ledger: Final = ports.ledger
@@ -82,13 +74,7 @@ class SessionKeys(Part):
         self._clock: Final = ports.clock
         self._node: Final = ports.node
         self._work: Final = ports.work
-        self._confirmations: Final = Confirmations(
-            ports,
-            cluster_queries=cluster_queries,
-            log_waits=order.log_waits,
-            question=StoredDelivered,
-            confirm=self._asked,
-        )
+        self._confirmations: Final = order.confirmations(StoredDelivered, self._asked)
 
     def offer(self, realm: Realm) -> None:
         realm.procedures.add(CLAIM, self._called, changes=True, removes=True)

@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from wampha.names.patterns import matcher
-from wampha.routing.access.policy_reload import PolicyReload
+from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.meta import history_clear, registrations, subscriptions
@@ -24,23 +24,19 @@ from wampha.routing.meta.retained import RetainedApi
 from wampha.routing.meta.sessions import ON_JOIN, ON_LEAVE, SessionApi
 from wampha.routing.meta.subscriptions import SubscriptionApi
 from wampha.routing.meta.testaments import TestamentApi
-from wampha.routing.order.confirmations import LogWaits
 from wampha.routing.order.gates import Gate, Gates
 from wampha.routing.order.kinds import ADD, STORE_QUERY, WATCH, WATCH_SESSIONS
 from wampha.routing.order.last_events import LastEvents
-from wampha.routing.order.log_delivery import LogDelivery
-from wampha.routing.order.pipeline import Pipelines
+from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.declarations import Declarations
-from wampha.routing.pubsub.erasures import Erasures
-from wampha.routing.pubsub.retained_clears import RetainedClears
+from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps
 from wampha.routing.sessions.readindex import ReadIndex
-from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.changes import (
     EventsStored,
     NodeGone,
@@ -90,45 +86,39 @@ class MetaApis(Part):
     def __init__(
         self,
         ports: Ports,
+        queries: ClusterQueries,
+        order: OrderParts,
+        store: StoreParts,
         *,
         realms: Realms,
-        cluster_queries: ClusterQueries,
-        session_updates: SessionUpdates,
+        manager: SessionManager,
         read_index: ReadIndex,
         configuration_check: ConfigurationCheck,
-        policy_reload: PolicyReload,
-        pipelines: Pipelines,
-        log_waits: LogWaits,
-        retained_clears: RetainedClears,
         declarations: Declarations,
-        log_delivery: LogDelivery,
-        erasures: Erasures,
-        renewals: RenewalApi,
         testaments: TestamentApi,
     ) -> None:
-        self._log_delivery: Final = log_delivery
+        session_updates = manager.session_registry.session_updates
+        self._log_delivery: Final = order.log_delivery
         self._stored_index = 0  # of the last stored events, unless a marker for them was queued
         self._realms: Final = realms
         self._ports: Final = ports
-        self._retained_clears: Final = retained_clears
-        self._erasures: Final = erasures
-        self._renewals: Final = renewals
+        self._retained_clears: Final = store.clears
+        self._erasures: Final = store.erasures
+        self._renewals: Final = RenewalApi(ports, session_manager=manager)
         self._read_index: Final = read_index
         self._cluster: Final = ClusterApi(
-            ports, realms=realms, cluster_queries=cluster_queries, configuration_check=configuration_check
+            ports, realms=realms, cluster_queries=queries, configuration_check=configuration_check
         )
-        self._subscriptions: Final = SubscriptionApi(ports, realms=realms.by_name, cluster_queries=cluster_queries)
-        self._registrations: Final = RegistrationApi(ports, realms=realms.by_name, cluster_queries=cluster_queries)
+        self._subscriptions: Final = SubscriptionApi(ports, realms=realms.by_name, cluster_queries=queries)
+        self._registrations: Final = RegistrationApi(ports, realms=realms.by_name, cluster_queries=queries)
         self._sessions: Final = SessionApi(ports, realms=realms.by_name, session_updates=session_updates)
         self._authorizers: Final = AuthorizerApi(
-            realms=realms.by_name, cluster_queries=cluster_queries, policy_reload=policy_reload
+            realms=realms.by_name, cluster_queries=queries, policy_reload=manager.policy_reload
         )
         self._testaments: Final = testaments
-        self._resume: Final = ResumeApi(ports, declarations=declarations, log_delivery=log_delivery)
+        self._resume: Final = ResumeApi(ports, declarations=declarations, log_delivery=order.log_delivery)
         self._last_events: Final = LastEvents(ports, publisher=self)
-        self._gates: Final = Gates(
-            ports, pipelines=pipelines, log_waits=log_waits, cluster_queries=cluster_queries, publisher=self
-        )
+        self._gates: Final = Gates(ports, order, publisher=self)
         self._queue: Final[deque[Any]] = deque()  # changes to publish, in log order
         self._stopped = False
         self._events: Final[Mapping[type, Callable[[Any], None]]] = {

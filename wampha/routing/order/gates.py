@@ -10,10 +10,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.order.confirmations import AtIndex, Callback, Confirmations, LogWaits
+from wampha.routing.order.confirmations import AtIndex, Callback
 from wampha.routing.order.last_events import MetaEventPublisher
-from wampha.routing.order.pipeline import Pipelines, Step
+from wampha.routing.order.parts import OrderParts
+from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import ENDS
 from wampha.state.commands import Owner
@@ -36,27 +36,13 @@ class Gate:
 class Gates:
     """Creates and opens the gates in a node's queue of meta events. It asks for one gate at a time."""
 
-    def __init__(
-        self,
-        ports: Ports,
-        *,
-        pipelines: Pipelines,
-        log_waits: LogWaits,
-        cluster_queries: ClusterQueries,
-        publisher: MetaEventPublisher,
-    ) -> None:
+    def __init__(self, ports: Ports, order: OrderParts, *, publisher: MetaEventPublisher) -> None:
         self._ledger: Final = ports.ledger
         self._work: Final = ports.work
-        self._pipelines: Final = pipelines
-        self._log_waits: Final = log_waits
+        self._pipelines: Final = order.pipelines
+        self._log_waits: Final = order.log_waits
         self._publisher: Final = publisher
-        self._confirmations: Final = Confirmations(
-            ports,
-            cluster_queries=cluster_queries,
-            log_waits=log_waits,
-            question=RequestsAnswered,
-            confirm=self._confirm,
-        )
+        self._confirmations: Final = order.confirmations(RequestsAnswered, self._confirm)
         self._next: Gate | None = None  # queued, but its nodes have not been asked
         self._is_asking = False  # `holds` is running
 

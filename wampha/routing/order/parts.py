@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container
+from functools import partial
 from typing import Final
 
 from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.order.confirmations import LogWaits
+from wampha.routing.order.confirmations import AtIndex, Callback, Confirmations, LogWaits
 from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.log_delivery import LogDelivery, Subscribers
 from wampha.routing.order.pace import Pace
@@ -22,17 +23,15 @@ class OrderParts(Group):
     def __init__(
         self, ports: Ports, queries: ClusterQueries, *, subscribers: Subscribers, unlinked: Container[Owner]
     ) -> None:
+        self._confirmations: Final = partial(Confirmations, ports, cluster_queries=queries)
         self.pipelines: Final = Pipelines(ports)
         self.log_waits: Final = LogWaits(ports)
         self.pace: Final = Pace(ports, cluster_queries=queries)
         self.log_delivery: Final = LogDelivery(ports, subscribers=subscribers, pace=self.pace)
         self.link_order: Final = LinkOrder(ports, cluster_queries=queries, log_delivery=self.log_delivery)
-        self.rows: Final = Rows(
-            ledger=ports.ledger,
-            counters=ports.counters,
-            clock=ports.clock,
-            work=ports.work,
-            node=ports.node,
-            unlinked=unlinked,
-        )
+        self.rows: Final = Rows(ports, unlinked=unlinked)
         self.singletons: Final = Singletons(ports, rows=self.rows)
+
+    def confirmations(self, question: type[AtIndex], confirm: Callable[[int, Callback], None]) -> Confirmations:
+        """Create the object that asks other nodes `question`, and answers it with `confirm`."""
+        return self._confirmations(log_waits=self.log_waits, question=question, confirm=confirm)

@@ -9,11 +9,10 @@ from wampha.errors import NodeBehind, WampError
 from wampha.messages.model import Options, Publish, Published
 from wampha.routing import replies
 from wampha.routing.order.kinds import STORE
-from wampha.routing.order.link_order import LinkOrder
-from wampha.routing.order.pipeline import Pipelines, Step
+from wampha.routing.order.parts import OrderParts
+from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.event_store_writer import EventStoreWriter
-from wampha.routing.pubsub.posting import Posting
+from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.pubsub.publisher_queue import Publication, PublisherQueue
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import Retention, no_room, report_no_room
@@ -37,19 +36,11 @@ class LatePublications:
     """
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        broker: Sender,
-        event_store_writer: EventStoreWriter,
-        posting: Posting,
-        retention: Retention,
-        pipelines: Pipelines,
-        link_order: LinkOrder,
+        self, ports: Ports, order: OrderParts, store: StoreParts, *, retention: Retention, broker: Sender
     ) -> None:
         self.queues: Final[dict[Session, PublisherQueue]] = {}  # only publishers with an event being stored
-        self._pipelines: Final = pipelines
-        self._link_order: Final = link_order
+        self._pipelines: Final = order.pipelines
+        self._link_order: Final = order.link_order
         self._ports: Final = ports
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
@@ -58,8 +49,8 @@ class LatePublications:
         self._ids: Final = ports.ids
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._event_store_writer: Final = event_store_writer
-        self._posting: Final = posting
+        self._event_store_writer: Final = store.writer
+        self._posting: Final = store.posting
         self._retention: Final = retention
         self._broker: Final = broker
         self._storing: Publication | None = None  # set while a standalone node stores and delivers it

@@ -52,6 +52,7 @@ from wampha.routing.sessions.message_steps import CallStep, MessageStep
 from wampha.routing.sessions.payload_checks import PayloadChecks
 from wampha.routing.sessions.pending_requests import Adoption, PendingRequests
 from wampha.routing.sessions.readindex import ReadIndex
+from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import Session, audit_fields
 from wampha.routing.sessions.session_state import Followed, Offered, SessionState
 from wampha.routing.sessions.session_updates import SessionUpdates
@@ -127,64 +128,21 @@ class Realm:
             bytes_max=ports.limits.uri_bytes_max,
             components_max=ports.limits.uri_components_max,
         )
+        scope = RealmScope(
+            rules, uris, services.order, services.pending_requests, services.announcements, services.payload_checks
+        )
         self.retention: Final = Retention(ports, rules=rules, declarations=services.declarations)
+        events = SubscriptionEvents(rules.name, ports.ledger, services.session_updates, services.announcements)
         self.subscriptions: Final = Subscriptions(
-            ports,
-            realm=rules.name,
-            uris=uris,
-            rows=services.order.rows,
-            pending_requests=services.pending_requests,
-            retention=self.retention,
-            subscription_events=SubscriptionEvents(
-                realm=rules.name,
-                ledger=ports.ledger,
-                session_updates=services.session_updates,
-                announcements=services.announcements,
-            ),
-            meta_events=services.meta_events,
-            filtered=rules.filtered,
+            ports, scope, retention=self.retention, events=events, meta=services.meta_events
         )
         self.broker: Final = Broker(
-            ports,
-            realm=rules.name,
-            uris=uris,
-            subscriptions=self.subscriptions,
-            event_store_writer=services.store.writer,
-            posting=services.store.posting,
-            retention=self.retention,
-            pipelines=services.order.pipelines,
-            link_order=services.order.link_order,
-            payload_checks=services.payload_checks,
+            ports, scope, services.store, subscriptions=self.subscriptions, retention=self.retention
         )
-        self.offers: Final = Offers(
-            ports,
-            realm=rules.name,
-            uris=uris,
-            rows=services.order.rows,
-            pending_requests=services.pending_requests,
-            holders=services.holders,
-            announcements=services.announcements,
-        )
+        self.offers: Final = Offers(ports, scope, holders=services.holders)
         self.offers.reserve(rules.auth_procedures)
-        self.procedures: Final = Procedures(
-            ports,
-            calls=services.calls.calls,
-            read_index=services.read_index,
-            pipelines=services.order.pipelines,
-            announcements=services.announcements,
-        )
-        self.dealer: Final = Dealer(
-            ports,
-            rules=rules,
-            uris=uris,
-            offers=self.offers,
-            calls=services.calls.calls,
-            delays=services.calls.delays,
-            failovers=services.calls.failovers,
-            away=services.calls.away_callees,
-            procedures=self.procedures,
-            payload_checks=services.payload_checks,
-        )
+        self.procedures: Final = Procedures(ports, scope, calls=services.calls.calls, read_index=services.read_index)
+        self.dealer: Final = Dealer(ports, scope, services.calls, offers=self.offers, procedures=self.procedures)
         self._uncarried: Final = UncarriedCalls(dealer=self.dealer, calls=services.calls.calls)
         self._message_counts: Final[dict[type, int]] = {}  # message type -> count; see `received`
         self._handlers: Final = self._make_handlers()

@@ -24,9 +24,8 @@ from wampha.names.workers import node_of
 from wampha.routing.cluster_queries import LINK_DECIDED_S, SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.order.link_order import Passed
 from wampha.routing.ports import Cancellable, Clock, Ledger, Ports
-from wampha.routing.realms.realm import Realm
 from wampha.routing.replies import refusal
-from wampha.routing.resume.resumption import Key, ResumableEnder, Resumption, Resumptions
+from wampha.routing.resume.resumption import Key, ResumableEnder, ResumeServices, Resumption
 from wampha.routing.sessions.end_reasons import LOST_IN_MIGRATION
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_state import (
@@ -39,7 +38,6 @@ from wampha.routing.sessions.session_state import (
     WaitingPiece,
     write,
 )
-from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Owner
 from wampha.state.session_updates import End
@@ -53,7 +51,7 @@ Flushed = Callable[[Nodes], None]
 class LinkFlush:
     """Waits until the messages that other nodes have already sent to this one have arrived."""
 
-    def __init__(self, *, ledger: Ledger, cluster_queries: ClusterQueries, clock: Clock) -> None:
+    def __init__(self, ledger: Ledger, cluster_queries: ClusterQueries, clock: Clock) -> None:
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
         self._clock: Final = clock
@@ -126,34 +124,25 @@ class HandOffs:
     """Hands this node's resumable sessions over to the nodes where their clients reconnect, and records those nodes."""
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        cluster_queries: ClusterQueries,
-        link_flush: LinkFlush,
-        sessions: Mapping[int, Session],
-        realms: Mapping[str, Realm],
-        resumptions: Resumptions,
-        coordinator: Coordinator,
-        session_updates: SessionUpdates,
+        self, ports: Ports, services: ResumeServices, coordinator: Coordinator, *, sessions: Mapping[int, Session]
     ) -> None:
         self._ledger: Final = ports.ledger
-        self._link_flush: Final = link_flush
+        self._link_flush: Final = LinkFlush(ports.ledger, services.cluster_queries, ports.clock)
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
         self._limits: Final = ports.limits
         self._ids: Final = ports.ids
         self._sessions: Final = sessions
-        self._realms: Final = realms
-        self._resumptions: Final = resumptions
+        self._realms: Final = services.realms
+        self._resumptions: Final = services.resumptions
         self._coordinator: Final = coordinator
-        self._session_updates: Final = session_updates
+        self._session_updates: Final = services.session_updates
         self._hand_offs: Final[dict[int, _HandOff]] = {}  # by session id
         self._moved: Final[dict[int, Owner]] = {}  # session id -> its new node, oldest first
-        cluster_queries.answer(TakeSession, self._take, answers=TakeSessionAnswer)
-        cluster_queries.answer(CutSession, self._cut, answers=bool)
-        cluster_queries.answer(RestOfSession, self._rest, answers=WaitingPiece)
-        cluster_queries.answer(LeaveSession, self._left, answers=bool)
+        services.cluster_queries.answer(TakeSession, self._take, answers=TakeSessionAnswer)
+        services.cluster_queries.answer(CutSession, self._cut, answers=bool)
+        services.cluster_queries.answer(RestOfSession, self._rest, answers=WaitingPiece)
+        services.cluster_queries.answer(LeaveSession, self._left, answers=bool)
 
     @property
     def under_way(self) -> int:

@@ -11,7 +11,6 @@ Killing such a session leaves its record in the table. The node that proposed th
 from __future__ import annotations
 
 import hmac
-from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -19,19 +18,17 @@ from wampha.auth.cookie import LOGOUT
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Grant, PortableGrant
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
-from wampha.routing.access.authentication import Authentication
-from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.resume_tokens import cookie_of, digest_of
 from wampha.routing.access.revalidation import readmit
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
-from wampha.routing.resume.resumption import Key, Resumption, Resumptions, no_such_session
+from wampha.routing.resume.resumption import Key, ResumeServices, Resumption, no_such_session
 from wampha.routing.resume.session_registry import discarding, transport_of
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.rules.permissions import Rights
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.sessions.session import Connection, Session
-from wampha.routing.sessions.session_updates import OnMatched, SessionUpdates
+from wampha.routing.sessions.session_updates import OnMatched
 from wampha.state.changes import SessionsMatched
 from wampha.state.commands import Owner
 from wampha.state.session_table import LostSession
@@ -55,28 +52,18 @@ class Coordinator(Protocol):
 class Recoveries:
     """Handles requests to resume, on this node, the sessions of dead nodes."""
 
-    def __init__(
-        self,
-        ports: Ports,
-        *,
-        session_updates: SessionUpdates,
-        resumptions: Resumptions,
-        authentication: Authentication,
-        cookies: KnownCookies,
-        realms: Mapping[str, Realm],
-        coordinator: Coordinator,
-    ) -> None:
+    def __init__(self, ports: Ports, services: ResumeServices, coordinator: Coordinator) -> None:
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
-        self._session_updates: Final = session_updates
-        self._resumptions: Final = resumptions
-        self._authentication: Final = authentication
-        self._cookies: Final = cookies
-        self._realms: Final = realms
+        self._session_updates: Final = services.session_updates
+        self._resumptions: Final = services.resumptions
+        self._authentication: Final = services.authentication
+        self._cookies: Final = services.cookies
+        self._realms: Final = services.realms
         self._coordinator: Final = coordinator
         self._deaths: Final[dict[Owner, float]] = {}  # dead incarnation -> when this node learned of its death
-        session_updates.kill_lost = self._kill
+        services.session_updates.kill_lost = self._kill
 
     def node_gone(self, owner: Owner) -> None:
         """Start the grace period in which a dead node's sessions can be resumed, unless it has started already."""

@@ -22,9 +22,9 @@ from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
-from wampha.routing.resume.handing_over import HandOffs, LinkFlush
+from wampha.routing.resume.handing_over import HandOffs
 from wampha.routing.resume.recovery import Recoveries, Recovery
-from wampha.routing.resume.resumption import RESUMED, Key, Resumption, Resumptions, no_such_session
+from wampha.routing.resume.resumption import RESUMED, Key, ResumeServices, Resumption, Resumptions, no_such_session
 from wampha.routing.resume.session_registry import SessionRegistry, join_of
 from wampha.routing.resume.takeover import Takeover, Takeovers
 from wampha.routing.rpc.calls import Calls
@@ -80,34 +80,12 @@ class ResumeCoordinator:
         self._session_killer: Final = session_killer
         self._policy_reload: Final = policy_reload
         self._resumptions: Final = Resumptions(ports, coordinator=self, cookies=cookies)
-        link_flush = LinkFlush(ledger=ports.ledger, cluster_queries=cluster_queries, clock=ports.clock)
-        self._hand_offs: Final = HandOffs(
-            ports,
-            cluster_queries=cluster_queries,
-            link_flush=link_flush,
-            sessions=sessions,
-            realms=realms.by_name,
-            resumptions=self._resumptions,
-            coordinator=self,
-            session_updates=session_registry.session_updates,
+        services = ResumeServices(
+            self._resumptions, cluster_queries, session_registry.session_updates, authentication, cookies, self._realms
         )
-        self._takeovers: Final = Takeovers(
-            ports,
-            cluster_queries=cluster_queries,
-            link_flush=link_flush,
-            resumptions=self._resumptions,
-            authentication=authentication,
-            coordinator=self,
-        )
-        self._recoveries: Final = Recoveries(
-            ports,
-            session_updates=session_registry.session_updates,
-            resumptions=self._resumptions,
-            authentication=authentication,
-            cookies=cookies,
-            realms=realms.by_name,
-            coordinator=self,
-        )
+        self._hand_offs: Final = HandOffs(ports, services, self, sessions=sessions)
+        self._takeovers: Final = Takeovers(ports, services, self)
+        self._recoveries: Final = Recoveries(ports, services, self)
 
     # ---- called by the session manager and the client handler
 

@@ -10,7 +10,7 @@ Each WELCOME has a new token, and the client's next message invalidates the old 
 from __future__ import annotations
 
 import hmac
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -20,15 +20,19 @@ import msgspec
 from wampha.auth.digests import with_expiry
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options
+from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.resume_tokens import digest_of, make_token
 from wampha.routing.access.revalidation import authenticator_digest, evidence_of
+from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.session_outbox import SessionOutbox
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import NOT_RESUMED, OVERFLOWED, Ending
 from wampha.routing.sessions.session import Connection, Session
+from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.session_updates import Evidence
 
@@ -330,3 +334,14 @@ def no_such_session() -> SessionRefused:
     return SessionRefused(
         "wamp.error.no_such_session", "Cannot resume: unknown session id or invalid token. Open a new session."
     )
+
+
+class ResumeServices(NamedTuple):
+    """The objects that migrations and recoveries share."""
+
+    resumptions: Resumptions
+    cluster_queries: ClusterQueries
+    session_updates: SessionUpdates
+    authentication: Authentication
+    cookies: KnownCookies
+    realms: Mapping[str, Realm]

@@ -18,14 +18,13 @@ from typing import Any, Final, Protocol
 import attrs
 
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
-from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.resume_tokens import digest_of, home_of
 from wampha.routing.access.revalidation import readmit
-from wampha.routing.cluster_queries import LINK_DECIDED_S, ClusterQueries, QueryResult, Question
+from wampha.routing.cluster_queries import LINK_DECIDED_S, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.handing_over import LinkFlush, Nodes
-from wampha.routing.resume.resumption import Key, Resumption, Resumptions, no_such_session
+from wampha.routing.resume.resumption import Key, ResumeServices, Resumption, no_such_session
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.session_state import (
@@ -73,24 +72,15 @@ class Coordinator(Protocol):
 class Takeovers:
     """Migrates resumable sessions from other nodes to this one, because their clients have reconnected here."""
 
-    def __init__(
-        self,
-        ports: Ports,
-        *,
-        cluster_queries: ClusterQueries,
-        link_flush: LinkFlush,
-        resumptions: Resumptions,
-        authentication: Authentication,
-        coordinator: Coordinator,
-    ) -> None:
+    def __init__(self, ports: Ports, services: ResumeServices, coordinator: Coordinator) -> None:
         self._ledger: Final = ports.ledger
-        self._cluster_queries: Final = cluster_queries
-        self._link_flush: Final = link_flush
+        self._cluster_queries: Final = services.cluster_queries
+        self._link_flush: Final = LinkFlush(ports.ledger, services.cluster_queries, ports.clock)
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
-        self._resumptions: Final = resumptions
+        self._resumptions: Final = services.resumptions
         self._decide_timeout_s: Final = ports.limits.decide_timeout_s
-        self._authentication: Final = authentication
+        self._authentication: Final = services.authentication
         self._coordinator: Final = coordinator
         self._takeovers: Final[dict[int, Takeover]] = {}  # by session id
 

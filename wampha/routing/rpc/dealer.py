@@ -22,27 +22,24 @@ from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error, Options
 from wampha.messages.options import BINARY
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMore, Reply
-from wampha.names.uri import EXACT, UriRules, is_reserved
+from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Ports
 from wampha.routing.replies import payload_options
-from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.rpc.call_delays import CallDelays
-from wampha.routing.rpc.calls import KILLNOWAIT, Calls, canceled_by_caller, forget_attempt
+from wampha.routing.rpc.calls import KILLNOWAIT, canceled_by_caller, forget_attempt
 from wampha.routing.rpc.delayed_calls import DelayedCalls
-from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.invocation_details import details_for_callee
 from wampha.routing.rpc.invocation_policy import RoundRobin
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.meta_procedures import Procedures
+from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import Offer, Offers
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.rules.permissions import PLAIN
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.call_attempts import NotTaken, candidates
 from wampha.routing.sessions.call_timeouts import MILLISECOND_S
 from wampha.routing.sessions.details import call_details
 from wampha.routing.sessions.entitlement import may_serve
-from wampha.routing.sessions.payload_checks import PayloadChecks
+from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import PendingCall, Session
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
@@ -52,18 +49,7 @@ class Dealer:
     """Routes the calls that this node's sessions make in one realm."""
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        rules: RealmRules,
-        uris: UriRules,
-        offers: Offers,
-        calls: Calls,
-        delays: CallDelays,
-        failovers: Failovers,
-        away: AwayCallees,
-        procedures: Procedures,
-        payload_checks: PayloadChecks,
+        self, ports: Ports, scope: RealmScope, rpc: CallParts, *, offers: Offers, procedures: Procedures
     ) -> None:
         """Create the realm's dealer. `procedures` are the router's own, such as the meta API.
 
@@ -73,25 +59,26 @@ class Dealer:
         `rules.timeout_unit_s` is the unit of a call's `timeout` option. With None, the caller's library determines the
         unit, which is a millisecond in the specification.
         """
+        rules = scope.rules
         self._realm: Final = rules.name
-        self._uris: Final = uris
+        self._uris: Final = scope.uris
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._calls: Final = calls
-        self.delays: Final = delays
-        self._delaying: Final = delays.by_caller
-        self.failovers: Final = failovers
-        self._outages: Final = failovers.outages
-        self.waits: Final = WaitPolicy(ports, realm=rules.name, failovers=failovers, rules=rules.procedures)
-        self._away: Final = away
+        self._calls: Final = rpc.calls
+        self.delays: Final = rpc.delays
+        self._delaying: Final = rpc.delays.by_caller
+        self.failovers: Final = rpc.failovers
+        self._outages: Final = rpc.failovers.outages
+        self.waits: Final = WaitPolicy(ports, realm=rules.name, failovers=rpc.failovers, rules=rules.procedures)
+        self._away: Final = rpc.away_callees
         self._procedures: Final = procedures
-        self._payload_checks: Final = payload_checks
+        self._payload_checks: Final = scope.payload_checks
         self.timeout_unit_s = rules.timeout_unit_s
         self._active: Final = offers.active
         self._round_robin: Final = RoundRobin(ports.ids)
-        self.callees: Final = Callees(ports, rules=rules, uris=uris, offers=offers, calls=calls, away=away, dealer=self)
+        self.callees: Final = Callees(ports, scope, rpc, offers=offers, dealer=self)
         self._send: Final = self.callees.send
         self._early: Final = self.callees.early
 

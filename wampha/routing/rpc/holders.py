@@ -14,9 +14,8 @@ from typing import Final
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.order.kinds import MOOT
-from wampha.routing.order.pipeline import Pipelines
+from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
-from wampha.routing.reconciler import Rows
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Owner
@@ -45,23 +44,17 @@ class Holders(Part):
     """Checks that the callees that block a REGISTER are still connected, on any node. Serves all realms."""
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        cluster_queries: ClusterQueries,
-        rows: Rows,
-        pipelines: Pipelines,
-        sessions: Mapping[int, Session],
+        self, ports: Ports, queries: ClusterQueries, order: OrderParts, *, sessions: Mapping[int, Session]
     ) -> None:
-        self._pipelines: Final = pipelines
+        self._pipelines: Final = order.pipelines
         self._clock: Final = ports.clock
-        self._cluster_queries: Final = cluster_queries
-        self._rows: Final = rows
+        self._cluster_queries: Final = queries
+        self._rows: Final = order.rows
         self._sessions: Final = sessions  # this node's sessions by id
         self._questions = 0  # pending requests
         self._batch: dict[Owner, dict[Offered, list[OnResult]]] = {}  # callee's node -> probes not requested yet
         self._batch_scheduled = False  # True while a timer will send the batch
-        cluster_queries.answer_later(KeptOffers, self._probe, answers=list[Offered])
+        queries.answer_later(KeptOffers, self._probe, answers=list[Offered])
 
     # ---- requesting probes
 

@@ -23,19 +23,18 @@ from wampha.messages.model import NO_OPTIONS, Error, Invocation, Options, Yield
 from wampha.messages.options import BINARY
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMore, Reply
-from wampha.names.uri import UriRules
 from wampha.routing import replies
 from wampha.routing.ports import Ports
 from wampha.routing.replies import error_payload
-from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.rpc.calls import KILLNOWAIT, Calls
+from wampha.routing.rpc.calls import KILLNOWAIT
 from wampha.routing.rpc.early_calls import EarlyCall, EarlyCalls
 from wampha.routing.rpc.held_calls import not_delivered
 from wampha.routing.rpc.invocation_details import details_for_callee
+from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import Offer, Offers
 from wampha.routing.rpc.waiting import WaitPolicy
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.call_attempts import NotTaken
+from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.commands import Owner
@@ -62,19 +61,9 @@ class LocalDealer(Protocol):
 class Callees:
     """Sends INVOCATIONs to this node's callees in one realm, and handles their answers."""
 
-    def __init__(
-        self,
-        ports: Ports,
-        *,
-        rules: RealmRules,
-        uris: UriRules,
-        offers: Offers,
-        calls: Calls,
-        away: AwayCallees,
-        dealer: LocalDealer,
-    ) -> None:
-        self._realm: Final = rules.name
-        self._uris: Final = uris
+    def __init__(self, ports: Ports, scope: RealmScope, rpc: CallParts, *, offers: Offers, dealer: LocalDealer) -> None:
+        self._realm: Final = scope.rules.name
+        self._uris: Final = scope.uris
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._counts: Final = ports.counters.values
@@ -82,11 +71,11 @@ class Callees:
         self._ledger: Final = ports.ledger
         self._active: Final = offers.active
         self._offers: Final = offers
-        self._calls: Final = calls
-        self._away: Final = away
+        self._calls: Final = rpc.calls
+        self._away: Final = rpc.away_callees
         self.early: Final[dict[Session, EarlyCalls]] = {}  # by callee
         self.unacknowledged: Final = offers.unacknowledged
-        self.queue_max = rules.call_queue_max  # calls that may wait for one callee with a `concurrency` limit
+        self.queue_max = scope.rules.call_queue_max  # calls that may wait for one callee with a `concurrency` limit
         self._dealer = dealer
         offers.attach(self)
 

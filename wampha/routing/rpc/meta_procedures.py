@@ -19,12 +19,12 @@ from wampha.names.uri import HISTORY_POSITION, is_reserved
 from wampha.names.workers import nodes_in
 from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.kinds import QUERY, TRAFFIC
-from wampha.routing.order.pipeline import Pipelines, Step
+from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.sessions.announcements import Announcements
 from wampha.routing.sessions.call_attempts import not_registered
 from wampha.routing.sessions.readindex import ReadIndex
+from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import PendingCall, Session, audit_fields
 
 _Kind = TypeVar("_Kind")
@@ -196,11 +196,9 @@ class _Procedure(NamedTuple):
 class Procedures:
     """The router's own procedures in one realm."""
 
-    def __init__(
-        self, ports: Ports, *, calls: Calls, read_index: ReadIndex, pipelines: Pipelines, announcements: Announcements
-    ) -> None:
-        self._announcements: Final = announcements
-        self._pipelines: Final = pipelines
+    def __init__(self, ports: Ports, scope: RealmScope, *, calls: Calls, read_index: ReadIndex) -> None:
+        self._announcements: Final = scope.announcements
+        self._pipelines: Final = scope.order.pipelines
         self._calls: Final = calls
         self._read_index: Final = read_index
         self._audit: Final = ports.audit

@@ -11,8 +11,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, Protocol
 
-from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.order.confirmations import AtIndex, Callback, Confirmations
+from wampha.routing.order.confirmations import AtIndex, Callback
 from wampha.routing.order.kinds import REMOVAL
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.order.pipeline import Step
@@ -42,29 +41,16 @@ class Announcements(Part):
     """Makes sessions wait until the meta events that they have caused are published on all nodes."""
 
     def __init__(
-        self,
-        ports: Ports,
-        *,
-        order: OrderParts,
-        cluster_queries: ClusterQueries,
-        read_index: ReadIndex,
-        session_updates: SessionUpdates,
-        meta_events: MetaEventQueue,
+        self, ports: Ports, order: OrderParts, *, read_index: ReadIndex, updates: SessionUpdates, meta: MetaEventQueue
     ) -> None:
         self._next: _Round = {}
         self._clock: Final = ports.clock
         self._order: Final = order
         self._ledger: Final = ports.ledger
         self._read_index: Final = read_index
-        self._session_updates: Final = session_updates
-        self._meta_events: Final = meta_events
-        self._confirmations: Final = Confirmations(
-            ports,
-            cluster_queries=cluster_queries,
-            log_waits=order.log_waits,
-            question=EventsPublished,
-            confirm=self._confirm,
-        )
+        self._session_updates: Final = updates
+        self._meta_events: Final = meta
+        self._confirmations: Final = order.confirmations(EventsPublished, self._confirm)
         self._current: _Round | None = None
         self._is_urgent = False  # a message waits for the next round
         self._is_beginning = False  # `_begin` is running

@@ -2,6 +2,7 @@
 
 import random
 
+from tests.support.core import FakeLocalNode
 from wampha.limits import Limits
 from wampha.names.uri import Ids
 from wampha.routing.ports import Ports
@@ -13,4 +14,15 @@ _LIMITS = Limits()
 
 def rows_on(ledger, counters, clock) -> Rows:
     work, ids = Work(clock, ledger), Ids(random.Random(0))
-    return Rows(Ports(ledger=ledger, outbox=None, clock=clock, work=work, ids=ids, limits=_LIMITS, counters=counters))
+    return Rows(
+        Ports(
+            ledger=ledger,
+            outbox=None,
+            clock=clock,
+            work=work,
+            ids=ids,
+            limits=_LIMITS,
+            counters=counters,
+            node=FakeLocalNode(),
+        )
+    )

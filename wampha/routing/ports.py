@@ -306,29 +306,6 @@ class LocalNode(Protocol):
         """Warn the operator of nodes whose configuration differs from this node's. Empty means that all agree again."""
 
 
-class _NoNode:
-    def status(self) -> Mapping[str, Any]:
-        return {}
-
-    def cluster_name(self) -> str | None:
-        return None
-
-    def is_linked(self, name: str) -> bool:
-        return True
-
-    def has_restarted(self, owner: Owner) -> bool:
-        return False
-
-    def has_hung_up(self, name: str) -> bool:
-        return False
-
-    def report_config_differences(self, differing: Differing) -> None:
-        pass
-
-
-NO_NODE: Final[LocalNode] = _NoNode()
-
-
 @dataclass(frozen=True, kw_only=True)
 class Ports:
     """The dependencies of a node's routing code. Each class keeps only the ones that it needs."""
@@ -340,7 +317,7 @@ class Ports:
     ids: Ids
     limits: Limits
     counters: Counters
+    node: LocalNode
     audit: Audit = NO_AUDIT
     failures: RecentFailures = field(default_factory=RecentFailures)
-    node: LocalNode = NO_NODE
     standalone: bool = False  # the ledger is local, and applies each command at once

@@ -8,7 +8,18 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.support.core import ALL, AtOnce, FakeClock, Peer, Reconnect, RecorderClient, RecorderOutbox, auth_for, hello
+from tests.support.core import (
+    ALL,
+    AtOnce,
+    FakeClock,
+    FakeLocalNode,
+    Peer,
+    Reconnect,
+    RecorderClient,
+    RecorderOutbox,
+    auth_for,
+    hello,
+)
 from wampha.auth.steps import RandomSource
 from wampha.ledger.local import LocalLedger
 from wampha.limits import Limits
@@ -46,6 +57,7 @@ class Alone:
                 ids=Ids(random.Random(1)),
                 limits=Limits(**limits),
                 counters=self.counters,
+                node=FakeLocalNode(),
                 standalone=True,
             ),
             realms=[RealmRules("realm1", {"user": Permissions([ALL])}, histories=histories)],

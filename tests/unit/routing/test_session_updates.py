@@ -30,6 +30,7 @@ class Place:
                 ids=None,  # type: ignore[arg-type]
                 limits=node.limits,
                 counters=node.counters,
+                node=node.local_node,
             ),
         )
 

@@ -38,7 +38,7 @@ class LoginSetup(NamedTuple):
 
     workers: Workers
     random_source: RandomSource
-    listener_auths: Sequence[ListenerAuth]  # the authentication settings of all listeners
+    listener_auths: Sequence[ListenerAuth]  # of each listener; the list may grow, and an entry may change in place
     agent: str  # names the router in WELCOME
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from wampha.auth.cookie import is_cookie_login
@@ -46,7 +46,6 @@ from wampha.routing.sessions.end_reasons import (
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import NULL_CONNECTION, Connection, Session, audit_fields
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
-from wampha.state.commands import Owner
 
 # WELCOME.Details.roles announces only features that a test covers.
 _BROKER_FEATURES: Final = (
@@ -441,22 +440,11 @@ class SessionManager(Part):
 
     # ---- changes in the cluster and the configuration
 
-    def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
-        """Apply a reload to open sessions: revoke what is now forbidden, and end those that are no longer valid.
-
-        `changed` maps realms to their changed roles.
-        """
-        self.policy_reload.revise(changed)
-
     def recheck_logins(self) -> None:
         """End the sessions whose login is no longer valid, after a change outside the listeners' own settings."""
         for listener_auth in self._listener_auths:
             listener_auth.edition += 1
-        self.revise({})
-
-    def node_gone(self, owner: Owner) -> None:
-        """Start the grace period in which clients can resume the resumable sessions of a dead node."""
-        self.resumes.node_gone(owner)
+        self.policy_reload.revise({})
 
     def installed(self) -> None:
         """Catch up on log entries that this node skipped by installing a snapshot.
@@ -466,7 +454,7 @@ class SessionManager(Part):
         for digest in self._cookies.logged_out():
             self.logged_out(digest)
         for owner in dict.fromkeys(lost.owner for lost in self._ledger.tables.session_table.locks):
-            self.node_gone(owner)
+            self.resumes.node_gone(owner)
 
     def expel(self, expelled: Sequence[tuple[Session, Ending]]) -> None:
         """End each session for the reason paired with it, in slices."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from wampha.errors import PayloadSizeExceeded
+from wampha.errors import NoSuchSession, PayloadSizeExceeded, Unavailable
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT, MATCHES, check_match
+from wampha.names.workers import nodes_in
+from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.state.tables import Registration, Route
 
@@ -36,3 +38,13 @@ def match_of(call: MetaCall) -> str:
     """Return the match policy from a call's optional second argument, `options`. The default is `exact`."""
     options = call.optional(1, "options", dict, "an object") or {}
     return check_match(options.get("match") or EXACT)
+
+
+def answer_removal(call: MetaCall, silent: str, absent: str, result: QueryResult) -> None:
+    """Answer a call that removes a callee or subscriber. `silent` and `absent` describe the two possible failures."""
+    if any(result.answers.values()):
+        call.answer()
+    elif result.partial:
+        call.refuse(Unavailable(f"Cannot confirm the removal; {silent}: {', '.join(nodes_in(result.missing))}."))
+    else:
+        call.refuse(NoSuchSession(absent))

@@ -6,14 +6,14 @@ Any node can answer from the replicated tables. Only the node that has a callee'
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
-from wampha.errors import NoSuchRegistration, NoSuchSession, Unavailable
+from wampha.errors import NoSuchRegistration
 from wampha.names.timestamps import iso
 from wampha.names.uri import EXACT, is_reserved
-from wampha.names.workers import nodes_in
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.meta.listing import ids_by_match, match_of
+from wampha.routing.cluster_queries import ClusterQueries, Question
+from wampha.routing.meta.listing import answer_removal, ids_by_match, match_of
 from wampha.routing.meta.publishing import publish_here
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
@@ -95,16 +95,8 @@ class RegistrationApi:
         session = call.id(1, "callee")
         reason = call.optional(2, "reason", str, "a string") or ""
         homes = [callee.owner for callee in row.callees if callee.session == session]
-
-        def on_answers(result: QueryResult) -> None:
-            if any(result.answers.values()):
-                call.answer()
-            elif result.partial:
-                missing = ", ".join(nodes_in(result.missing))
-                call.refuse(Unavailable(f"Cannot confirm the removal; the callee's node did not answer: {missing}."))
-            else:
-                call.refuse(NoSuchSession(f"Session {session} does not have registration {row.id}."))
-
+        absent = f"Session {session} does not have registration {row.id}."
+        on_answers = partial(answer_removal, call, "the callee's node did not answer", absent)
         self._cluster_queries.ask(RemoveCallee(call.caller.realm, row.id, session, reason), on_answers, nodes=homes)
 
     def _requested(self, call: MetaCall) -> Registration:

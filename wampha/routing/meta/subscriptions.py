@@ -9,12 +9,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from wampha.errors import NoSuchSession, NoSuchSubscription, Unavailable
+from wampha.errors import NoSuchSubscription
 from wampha.names.timestamps import iso
 from wampha.names.uri import is_reserved
-from wampha.names.workers import nodes_in
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.meta.listing import ids_by_match, match_of
+from wampha.routing.meta.listing import answer_removal, ids_by_match, match_of
 from wampha.routing.meta.publishing import publish_here
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
@@ -137,16 +136,8 @@ class SubscriptionApi:
         route = self._requested(call)
         session = call.id(1, "subscriber")
         reason = call.optional(2, "reason", str, "a string") or ""
-
-        def on_answers(result: QueryResult) -> None:
-            if any(result.answers.values()):
-                call.answer()
-            elif result.partial:
-                missing = ", ".join(nodes_in(result.missing))
-                call.refuse(Unavailable(f"Cannot confirm the removal; these nodes did not answer: {missing}."))
-            else:
-                call.refuse(NoSuchSession(f"Session {session} does not have subscription {route.id}."))
-
+        absent = f"Session {session} does not have subscription {route.id}."
+        on_answers = partial(answer_removal, call, "these nodes did not answer", absent)
         self._cluster_queries.ask(
             RemoveSubscriber(call.caller.realm, route.id, session, reason), on_answers, nodes=route.owners
         )

@@ -23,6 +23,7 @@ class OrderParts(Group):
     def __init__(
         self, ports: Ports, queries: ClusterQueries, *, subscribers: Subscribers, unlinked: Container[Owner]
     ) -> None:
+        # `queries` is no part of this group, so it must not become an attribute.
         self._confirmations: Final = partial(Confirmations, ports, cluster_queries=queries)
         self.pipelines: Final = Pipelines(ports)
         self.log_waits: Final = LogWaits(ports)

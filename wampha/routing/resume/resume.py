@@ -211,6 +211,7 @@ class ResumeCoordinator:
         self._resumptions.ended(session)
 
     def node_gone(self, owner: Owner) -> None:
+        """Start the grace period in which clients can resume the resumable sessions of a dead node."""
         self._recoveries.node_gone(owner)
         self._hand_offs.node_gone(owner)
 

@@ -734,6 +734,21 @@ def test_a_stranded_call_can_be_canceled(scene: Scene) -> None:
     assert (scene.errors(), invoked(first), delays.by_caller, delays.totals.calls) == ([CANCELED], [], {}, 0)
 
 
+def test_a_call_that_a_busy_callee_returns_during_an_outage_waits_for_its_queue(scene: Scene) -> None:
+    scene.configure(replace(REALM, call_queue_max=10))
+    busy = scene.backend("b", "p", invoke="first", concurrency=1)
+    scene["b"].join().call("p", Payload.of([0]))
+    other, (running,) = scene.backend("c", "p", invoke="first"), busy.take()[-1:]
+    scene.held.add("b")
+    scene.call("p", 1, 2)
+    scene["a"].router._rpc.failovers.suspended(scene["b"].owner)  # as if it had returned another caller's call
+    scene.held.clear()
+    scene.run(0.2)
+    busy.result(running.request)
+    scene.settle()
+    assert (scene.errors(), invoked(busy), invoked(other)) == ([], [1], [2])
+
+
 def test_a_call_on_its_way_does_not_overtake_a_returned_one(scene: Scene) -> None:
     first, second = (scene.backend(name, "p", invoke="roundrobin") for name in "bc")
     scene["b"].ledger.serve(False)
@@ -825,6 +840,32 @@ def test_rule_128_a_component_is_announced_to_a_node_whose_link_returns_late(sce
     assert not node.ledger.tables.registration("realm1", "exact", "p")
     scene.call("p", 1)
     assert (scene.errors(), invoked(scene.backend("b", "p"))) == ([], [1])
+
+
+def test_rule_128_a_restarted_component_registers_only_after_its_predecessor_is_removed(scene: Scene) -> None:
+    component, node = scene.backend("b", "p", invoke="roundrobin"), scene["b"]
+    session = node.router.session_manager.sessions[component.session]
+    session.grant = structs.replace(session.grant, authmethod=COMPONENT)
+    node.ledger.serve(False)
+    node.ledger.serve(True)
+    node.ledger.serve(False)
+    node.local_node.unlinked.add("a")
+    scene.held.add("b")
+    scene.call("p", 1)
+    scene.link("b", is_up=False)
+    scene.call("p", 2, 3)
+    component.client_handler.lost()
+    node.ledger.serve(True)
+    successor = node.join(features=EVERYTHING)
+    with pytest.raises(RetryLater) as waiting:
+        successor.register("p", invoke="roundrobin")
+    node.local_node.unlinked.clear()
+    scene.link("b", is_up=True)
+    scene.run(0.2)
+    assert waiting.value.awaited in node.outbox.reliefs
+    successor.register("p", invoke="roundrobin")
+    scene.run(0.2)
+    assert (scene.errors(), invoked(successor)) == ([], [1, 2, 3])
 
 
 def test_rule_121_a_new_link_does_not_end_the_outage_of_a_node_without_a_lease() -> None:

@@ -22,7 +22,7 @@ from wampha.messages.model import (
     Unsubscribe,
     Yield,
 )
-from wampha.names.uri import HISTORY_POSITION, OPEN_PROCEDURES, PROBE_ID, UriRules
+from wampha.names.uri import EXACT, HISTORY_POSITION, OPEN_PROCEDURES, PROBE_ID, UriRules, check_match
 from wampha.routing import replies
 from wampha.routing.order.kinds import ANSWER, JOINED, REMOVAL, STORE, TRAFFIC
 from wampha.routing.order.parts import OrderParts
@@ -166,7 +166,7 @@ class Realm:
             Call: self.dealer.call,
             Yield: self.dealer.callees.yielded,
             Error: self._counted(Error, self.dealer.callees.failed),
-            Register: self._counted(Register, self.offers.register),
+            Register: self._counted(Register, self._register),
             Unregister: self._counted(Unregister, self.offers.unregister),
             Cancel: self._counted(Cancel, self.dealer.cancel),
             Uncarried: self._refuse_payload,
@@ -376,6 +376,11 @@ class Realm:
         self._audit.record("payload_refused", fields)
         if not self._uncarried.end(session, uncarried):
             self.refuse(session, message, error)
+
+    def _register(self, session: Session, register: Register) -> None:
+        match = check_match(register.options.get("match", EXACT))
+        self.dealer.failovers.await_predecessor(self.name, match, register.procedure)
+        self.offers.register(session, register)
 
     def _counted(self, kind: type, handle: Callable[[Session, Any], None]) -> Callable[[Session, Any], None]:
         """Wrap a handler so that it counts its messages. PUBLISH, CALL and YIELD are too frequent for this wrapper."""

@@ -512,6 +512,8 @@ class Dealer:
         if pending.interrupted:
             self._calls.refuse(pending, canceled_by_caller())
             return
+        if reason is NotTaken.FULL and self.callees.queue_max and pending.target.owner in self._outages:
+            reason = NotTaken.SUSPENDED  # the callee can queue it after the outage
         if reason < NotTaken.BEHIND:
             forget_attempt(pending, pending.target)
             self.waits.note_returned(pending, pending.target, reason)

@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from wampha.errors import Unavailable
+from wampha.errors import RetryLater, Unavailable
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import is_reserved
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
@@ -74,6 +74,7 @@ class Failovers(Part):
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._node: Final = ports.node
+        self._outbox: Final = ports.outbox
         self._calls: Final = calls
         self._cluster_queries: Final = cluster_queries
         self._limits: Final = ports.limits
@@ -250,6 +251,13 @@ class Failovers(Part):
             for session in list(self._leaving):
                 if session in self._leaving and self.announce_drain(session, _RELINK_S):
                     self._leaving.pop(session)()
+                    self._outbox.unblock(self)
+
+    def await_predecessor(self, realm: str, match: str, procedure: str) -> None:
+        """Raise RetryLater while the procedure lists a component that has left, so that its calls come back first."""
+        row = self._ledger.tables.registration(realm, match, procedure) if self._leaving else None
+        if row is not None and any(callee.session in self._leaving for callee in row.callees):
+            raise RetryLater(self)
 
     def drained_at(self, session: int) -> float | None:
         """Return when a drain last announced this callee, or None if it has not."""

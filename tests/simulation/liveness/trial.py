@@ -203,7 +203,8 @@ class Trial:
         """Yield (mover, source, target) for each member as a source. A mover begins where it is, if it can."""
         for source in self._members:
             targets = [name for name in self._members if name != source and self._lasting.reaches(source, name)]
-            yield movers[self._world.names.index(source)], source, self._world.chance.choice(targets)
+            if targets:  # a leader may have only control links
+                yield movers[self._world.names.index(source)], source, self._world.chance.choice(targets)
 
     @staticmethod
     def _not_arrived(movers: Iterable[Mover]) -> Iterator[tuple[str, str]]:

@@ -57,6 +57,7 @@ _KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a
 _PATTERN_BYTES: Final = 40  # size of a deletion, or of each history that an event enters, without the URIs
 _SENT_MAX: Final = 20  # per event-loop iteration: callbacks that may send an event, perhaps to very many subscribers
 _WAITING_BYTES_MAX: Final = 1024 * KIB  # above this, clients that store events must wait
+_AHEAD_BYTES_MAX: Final = 256 * KIB  # of batches for inboxes that some serving node has yet to apply (rule 227)
 _NO_LIMIT: Final = 1 << 62
 _EXTENDED: Final = frozenset((ExtendedEntrusted, Expire))  # the requests that only `ExtendedKeep` can carry
 _OF_INBOXES: Final = frozenset((Posted, *get_args(AnyInboxRequest)))  # and those of `InboxKeep`
@@ -74,7 +75,7 @@ class EventStoreWriter(LogWriter[Write]):
 
     def __init__(self, ports: Ports, *, log_delivery: LogDelivery, link_order: LinkOrder, pace: Pace) -> None:
         super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX, facts_max=PLACES - 1)
-        self._waiting_bytes = 0
+        self._waiting_bytes = self._ahead_bytes = 0
         self._ports: Final = ports
         self._log_delivery: Final = log_delivery
         self._link_order: Final = link_order
@@ -187,10 +188,13 @@ class EventStoreWriter(LogWriter[Write]):
         self._link_order.confirm_reachable(partial(self._continue, way))
 
     def _await_free_log(self, way: _Way) -> None:
-        """Continue, or drop this way if another batch is being written. `applied` then begins one for the queue."""
+        """Continue, or drop this way. `applied` or `notify_confirmed` then begins one for the queue."""
         if self._writing is None and self._waiting:
-            self._writing = way
-            self._continue(way)
+            if self._entry is None or self._ledger.safe >= self._entry.index:
+                self._ahead_bytes = 0
+            if self._ahead_bytes <= _AHEAD_BYTES_MAX:
+                self._writing = way
+                self._continue(way)
 
     def _await_more_requests(self, way: _Way) -> None:
         self._clock.call_soon(partial(self._continue, way))
@@ -249,6 +253,8 @@ class EventStoreWriter(LogWriter[Write]):
         """Run the callbacks of the requests that are in effect. Call this when `safe` advances or the lease returns."""
         if self._applied and not self._scheduled:
             self._notify_some()
+        if self._ahead_bytes > _AHEAD_BYTES_MAX:
+            self._begin()
 
     def _notify_some(self) -> None:
         self._scheduled = False
@@ -305,7 +311,7 @@ class EventStoreWriter(LogWriter[Write]):
         return msgspec.structs.replace(command, wishes=wishes)
 
     def _command_of(self, batch: Sequence[Write]) -> Command:
-        self._waiting_bytes -= sum(map(attrgetter("size"), batch))
+        self._waiting_bytes -= (size := sum(map(attrgetter("size"), batch)))
         limits, requests = self._limits, tuple(map(_request_of, batch))
         if _is_fitted(batch):  # the log must refuse nothing, even if another node has just taken the room
             topics_max = bytes_max = _NO_LIMIT
@@ -316,7 +322,8 @@ class EventStoreWriter(LogWriter[Write]):
             places = " ".join(str(place) for place, write in enumerate(batch) if write.has_turn)
             requests += (Clear(requests[-1].realm, IN_TURN, places),)
         kind: Any = Keep if _EXTENDED.isdisjoint(map(type, requests)) else ExtendedKeep
-        kind = kind if _OF_INBOXES.isdisjoint(map(type, requests)) else InboxKeep
+        if not _OF_INBOXES.isdisjoint(map(type, requests)):
+            kind, self._ahead_bytes = InboxKeep, self._ahead_bytes + size
         command: Keep = kind(self._ledger.owner, self._number, topics_max, bytes_max, requests)
         return command
 

@@ -22,6 +22,7 @@ from wampha.routing.rules.permissions import Permissions
 from wampha.state import apply_testaments
 from wampha.state.commands import InboxKeep, Ring, UseInboxes, decode
 from wampha.state.inbox_requests import Filter, InboxLimits
+from wampha.state.inbox_table import Inbox
 
 JOBS = Filter("jobs.#", "workers")
 
@@ -368,6 +369,21 @@ def test_a_batch_ends_at_the_limit_of_references(fleet: Fleet) -> None:
         post(publisher, number)
     fleet["a"].clock.advance(0)
     assert [len(each.wishes) for each, _ in fleet["a"].ledger.queue if isinstance(each, InboxKeep)] == [2]
+
+
+def test_a_node_writes_only_a_limited_amount_of_work_ahead_of_the_slowest_node(fleet: Fleet) -> None:
+    publisher, node = fleet.open("a", "d", "dev.cmd").peer, fleet["a"]
+    table = node.router.inboxes.table("realm1")
+    assert table is not None
+    table.index.match("dev.cmd")[0].update(dict.fromkeys(map(str, range(100_000)), Inbox("x", table.inboxes["d"].user)))
+    for number in range(5):
+        post(publisher, number)
+    for written in (3, 5):
+        for _ in range(5):
+            node.clock.advance(0)
+            node.ledger.commit()
+        assert table.serial == written
+        node.ledger.claim()
 
 
 def test_deleting_a_realms_data_deletes_its_inboxes_and_notifies_their_holders(fleet: Fleet) -> None:

@@ -104,13 +104,13 @@ class Publisher:
         return True
 
     def publish_acknowledged(self, body: bytes) -> bool:
-        """Do the same as `publish_plain` for QoS 1, unless earlier packets await their acknowledgements."""
+        """Do the same as `publish_plain` for QoS 1."""
         at = 2 + (body[0] << 8 | body[1]) if len(body) > 1 else 2
         packet_id, channel = int.from_bytes(body[at : at + 2]), self.channel
         topic, at = self._topics.get(body[2:at]), at + 2
         if topic is None or type(topic.mapping) is not Value or channel is None or self.origin or at > len(body):
             return False
-        if self._receipts or not packet_id:
+        if len(self._receipts) >= PACKET_ID_MAX or not packet_id:
             return False
         if channel.version == V5:
             if at == len(body) or body[at]:
@@ -118,7 +118,7 @@ class Publisher:
             at += 1
         receipt, payload = _Receipt(PUBACK, packet_id), topic.mapping.arguments(body[at:])
         self._request(model.Publish(self._wamp.request_id(), ACKNOWLEDGED_OPTIONS, topic.uri, payload), receipt)
-        if receipt.reason is None:
+        if receipt.reason is None or self._receipts:
             self._receipts.append(receipt)
         elif self.channel is not None:
             channel.write(ack(channel.version, PUBACK, packet_id, receipt.reason))

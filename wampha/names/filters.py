@@ -29,6 +29,7 @@ class _Node(msgspec.Struct, gc=False):
 
     next: dict[str, _Node] | None = None  # by component
     pattern: str | None = None  # the filter that ends here
+    rest: str | None = None  # the one that goes on with `#`; a node of its own would take 230 bytes
 
 
 class FilterIndex(Generic[K, V]):
@@ -45,12 +46,12 @@ class FilterIndex(Generic[K, V]):
 
     def add(self, pattern: str, key: K, value: V) -> None:
         members = self._members.setdefault(pattern, {})
-        if not members and (components := _path(pattern)):
+        if not members and (path := _path(pattern)):
             node = self._tree
-            for component in components:
+            for component in path[:-1]:
                 node.next = node.next or {}
                 node = node.next.setdefault(component, _Node())
-            node.pattern = pattern
+            setattr(node, path[-1], pattern)
         members[key] = value
 
     def discard(self, pattern: str, key: K) -> None:
@@ -61,28 +62,29 @@ class FilterIndex(Generic[K, V]):
         if members:
             return
         del self._members[pattern]
-        node, steps = self._tree, []
-        for component in _path(pattern):
+        node, steps, path = self._tree, [], _path(pattern)
+        for component in path[:-1]:
             steps.append((children := node.next or {}, component))
             node = children[component]
-        node.pattern = None
+        if path:
+            setattr(node, path[-1], None)
         for children, component in reversed(steps):
-            if not children[component].next and children[component].pattern is None:
+            if not (node := children[component]).next and node.pattern is None and node.rest is None:
                 del children[component]
 
     def match(self, uri: str) -> list[dict[K, V]]:
         """Return the members of each filter that matches a concrete URI. Only read the dictionaries."""
         members = self._members
         found = [members[uri]] if uri in members else []
-        nodes = [self._tree] if self._tree.next else []
+        nodes = [self._tree] if self._tree.next or self._tree.rest else []
         for component in (*uri.split("."), None) if nodes else ():
             parents, nodes = nodes, []
             for node in parents:
                 if component is None and node.pattern is not None:
                     found.append(members[node.pattern])
+                if node.rest is not None:
+                    found.append(members[node.rest])
                 if children := node.next:
-                    if REST in children and (pattern := children[REST].pattern) is not None:
-                        found.append(members[pattern])
                     if component in children:
                         nodes.append(children[component])
                     if "" in children:
@@ -93,6 +95,8 @@ class FilterIndex(Generic[K, V]):
 
 
 def _path(pattern: str) -> list[str]:
-    """Return a filter's components, or none if it has no wildcard."""
+    """Return the components that lead to a filter's node, and then its field there. Without a wildcard, return none."""
     components = pattern.split(".")
-    return components if "" in components or components[-1] == REST else []
+    if components[-1] == REST:
+        return [*components[:-1], "rest"]
+    return [*components, "pattern"] if "" in components else []

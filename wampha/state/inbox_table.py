@@ -10,6 +10,7 @@ from array import array
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
+from sys import intern
 from typing import Any, Final
 
 import msgspec
@@ -239,7 +240,8 @@ class InboxTable:
             inbox.record_bytes = size
             self.add(inbox)
         self._charge(inbox, -(size := inbox.record_bytes))
-        inbox.user, inbox.holder, inbox.expiry_s, inbox.closed_ms = request.user, request.session, request.expiry_s, 0
+        inbox.user = _compact(request.user)
+        inbox.holder, inbox.expiry_s, inbox.closed_ms = request.session, request.expiry_s, 0
         self._charge(inbox, size)
 
     def _listen(self, request: Listen, inbox: Inbox, news: News) -> None:
@@ -331,7 +333,7 @@ class InboxTable:
 
     def add(self, inbox: Inbox) -> None:
         """Add a new inbox, group or seat, or one from a snapshot. Raise KeyError for an unknown event."""
-        self.inboxes[inbox.name] = inbox
+        self.inboxes[inbox.name], inbox.user = inbox, _compact(inbox.user)
         self.sessions += SEPARATOR not in inbox.name
         self.queue_bytes += REFERENCE_BYTES * inbox.count
         for serial in inbox.queue:
@@ -375,6 +377,11 @@ def _advance(inbox: Inbox, count: int, size: int) -> None:
     inbox.event_bytes -= size
     if 2 * inbox.head > len(inbox.queue):
         inbox.queue, inbox.head = inbox.queue[inbox.head :], 0
+
+
+def _compact(user: UserRow) -> UserRow:
+    """Return a user that shares the strings of its role and its kind of name with all others."""
+    return user[0], intern(user[1]), intern(user[2]), user[3]
 
 
 def _without(items: Iterable[Any], removed: Iterable[Any]) -> tuple[Any, ...]:

@@ -29,11 +29,11 @@ from wampha.mqtt.wire.reading import read_packet, version_of
 from wampha.mqtt.wire.strings import ONE_BYTE, read_binary, read_length
 from wampha.routing.sessions.end_reasons import Ending
 from wampha.system.sockets import client_address
+from wampha.system.twisted_internals import LeanTlsTransport
 from wampha.transport.connection import OPEN, ClientConnection
 from wampha.transport.listener_context import Service
 from wampha.transport.output.frames import WEBSOCKET_BINARY, Serializer, whole_binary
 from wampha.transport.output.write_batching import PORTION
-from wampha.transport.tls import ClientTransport, HeardTransport
 from wampha.transport.websocket.protocol import WebSocketConnection
 
 # A frequent packet's first byte -> a function that handles its body without parsing it, or returns False and does
@@ -98,8 +98,6 @@ class MqttConnection(ClientConnection):
         """Expect CONNECT."""
         self.phase, self.flowing, self._opening_age = OPEN, True, self._age
         self._acceptor = acceptor
-        if type(self.transport) is ClientTransport:
-            self.transport.__class__ = HeardTransport
         self._bytes_max = min(_CONNECT_BYTES_MAX, self.packet_bytes_max)
         self.channel = Channel(self.outbox, type(self).FRAMING, V4)
 
@@ -273,7 +271,7 @@ class MqttConnection(ClientConnection):
     def _has_heard(self) -> bool:
         """Return True if bytes have arrived since the last call, even if they complete no packet, frame or record."""
         has_heard, self._age = not self._age, 1  # `dataReceived` resets it
-        if isinstance(self.transport, HeardTransport):
+        if isinstance(self.transport, LeanTlsTransport):
             has_heard, self.transport.has_heard = self.transport.has_heard, False
         return has_heard
 

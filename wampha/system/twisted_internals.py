@@ -16,9 +16,10 @@ from functools import partial
 from heapq import heappop
 from typing import Any, Final, cast
 
+from OpenSSL import SSL
 from twisted.internet import defer, tcp, unix
 from twisted.internet.abstract import FileDescriptor
-from twisted.protocols.tls import TLSMemoryBIOProtocol
+from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOProtocol
 from twisted.python import log, reflect
 from twisted.python.failure import Failure
 
@@ -325,3 +326,56 @@ class TlsTransport(TLSMemoryBIOProtocol):
         if reason is not None and reason.value is not None:
             reason.tb = reason.value.__traceback__ = None
         super()._tlsShutdownFinished(reason)  # type: ignore[no-untyped-call]  # untyped in Twisted
+
+
+_FLUSHED_BYTES: Final = 32 * 1024  # more than a TLS record
+_KEPT_BYTES: Final = 512  # OpenSSL's memory buffers may stay large enough for this
+_BASE: Final[Any] = TlsTransport  # cheaper than `super`
+
+
+class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
+    """A client connection's TLS layer, which needs little memory while it is idle. It uses pyOpenSSL's internals."""
+
+    has_heard = False  # bytes have arrived, even if they complete no TLS record; a reader may reset this
+    _has_grown = True  # one of OpenSSL's memory buffers is large, first because of the handshake
+    _is_urgent = False
+
+    def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
+        self.has_heard = True
+        _BASE.dataReceived(self, data)
+        if self._has_grown or len(data) > _KEPT_BYTES:
+            self._renew_buffers()
+
+    def write_direct(self, data: bytes) -> None:
+        """Encrypt and send at once. `write` would set a timer, and then wait for a poll of the socket."""
+        self._aggregator.flush()
+        self._is_urgent = True
+        _BASE.write(self, data)
+        self._is_urgent = False
+
+    def _write(self, data: bytes) -> None:
+        _BASE._write(self, data)
+        if len(data) > _KEPT_BYTES:
+            self._renew_buffers()
+
+    def _flushSendBIO(self) -> None:  # noqa: N802 - Twisted's name
+        try:
+            data = self._tlsConnection.bio_read(_FLUSHED_BYTES)
+        except SSL.WantReadError:
+            return
+        if (self._is_urgent or not self._handshakeDone) and not self._aborted and is_direct(self.transport):
+            write_direct(self.transport, data)
+        else:
+            cast(Any, self.transport).write(data)
+
+    def _renew_buffers(self) -> None:
+        """Replace OpenSSL's two memory buffers if both are empty, because they never shrink."""
+        self._has_grown, connection = True, self._tlsConnection
+        if not self._handshakeDone or self._lostTLSConnection:
+            return
+        with contextlib.suppress(AttributeError):  # another version of pyOpenSSL; the buffers then stay large
+            lib, null = SSL._lib, SSL._ffi.NULL  # type: ignore[attr-defined]  # private
+            size, new, memory, install = lib.BIO_get_mem_data, lib.BIO_new, lib.BIO_s_mem(), lib.SSL_set_bio
+            if not size(connection._into_ssl, null) and not size(connection._from_ssl, null):
+                install(connection._ssl, received := new(memory), unsent := new(memory))  # frees the old ones
+                connection._into_ssl, connection._from_ssl, self._has_grown = received, unsent, False

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from OpenSSL import SSL
 from twisted.internet.interfaces import IOpenSSLServerConnectionCreator
-from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOFactory
+from twisted.protocols.tls import TLSMemoryBIOFactory
 from zope.interface import implementer
 
 from wampha.auth.steps import (
@@ -37,7 +37,7 @@ from wampha.system.tls import (
     files_of,
     trust_ca,
 )
-from wampha.system.twisted_internals import TlsTransport
+from wampha.system.twisted_internals import LeanTlsTransport
 
 VERSIONS: Final = {"1.2": SSL.TLS1_2_VERSION, "1.3": SSL.TLS1_3_VERSION}
 _NEVER: Final = b":!aNULL:!eNULL"  # ciphers without a certificate or encryption; `DEFAULT` works only at the start
@@ -49,7 +49,6 @@ _MEANINGS: Final = {
     "alert unknown ca": _UNTRUSTED,
     "no shared cipher": "the client has none of the ciphers in tls.ciphers that fit this listener's certificate",
 }
-_receive: Final[Any] = BufferingTLSTransport.dataReceived  # cheaper than `super`
 
 
 class ListenerTls(TlsFiles, Protocol):
@@ -86,24 +85,10 @@ class Certificates:
         return SSL.Connection(self._context, None)
 
 
-class ClientTransport(TlsTransport, BufferingTLSTransport):
-    """The TLS layer of a client connection."""
-
-
-class HeardTransport(ClientTransport):
-    """A `ClientTransport` that notes when bytes arrive, even if they complete no TLS record."""
-
-    has_heard = False
-
-    def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        self.has_heard = True
-        _receive(self, data)
-
-
 class TlsFactory(TLSMemoryBIOFactory):
-    """Twisted's TLS factory, changed to wrap each connection in a `ClientTransport`."""
+    """Twisted's TLS factory, changed to wrap each connection in a `LeanTlsTransport`."""
 
-    protocol = ClientTransport
+    protocol = LeanTlsTransport
 
 
 class FailedHandshakes:
@@ -146,6 +131,7 @@ def client_certificate(transport: Any) -> Certificate | None:
 def context_of(tls: ListenerTls) -> SSL.Context:
     """Build a server context. Raises CertificateError."""
     tls_context = context(SSL.TLS_SERVER_METHOD, VERSIONS[tls.minimum_version], tls)
+    tls_context.set_mode(SSL.MODE_RELEASE_BUFFERS)  # 33 KiB for each idle connection
     try:
         tls_context.set_cipher_list(tls.ciphers.encode() + _NEVER)
     except SSL.Error:

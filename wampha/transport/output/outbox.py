@@ -24,7 +24,7 @@ from wampha.names.peer import ClientAddress
 from wampha.routing.rules.slow_policy import ON_EVENTS_DROPPED, ON_SLOW, SlowPolicy
 from wampha.system.logger import Logger
 from wampha.system.sockets import has_been_closed, has_been_reset, over_tls, unacknowledged
-from wampha.system.twisted_internals import buffered_bytes, is_direct, write_direct
+from wampha.system.twisted_internals import LeanTlsTransport, buffered_bytes, is_direct, write_direct
 from wampha.transport.output.frames import FrameGroup
 from wampha.transport.output.slow_clients import BACKLOGS, Backlog, SlowClients
 from wampha.transport.output.write_batching import LARGE, WriteBatcher
@@ -198,6 +198,8 @@ class ClientOutbox:
             return
         if self._direct:
             write_direct(self._transport, data)
+        elif type(self._transport) is LeanTlsTransport:
+            self._transport.write_direct(data)
         else:
             self._transport.write(data)
 

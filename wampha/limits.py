@@ -89,6 +89,13 @@ class Limits(BaseModel):
         "load; at most half of the open file limit is reserved. Allow two per other node, plus "
         "`link_handshakes_max`, listening ports and files",
     )
+    memory_reserved_percent: Live[PerNode[int]] = Field(
+        10,
+        ge=0,
+        le=90,
+        description="part of the memory limit of the container or service (cgroup) that is kept for connected clients; "
+        "with less free memory, new clients are refused. 0: never refuse them",
+    )
     undecided_bytes_max: Live[int] = Field(
         8 * KIB,
         ge=1 * KIB,

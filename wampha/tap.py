@@ -44,7 +44,7 @@ from wampha.state.disposal import DISPOSAL
 from wampha.system.clock import ReactorClock
 from wampha.system.filewatch import FileWatch, Fingerprints, stat_fingerprints
 from wampha.system.logger import Logger
-from wampha.system.memory import keep_freed_memory, tune_collector
+from wampha.system.memory import Exemptions, keep_freed_memory, tune_collector
 from wampha.system.threads import Threads
 from wampha.system.twisted_internals import skip_cancelled_timers, use_boottime, use_fast_polling
 from wampha.transport.connection_limits import raise_descriptor_limit
@@ -256,6 +256,8 @@ class NodeService(Service):
             )
             self._node.new_connections.watch(reactor)
             self._node.reactor_lag.watch(reactor)
+            self._node.client_listeners.reserve_memory()
+            Exemptions(self._node.router.sessions, ReactorClock(reactor).call_later).check()
             limit_lookups(reactor, self._node.counters)
             if self._worker is not None:
                 self._worker.join(self._node, reactor, reload=self._reload_with_result, logs=self._logs)

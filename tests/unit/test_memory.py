@@ -56,3 +56,29 @@ def test_uncollected_pauses_and_restores_the_collector() -> None:
             pass
         assert not gc.isenabled(), "the outer one goes on"
     assert gc.isenabled()
+
+
+# Prints how many of 40,000 new objects a collection would visit, and if an exempted cycle is alive, at each size.
+EXEMPTING = """
+import gc, weakref
+from wampha.system.memory import Exemptions
+
+class Cycle:
+    def __init__(self):
+        self.own = self
+
+timers, kept, cycle = [], [], Cycle()
+alive, sessions = weakref.ref(cycle), 0
+Exemptions(lambda: sessions, lambda _, call: timers.append(call)).check()
+for sessions in (2999, 3000, 3000, 300, 299):
+    kept += [[] for _ in range(40_000)]
+    timers.pop()()
+    if sessions == 3000:
+        cycle = None
+    print(int(len(gc.get_objects()) > 1000), int(alive() is not None), end=", ")
+"""
+
+
+def test_a_large_node_exempts_its_objects_from_collections_until_it_is_small_again() -> None:
+    told = subprocess.run([sys.executable, "-c", EXEMPTING], capture_output=True, text=True, check=True)
+    assert told.stdout == "1 1, 0 1, 0 1, 1 1, 0 0, "

@@ -27,7 +27,7 @@ from wampha.names.patterns import matcher
 EACH: Final = "*"
 _NAMES_LISTED: Final = 8  # maximum number of names to list in a message
 DRAIN_END_S: Final = 5.0  # to leave the cluster, close connections and flush links
-HISTORIES_BYTES_MAX: Final = 256 * MIB  # per realm; every node keeps them in memory
+HISTORIES_BYTES_MAX: Final = 1024 * MIB  # per realm; every node keeps them in memory
 _HISTORY_BYTES: Final[int] = HistorySettings.model_fields["bytes_max"].default
 _BURST_S: Final = 2  # an inherited burst gets a warning if it holds more than this many seconds of messages
 FRAME_HEADER_BYTES: Final = 64 * KIB  # room in a frame between nodes for URIs, details and options
@@ -624,7 +624,7 @@ def _procedures(data: Any) -> Iterator[Problem]:
 
 
 def _histories(data: Any) -> Iterator[Problem]:
-    """Reject a realm's event histories if two have the same pattern, or their `bytes_max` total over 256 MiB."""
+    """Reject a realm's event histories if two have the same pattern, or their `bytes_max` total over 1 GiB."""
     for realm, _ in _of_realms(data, "history"):
         seen = set()
         room = HISTORIES_BYTES_MAX

@@ -292,7 +292,7 @@ class HistorySettings(UriEntry):
         ge=128 * KIB,
         le=1024 * MIB,
         description="maximum total size of the events in this history, in bytes; the oldest are dropped first. An "
-        "event counts as 300 bytes plus its topic, options and payload",
+        "event counts as 300 bytes plus its topic, options and payload. All histories of a realm may total 1 GiB",
     )
     topic_limit: Added[int | None] = Field(
         None,

@@ -16,10 +16,7 @@ from wampha.mqtt.repeats import Repeats
 from wampha.mqtt.translator import Translator
 from wampha.mqtt.wamp_side import WampSide
 from wampha.state.inbox_requests import InboxLimits
-from wampha.system.memory import exempt_survivors
 
-_MANY_SESSIONS: Final = 5000  # a full collection takes about 30 ms per 1,000
-_EXEMPTED_SESSIONS: Final = 1000  # at once
 _PROBLEM_S: Final = 300.0
 _FULL: Final = (
     "has too many MQTT sessions that wait for their clients, and ends further ones; raise mqtt.kept_sessions_max"
@@ -50,7 +47,6 @@ class Gateway:
         self.repeats: Final = Repeats(host.clock, settings.repeat_max_s)
         self.online = 0
         self.offline = 0
-        self._fewest = 0  # sessions, since they were last exempted from the garbage collector
 
     def translator(self, realm: GuestRealm) -> Translator:
         found = self._translators.get(realm)
@@ -61,17 +57,6 @@ class Gateway:
     def obstacle(self) -> str | None:
         """Return why a session cannot get a new inbox, or None if it can."""
         return self.host.router.inboxes.obstacle() if self.settings.durable_sessions else "mqtt.durable_sessions is off"
-
-    def on_opened(self) -> None:
-        """Keep a large fleet's sessions from the garbage collector, which would block the node for seconds.
-
-        Do so only while the fleet grows, because each time some other objects become uncollectable too.
-        """
-        count = self.online + self.offline
-        self._fewest = min(self._fewest, count)
-        if count >= max(_MANY_SESSIONS, self._fewest + _EXEMPTED_SESSIONS):
-            self._fewest = count
-            self.host.clock.call_later(0, exempt_survivors)
 
     def may_keep(self, wamp: WampSide) -> bool:
         """Return True if one more session may wait for its client. Otherwise, report that."""

@@ -160,7 +160,6 @@ class MqttSession(RouterClient):
         """Send CONNACK, or go offline at once if there is no connection."""
         self.on_login, self.on_ended, self.is_taking = None, None, False
         self._enter(State.ONLINE)
-        self.gateway.on_opened()
         if self.is_bridge or any(each.no_local for each in self.subscriber.filters()):
             self.publisher.origin = self._origin()
         if self.connection is None:

@@ -17,9 +17,10 @@ from wampha.messages.serializers import serializers
 from wampha.node.access_points import AccessPoint, AccessPoints
 from wampha.routing.router import Router
 from wampha.status import NodeStatus
+from wampha.system.cgroups import memory_limits
 from wampha.system.logger import Logger
 from wampha.transport.browsers import BrowserCookies
-from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserve, descriptors
+from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserve, MemoryReserve, descriptors
 from wampha.transport.listener import Listener
 from wampha.transport.listener_context import Service
 from wampha.transport.output.frames import Serializer
@@ -60,6 +61,11 @@ class ClientListeners:
             connection_limit=connection_limit,
             serializers=self.serializers,
         )
+
+    def reserve_memory(self) -> None:
+        """Refuse new clients near the memory limit of this process's cgroup."""
+        common = self._common
+        self.connection_limit.memory = MemoryReserve(memory_limits, limits=common.limits, counters=common.counters)
 
     def status(self) -> NodeStatus:
         """Return the status of connections, connection limits and slow clients."""

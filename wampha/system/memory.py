@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -14,6 +14,11 @@ _TRIM_THRESHOLD: Final = -1
 _MMAP_THRESHOLD: Final = -3
 _KEPT_BYTES: Final = 8 * MIB  # free memory kept at the top of the heap: enough to copy a few 1 MiB messages
 _MMAP_BYTES: Final = 4 * MIB  # larger blocks get their own mapping, which is released when they are freed
+_MANY_SESSIONS: Final = 3000  # a collection takes 5 to 30 ms per 1,000
+_FEW_SESSIONS: Final = 300
+_MANY_OBJECTS: Final = 30_000  # a session has 20 to 50
+_CHECK_S: Final = 1.0
+_CROWDED_CHECK_S: Final = 0.25
 
 
 def tune_collector() -> None:
@@ -27,13 +32,29 @@ def tune_collector() -> None:
     gc.set_threshold(20_000, 10, 10)
 
 
-def exempt_survivors() -> None:
-    """Collect the young objects, and exempt all others from later collections. Reference counts still free them.
+class Exemptions:
+    """A timer that keeps a large node's objects from the garbage collector, which would block the node for seconds.
 
-    Call this rarely, while many long-lived objects are created. Any of them that later ends in a cycle is never freed.
+    Reference counts still free an exempted object. If it ends in a cycle, it stays until most sessions have left.
     """
-    gc.collect(1)
-    gc.freeze()
+
+    def __init__(self, sessions: Callable[[], int], call_later: Callable[[float, Callable[[], None]], object]) -> None:
+        self._sessions: Final = sessions
+        self._call_later: Final = call_later
+        self._has_exempted = False
+
+    def check(self) -> None:
+        """Collect the objects that are not exempted yet and exempt the survivors, if there are many. Repeat that."""
+        sessions = self._sessions()
+        self._call_later(_CROWDED_CHECK_S if sessions >= _MANY_SESSIONS else _CHECK_S, self.check)
+        if sessions >= _MANY_SESSIONS and len(gc.get_objects()) >= _MANY_OBJECTS:
+            gc.collect()
+            gc.freeze()
+            self._has_exempted = True
+        elif sessions < _FEW_SESSIONS and self._has_exempted:
+            gc.unfreeze()
+            tune_collector()
+            self._has_exempted = False
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Limit client connections: in total, per address, and by available file descriptors.
+"""Limit client connections: in total, per address, and by available file descriptors and memory.
 
 A client above a limit gets its transport's error response. Sending that keeps the connection open for a moment, so only
 a limited number of clients get one. The others are closed at once, as when no descriptor is left.
@@ -6,20 +6,29 @@ a limited number of clients get one. The others are closed at once, as when no d
 
 from __future__ import annotations
 
+import math
 import resource
-from collections.abc import Sized
+from collections.abc import Callable, Iterable, Sized
 from typing import Any, Final
+from weakref import WeakSet
 
 from twisted.internet.address import IPv4Address, IPv6Address
 
 from wampha.auth.throttle import SharedCounts, Unshared, rate_limit_key
-from wampha.limits import Limits
+from wampha.limits import KIB, MIB, Limits
 from wampha.metrics import Counters
 from wampha.routing.ports import NO_AUDIT, Audit
+from wampha.system.cgroups import Memory
 from wampha.system.logger import Logger
 
 _RECOVERED: Final = 0.9  # below this fraction of a limit, the warning about that limit is armed again
 _TURNED_AWAY_MAX: Final = 1000  # rejected connections that wait for their error response
+_TURNED_AWAY_SHORT_MAX: Final = 100  # the same while memory is short
+_SOCKET_BYTES: Final = 4 * KIB  # in the kernel, whose own figure includes caches
+_HANDSHAKE_BYTES: Final = 48 * KIB  # what a TLS handshake may still need
+_READING_S: Final = 0.1  # the age up to which the figures of the cgroup are used
+_PROBLEM_S: Final = 60.0
+_LAST_PART: Final = 1 / 3  # of the memory reserve; below it, new clients cannot even replace those that have left
 _ALL: Final = b"*"  # the key of all connections in the shared counts
 
 FULL: Final = "This node has reached its connection limit; connect to another one, or try again later."
@@ -41,6 +50,7 @@ class ConnectionLimit:
         self._rejected = 0
         self._warned = False
         self.shared: SharedCounts = Unshared()  # workers replace it
+        self.memory: MemoryReserve | None = None  # only a real process has one
 
     def __len__(self) -> int:
         return self._connected
@@ -58,7 +68,8 @@ class ConnectionLimit:
             return None
         self._count(address, -1)
         self._rejected += 1
-        return refusal if self._rejected <= _TURNED_AWAY_MAX else ""
+        most = _TURNED_AWAY_SHORT_MAX if self.memory and self.memory.is_short else _TURNED_AWAY_MAX
+        return refusal if self._rejected <= most else ""
 
     def admit(self, peer: Any) -> None:
         """Turn a connection that `enter` rejected into an accepted one, because it serves an open long-poll session."""
@@ -107,6 +118,8 @@ class ConnectionLimit:
             self._counters.add("connections_refused_max")
             self._warn_full(connected - 1)
             return FULL
+        if self.memory and not self.memory.admits(connected):
+            return FULL
         if self._warned and connected - 1 < limit * _RECOVERED:
             self._warned = False
             self._log.info("accepting new clients again")
@@ -130,6 +143,55 @@ class ConnectionLimit:
                 "add nodes",
                 there=connected,
             )
+
+
+class MemoryReserve:
+    """The part of a cgroup's memory limit that new clients must leave to the connected ones.
+
+    Python keeps most of the memory that it frees, and uses it again. So clients may replace those that have left, even
+    if the reserve is still in use.
+    """
+
+    _log = Logger(namespace="wampha.transport")
+
+    def __init__(self, read: Callable[[], Iterable[Memory]], *, limits: Limits, counters: Counters) -> None:
+        self.handshakes: Final[WeakSet[Any]] = WeakSet()  # the protocols that wait for a TLS handshake
+        self._read: Final = read
+        self._limits: Final = limits  # may change on reload
+        self._counters: Final = counters
+        self._groups: list[Memory] = []
+        self._read_at = self._refused_at = -math.inf
+        self._most = 0  # connections that the memory has held
+
+    @property
+    def is_short(self) -> bool:
+        """True if a client was refused in the last minute."""
+        return self._counters.seconds() < self._refused_at + _PROBLEM_S
+
+    def admits(self, connected: int) -> bool:
+        """Return True if the node has room for a new client, with which it has that many. If not, report a refusal."""
+        share, now = self._limits.memory_reserved_percent / 100, self._counters.seconds()
+        if now >= self._read_at + _READING_S:
+            self._groups, self._read_at = list(self._read()), now
+        unseen = connected * _SOCKET_BYTES + len(self.handshakes) * _HANDSHAKE_BYTES
+        for limit, free in self._groups if share else ():
+            reserve = limit * share * (1 if connected > self._most else _LAST_PART)
+            if free - unseen < reserve and connected > limit // MIB:  # fewer clients are not what fills the memory
+                self._refuse(connected - 1, limit)
+                self._refused_at = now
+                return False
+        self._most = max(self._most, connected - len(self.handshakes))
+        return True
+
+    def _refuse(self, connected: int, limit: int) -> None:
+        message = (
+            f"rejecting new clients: {connected} are connected, and the memory limit of {limit // MIB} MiB is nearly "
+            "reached; raise the limit of the container or service, or add nodes"
+        )
+        self._counters.add("connections_refused_memory")
+        self._counters.problems.report("memory_full", message, for_s=_PROBLEM_S)
+        if not self.is_short:
+            self._log.warn("{message}", message=message)
 
 
 def address_of(peer: Any) -> str:

@@ -110,6 +110,8 @@ class ProtocolDetector(OpeningConnection):
         with contextlib.suppress(AttributeError, OSError):  # a unix socket has no such option
             transport.setTcpNoDelay(True)
         self._service.deadlines.add(self)
+        if self._connection_limit.memory and over_tls(transport):
+            self._connection_limit.memory.handshakes.add(self)
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
         """Pass the connection to the protocol that its first byte selects, or close it."""

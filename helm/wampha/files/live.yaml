@@ -25,6 +25,7 @@
 - /limits/link_handshake_timeout_s
 - /limits/link_handshakes_max
 - /limits/logins_waiting_max
+- /limits/memory_reserved_percent
 - /limits/meta_list_max
 - /limits/order_wait_s
 - /limits/presence_users_max

@@ -799,7 +799,7 @@ listeners:
             'Did you mean "prefix"?',
         ),
         ("{uri: com.log.}", "{uri: com.log, limit: 0}", "7:31", "should be at least 1"),
-        ("{uri: com.log.}", "{uri: com.log, bytes_max: 300_000_000}", "7:35", "may total at most 268435456 bytes"),
+        ("{uri: com.log.}", "{uri: com.log, bytes_max: 1_073_741_824}", "7:35", "may total at most 1073741824 bytes"),
         ("{uri: com.log.}", "{uri: com.log, limt: 5}", "7:24", 'Did you mean "limit"?'),
     ],
 )

@@ -12,7 +12,7 @@ from tests.support.mqtt_node import MqttNode
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Publish
 from wampha.messages.payload import Payload
-from wampha.mqtt import gateway, translator
+from wampha.mqtt import translator
 from wampha.mqtt.topics import Patterns
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX
 
@@ -153,19 +153,6 @@ def test_a_session_waits_no_longer_than_the_listener_allows():
     assert node.core.router.sessions() == 1
     node.pass_time(1)
     assert node.core.router.sessions() == 0
-
-
-def test_only_a_large_and_growing_fleet_is_exempted_from_the_garbage_collector(monkeypatch):
-    node, exempted = MqttNode(), []
-    monkeypatch.setattr(gateway, "exempt_survivors", lambda: exempted.append(node.core.router.sessions()))
-    monkeypatch.setattr(gateway, "_EXEMPTED_SESSIONS", 2)
-    monkeypatch.setattr(gateway, "_MANY_SESSIONS", 3)
-    for _ in range(7):
-        node.connect()
-    assert exempted == [3, 5, 7]
-    for _ in range(5):
-        node.connect(client_id="returning")
-    assert exempted == [3, 5, 7]
 
 
 def test_replaced_retained_messages_count_towards_the_queue_that_keeps_them():

@@ -23,6 +23,7 @@ const LOSSES = [
   ["authentications_throttled", "logins refused: too many failures"],
   ["protocol_violations", "protocol violations"],
   ["connections_refused_suspended", "connections refused: not serving"],
+  ["connections_refused_memory", "connections refused: too little memory"],
   ["connections_refused_full", "connections refused: too many open files"],
   ["calls_timed_out", "calls that timed out"],
   ["leases_lost", "node suspensions"],

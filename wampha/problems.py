@@ -3,7 +3,8 @@
 A reported problem appears in `wampha status`, in `/status` of every node and in the metric `wampha_problems`. It does
 not affect the node's readiness, and it is not logged: the part that reports it writes its own log line.
 
-A condition that a single client can cause is only a *note*. It is shown too, but the cluster still counts as healthy.
+A condition that a single client can cause, or that may be intended, is only a *note*. It is shown too, but the cluster
+still counts as healthy.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ from typing import Final, NamedTuple
 PROBLEMS_MAX: Final = 10  # shown per kind, which keeps a node's status small
 MESSAGE_CHARACTERS_MAX: Final = 600  # a message can quote a peer or a file name
 # The kinds that are notes. The alert WamphaProblem must exclude them too.
-NOTES: Final = frozenset(("event_too_large", "event_too_large_for_link", "link_behind", "slow_clients"))
+NOTES: Final = frozenset(
+    ("event_too_large", "event_too_large_for_link", "link_behind", "single_machine", "slow_clients")
+)
 
 
 class Problem(NamedTuple):

@@ -153,10 +153,13 @@ class NodeStatus(TypedDict, total=False):
     file_descriptors: Sum[int]
     descriptors_max: Sum[int]
     log_lines_lost: First[int]
+    machine_has_majority: First[bool]  # only for the metrics
     # only in the cluster's status
     workers: First[int]
     incarnation_of_cluster: First[str | None]
     page: First[Any]
+    machine: First[str]
+    machine_id: First[str]  # absent if the operator has named the machine
     received: SumByKey
     events: First[list[dict[str, Any]]]
 

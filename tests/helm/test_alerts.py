@@ -158,6 +158,10 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_raft_recovering", "1x60")],
         [series("wampha_raft_recovering", "1x4 0x60")],
     ),
+    "WamphaMachineHasMajority": (
+        [series("wampha_machine_has_majority", "1x60")],
+        [series("wampha_machine_has_majority", "0x50 1x10")],
+    ),
     "WamphaLeaderChanges": (
         [series("wampha_raft_leader_changes_total", "0+1x60")],
         [series("wampha_raft_leader_changes_total", "1x30 2x30")],
@@ -214,8 +218,8 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_config_differing_nodes", "0x20 2x30 0x10")],
     ),
     "WamphaConfigRefused": (
-        [series("wampha_config_reload_failures_total", "0x20 1x40")],
-        [series("wampha_config_reload_failures_total", "4x60")],
+        [series("wampha_problems", "1x60", kind="config_refused")],
+        [series("wampha_problems", "1x20 stale", kind="config_refused")],
     ),
     "WamphaFilesShort": (
         [series("process_open_fds", "900x60"), series("process_max_fds", "1000x60")],
@@ -278,6 +282,35 @@ def test_alerts_fire_for_their_cause_and_not_below_the_threshold(rules: dict[str
         check_alerts(_only(rules, name), [_test(causes, {name: [fired]}), _test(harmless, {name: []})], tmp_path)
 
 
+# For each problem that WamphaProblem leaves to another alert: that alert, and the gauges that show the problem too.
+LASTING: Final[dict[str, tuple[str, dict[str, int]]]] = {
+    "not_ready": ("WamphaNodeSuspended", {"wampha_ready": 0}),
+    "config_refused": ("WamphaConfigRefused", {}),
+    "full": ("WamphaClientsRefused", {}),
+    "certificate_expires": ("WamphaCertificateExpires", {"wampha_certificate_expiry_timestamp_seconds": 60}),
+    "replication_lag": ("WamphaCommitLag", {"wampha_raft_commit_lag_entries": 1001}),
+    "leader_late": ("WamphaNodeSlow", {"wampha_raft_late": 1}),
+    "log_lines_lost": ("WamphaLogLost", {"wampha_log_lines_lost": 1}),
+    "link_down": ("WamphaLinkDown", {"wampha_link_up": 0}),
+    "link_faulty": ("WamphaLinkDown", {"wampha_link_up": 0}),
+    "link_detour": ("WamphaLinkDetour", {}),
+}
+
+
+@pytest.mark.promtool
+def test_an_alert_lasts_as_long_as_its_problem_although_no_counter_grows(rules: dict[str, Any], tmp_path: Path) -> None:
+    (excluded,) = re.findall(r'kind!~"([^"]*)"', alerts(rules)["WamphaProblem"]["expr"])
+    assert set(excluded.split("|")) == NOTES | LASTING.keys()
+    tests = []
+    for kind, (name, gauges) in LASTING.items():
+        given = [series(gauge, f"{value}x120") for gauge, value in gauges.items()]
+        query = f'count(ALERTS{{alertname="{name}", alertstate="firing"}})'
+        fires = {"expr": query, "eval_time": "29m", "exp_samples": [{"labels": "{}", "value": 1}]}
+        given.append(series("wampha_problems", "1x120", kind=kind))
+        tests.append({"interval": "15s", "input_series": given, "promql_expr_test": [fires]})
+    check_alerts(rules, tests, tmp_path)
+
+
 @pytest.mark.promtool
 def test_a_few_failed_calls_on_an_idle_cluster_fire_no_alert(rules: dict[str, Any], tmp_path: Path) -> None:
     rare = [series("wampha_call_outcomes_total", "0x10 1x10 2x10 3x10 4x10 5x10", outcome="timeout")]
@@ -308,7 +341,7 @@ def _labels(rule: dict[str, Any], causes: list[dict[str, str]]) -> dict[str, str
     """Return the alert's labels: the series labels that its expression keeps."""
     given = dict(re.findall(r'(\w+)="([^"]*)"', causes[0]["series"])) if causes else {"job": JOB}
     kept = re.search(r"^(?:sum|max|count) by \(([^)]*)\)", rule["expr"])
-    names = kept[1].split(", ") if kept else list(given)
+    names = kept[1].split(", ") if kept else [name for name in given if f"without ({name})" not in rule["expr"]]
     return {**{name: given[name] for name in names if name in given}, **rule["labels"]}
 
 

@@ -40,6 +40,7 @@ from wampha.observe.status.cluster_status import ClusterStatus
 from wampha.observe.status.health import Check, checks, cluster_notes, cluster_problems, storage_notes, with_problems
 from wampha.observe.status.history import History
 from wampha.observe.status.history_file import HistoryFile
+from wampha.observe.status.machines import machine_with_majority, own_machine
 from wampha.observe.status.quorum import no_quorum_reason
 from wampha.observe.status.reactor_lag import ReactorLag
 from wampha.observe.status.recent_events import RecentEvents
@@ -215,6 +216,7 @@ class Monitor:
             **status,
             "incarnation_of_cluster": None if cluster is None else f"{cluster:016x}",  # too large for JavaScript
             "page": self._page,
+            **own_machine(),
             "received": dict(self._router.message_counts()["received"]),
             "events": self._recent_events.events(),
             **(NodeStatus(workers=self.workers) if self.workers != 1 else {}),
@@ -322,8 +324,10 @@ class Monitor:
         self._session_counts.ask(lambda sessions: callback(self._reading(sessions)))
 
     def _reading(self, sessions: Mapping[tuple[str, str, str], int]) -> Reading:
+        cluster = self._cluster_status.latest  # the history renews it every ten seconds
+        crowded = bool(cluster and machine_with_majority(cluster))
         return Reading(
-            status=with_problems(self._node.status()),
+            status={**with_problems(self._node.status()), "machine_has_majority": crowded},
             counters=self._counters,
             reactor_lag=self._reactor_lag.distribution(),
             round_trips=self._links.round_trips() if self._links else {},

@@ -243,6 +243,11 @@ GAUGES: Final[tuple[Family, ...]] = (
         lambda now: len(now.status["config"]["differing"]),
     ),
     Family(
+        "wampha_machine_has_majority",
+        "1 if `wampha status` says that one machine runs a majority of the voters",
+        lambda now: now.status.get("machine_has_majority"),
+    ),
+    Family(
         "process_resident_memory_bytes", "resident memory of the process", lambda now: now.status.get("resident_bytes")
     ),
     Family("process_open_fds", "open file descriptors of the process", lambda now: now.status.get("file_descriptors")),

@@ -45,6 +45,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has restarted and may not vote yet"
           action: This voter counts as failed until the other voters form a majority without it. Get them running, and restart no voter until then.
+      - alert: WamphaMachineHasMajority
+        expr: max by (job) (wampha_machine_has_majority{job="JOB"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: one machine runs a majority of the voters, so its failure would stop the cluster
+          action: Run wampha status to see the machine and its voters. Uncordon or add another machine, and then delete one of these pods at a time.
       - alert: WamphaLeaderChanges
         expr: increase(wampha_raft_leader_changes_total{job="JOB"}[15m]) > 5
         labels: {severity: warning}
@@ -151,7 +158,7 @@ groups:
           summary: nodes of the cluster run different configurations
           action: Clients get different behaviour depending on their node. The log and wampha status show which nodes and settings differ.
       - alert: WamphaConfigRefused
-        expr: increase(wampha_config_reload_failures_total{job="JOB"}[15m]) > 0
+        expr: max without (kind) (wampha_problems{job="JOB", kind="config_refused"}) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its changed configuration and keeps the previous one"
@@ -164,7 +171,10 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open-file limit"
           action: Each client needs one file descriptor. Add observers or raise the open-file limit before the node refuses connections.
       - alert: WamphaClientsRefused
-        expr: increase(wampha_connections_refused_full_total{job="JOB"}[10m]) > 0 or increase(wampha_connections_refused_max_total{job="JOB"}[10m]) > 0
+        expr: >-
+          increase(wampha_connections_refused_full_total{job="JOB"}[10m]) > 0
+          or increase(wampha_connections_refused_max_total{job="JOB"}[10m]) > 0
+          or max without (kind) (wampha_problems{job="JOB", kind="full"}) * 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is full, and has refused {{ $value | humanize }} clients in 10 minutes"
@@ -194,7 +204,7 @@ groups:
           summary: "{{ $value | humanizePercentage }} of all calls fail"
           action: Open the dashboard's Failures view, which names the procedures and errors. The outcome no_such_procedure usually means that a backend is down.
       - alert: WamphaProblem
-        expr: wampha_problems{job="JOB", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|link_behind|event_too_large|event_too_large_for_link"} > 0
+        expr: wampha_problems{job="JOB", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|link_behind|event_too_large|event_too_large_for_link|single_machine"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

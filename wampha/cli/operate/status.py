@@ -185,7 +185,7 @@ def status(url: str, config: Path | None, as_json: bool, watch: bool, interval: 
     slow or unresponsive. Both count from the node's start. A narrow terminal shows fewer columns.
 
     The exit status is 0 if the cluster is healthy, 1 if it has a problem, 3 if the node is unreachable, 4 if the login
-    fails, and 5 if the request times out. A line with "note:" shows something that a single client can cause, such as
+    fails, and 5 if the request times out. A line with "note:" shows something that leaves the cluster healthy, such as
     a slow client or an oversized event. Notes don't change the exit status.
 
     \b

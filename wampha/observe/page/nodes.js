@@ -69,6 +69,7 @@ function card(node, overview) {
       fact("Uptime", duration(node.uptime_s)),
       fact("Version", node.version),
       ...(overview.cluster ? [replication(node)] : []),
+      ...(overview.cluster && node.machine ? [fact("Machine", node.machine)] : []),
       ...(node.workers ? [fact("Workers", node.workers)] : []),
       ...components(node),
       ...Object.entries(node.extensions || {}).map(summary),

@@ -46,14 +46,14 @@ class ClusterStatus:
         self._missing: dict[str, None] = {}
         self._timer: Cancellable | None = None
         self._round = 0  # identifies the current round of queries, so that late answers are ignored
-        self._cached: ClusterReport | None = None
-        self._cached_at = 0.0
+        self.latest: ClusterReport | None = None
+        self._latest_at = 0.0
         cluster_queries.answer(ReportOf, lambda _: reporter.report(), answers=dict[str, Any])  # keeps unknown fields
 
     def ask(self, callback: Callable[[ClusterReport], None]) -> None:
         """Call `callback` with the cluster status, at once or within `TIMEOUT_S`."""
-        if self._cached is not None and self._clock.now() - self._cached_at < _CACHE_S:
-            callback(self._cached)
+        if self.latest is not None and self._clock.now() - self._latest_at < _CACHE_S:
+            callback(self.latest)
             return
         self._callbacks.append(callback)
         if len(self._callbacks) == 1:
@@ -106,8 +106,8 @@ class ClusterStatus:
         }
         names = (*self._reports, *missing)
         runs_workers = any("workers" in each for each in self._reports.values())  # the others may all be dead
-        self._cached = merge_cluster_status(status) if runs_workers or has_workers(names) else status
-        self._cached_at = self._clock.now()
+        self.latest = merge_cluster_status(status) if runs_workers or has_workers(names) else status
+        self._latest_at = self._clock.now()
         callbacks, self._callbacks[:] = list(self._callbacks), []
         for callback in callbacks:
-            callback(self._cached)
+            callback(self.latest)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
+from wampha.observe.status.machines import machine_with_majority
 from wampha.observe.status.quorum import absent_nodes, joining_nodes, no_quorum_reason, unreachable_nodes
 from wampha.problems import NOTES, Problem
 from wampha.stages import Stage
@@ -151,6 +152,8 @@ def cluster_problems(status: ClusterReport) -> list[dict[str, Any]]:
     if len(versions := sorted({node["version"] for node in nodes if "version" in node})) > 1:
         found.append((None, Problem("versions_differ", f"nodes have different versions: {', '.join(versions)}")))
     found += [(None, problem) for problem in _config_differences(nodes)]
+    if crowded := machine_with_majority(status):
+        found.append((None, crowded))
     down = unreachable_nodes(status)  # each is one problem, however many links to it are down
     found += [
         (node["name"], problem)
@@ -162,9 +165,10 @@ def cluster_problems(status: ClusterReport) -> list[dict[str, Any]]:
 
 
 def cluster_notes(status: ClusterReport) -> list[dict[str, Any]]:
-    """List the conditions that a single client can cause, in the format of `cluster_problems`."""
-    found = ((node["name"], problem) for node in status["nodes"] for problem in node_problems(node))
-    return [{"node": name, **problem._asdict()} for name, problem in found if problem.kind in NOTES]
+    """List the conditions that leave the cluster healthy, in the format of `cluster_problems`."""
+    of_nodes = ((node["name"], problem) for node in status["nodes"] for problem in node_problems(node))
+    found = ((None, machine_with_majority(status)), *of_nodes)
+    return [{"node": name, **problem._asdict()} for name, problem in found if problem and problem.kind in NOTES]
 
 
 def _absence(name: str, status: ClusterReport) -> str:

@@ -50,7 +50,7 @@ new-node: # Vite's requirement
 # PURE tests start no cluster. They run with low priority, and their output comes last. The other tests mostly wait, so
 # eight run in parallel. Tests marked `alone` run first and in sequence, while the PURE tests use the other core.
 PURE := tests/unit tests/model tests/scripts tests/simulation tests/fuzz tests/chaos/test_report.py \
-	tests/endurance/test_checks.py $(addprefix tests/helm/test_,chart.py load.py toy.py upgrades.py)
+	tests/endurance/test_checks.py $(addprefix tests/helm/test_,chart.py check.py upgrades.py)
 OTHERS := $(addprefix --ignore=,$(PURE))
 
 # Failed tests from OTHERS are recorded here and run again alone. After 40 failures the run stops: shared code is probably
@@ -147,6 +147,10 @@ test-inboxes: $(READY) ## roll back from durable sessions, and simulate inboxes 
 	$(BIN)/python -m pytest tests/integration/mqtt/durable_rollback.py
 	$(BIN)/python -m tests.simulation.inboxes --count 25
 	$(BIN)/python -m tests.simulation.inboxes --count 200 --mutants
+
+.PHONY: test-kubernetes
+test-kubernetes: $(READY) js $(if $(CONTEXT),,container-tools) ## test the chart on a real Kubernetes (as root; or CONTEXT=kind-kind IMAGE=wampha:test)
+	$(BIN)/python -m tests.helm.kubernetes $(if $(CONTEXT),--context $(CONTEXT)) $(if $(IMAGE),--image $(IMAGE)) $(if $(ONLY),-k '$(ONLY)')
 
 .PHONY: test-three-nodes
 test-three-nodes: $(READY) js ## repeat the tests that use the fixture `deploy` on three nodes with two workers each

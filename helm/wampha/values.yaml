@@ -84,6 +84,10 @@ config:
   # `show_clients`: list clients on the dashboard; `auth`: require a login for it
   monitoring: {}
 
+configCheck:
+  # Check the configuration in a Job before each install, upgrade and rollback
+  enabled: true
+
 # Client ports by name, each for WebSocket and RawSocket, unless `protocols` says otherwise, as in `[mqtt]`.
 # Required: `port`, `auth` (docs/guide/authentication.md).
 # Optional: `enabled`, `protocols`, `mqtt`, `compression`, `tls` (default: `tls.enabled`), `nodePort`, `servicePort`,
@@ -269,7 +273,7 @@ affinity: {}
 topologySpread:
   # Spread pods over zones: `ScheduleAnyway`, `DoNotSchedule` or empty
   zone: ScheduleAnyway
-  # Spread pods over machines
+  # Spread pods over machines: the same choices. `DoNotSchedule` keeps voters apart in a drain; see "Machines" in the README
   host: ScheduleAnyway
 # Node selector
 nodeSelector: {}

@@ -147,9 +147,8 @@ ROWS: Final = (
             "::test_nodes_of_two_versions_serve_together_while_they_are_upgraded_in_turn",
             "tests/integration/test_rolling_restart.py"
             "::test_a_node_without_a_common_version_cannot_join_and_all_nodes_log_why",
-            "tests/helm/test_install.py::test_the_run_starts_with_the_image_and_chart_of_an_earlier_commit",
         ),
-        "`tests.helm.install --earlier` takes any commit with a chart, and `rolling_restart --earlier` any checkout",
+        "`make test-kubernetes` upgrades the chart, and `rolling_restart --earlier` takes any checkout",
     ),
     Row(
         24,

@@ -37,6 +37,11 @@ def render(values: dict[str, Any], *, url: str | None = None) -> list[Object]:
     return _objects(_manifests(values, url) if url else _cached_manifests(CHART, json.dumps(values)))
 
 
+def render_file(chart: Path, values: dict[str, Any]) -> list[Object]:
+    """Render a packaged chart like `helm template`."""
+    return _objects(_manifests(values, None, chart))
+
+
 def render_again(values: dict[str, Any]) -> list[Object]:
     """Render the chart like `helm template`, with new random keys and secrets."""
     return _objects(_manifests(values, None))

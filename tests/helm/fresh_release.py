@@ -3,7 +3,7 @@
     python -m tests.helm.fresh_release
 
 The clone is deleted before the installations. pip also installs this checkout's commit from a git URL.
-The image is built on the substitute base from `images.py`, and the chart is installed in the toy Kubernetes.
+The image is built on the substitute base from `images.py`, and it starts with the chart's configuration.
 Needs root, a package index and `make container-tools`.
 """
 
@@ -18,11 +18,10 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.helm.chart_node import ONE_VOTER, check_start
+from tests.helm.charts import render_file
 from tests.helm.containers import ENVIRONMENT, Network, alone, podman
-from tests.helm.editions import Edition
 from tests.helm.images import base, build_options
-from tests.helm.kube import Kubernetes
-from tests.helm.release import Release
 from tests.support.chat import Chat
 from tests.support.commands import LIMIT_S
 from tests.support.nodes import eventually
@@ -77,11 +76,8 @@ def check_image(archive: Path, tag: str) -> None:
 
 
 def check_chart(chart: Path) -> None:
-    """Run `helm install --wait`, `helm test` and `helm uninstall` with the loaded image."""
-    with Kubernetes() as kubernetes, Release(kubernetes) as release:
-        release.install(chart, Edition("the release", IMAGE, chart).values())
-        release.test()
-        release.uninstall()
+    with Network() as network:
+        check_start(render_file(chart, ONE_VOTER), IMAGE, network, chart.parent / "pod")
 
 
 def main() -> None:

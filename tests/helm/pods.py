@@ -29,10 +29,11 @@ def environment(container: Object, pod: str, secrets: dict[tuple[str, str], str]
     for entry in container["env"]:
         source = entry.get("valueFrom", {})
         if "fieldRef" in source:
-            assert source["fieldRef"]["fieldPath"] == "metadata.name"
-            value = pod
-        elif "secretKeyRef" in source:
-            value = secrets[source["secretKeyRef"]["name"], source["secretKeyRef"]["key"]]
+            value = {"metadata.name": pod, "spec.nodeName": "machine"}[source["fieldRef"]["fieldPath"]]
+        elif reference := source.get("secretKeyRef"):
+            if reference.get("optional") and (reference["name"], reference["key"]) not in secrets:
+                continue
+            value = secrets[reference["name"], reference["key"]]
         else:
             value = re.sub(r"\$\((\w+)\)", lambda found: given[found[1]], entry["value"])
         given[entry["name"]] = value
@@ -62,6 +63,6 @@ def _files(objects: list[Object], volume: Object, foreign: dict[str, dict[str, b
 
 def configuration(objects: list[Object]) -> Object:
     """Return wampha's configuration from the chart's Secret."""
-    (text,) = [each["data"]["config.yaml"] for each in of_kind(objects, "Secret") if "config.yaml" in each["data"]]
+    (text,) = {each["data"]["config.yaml"] for each in of_kind(objects, "Secret") if "config.yaml" in each["data"]}
     loaded: Object = yaml.load(base64.b64decode(text), yaml.CSafeLoader)
     return loaded

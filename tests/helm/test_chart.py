@@ -165,7 +165,7 @@ def test_selectors_match_the_intended_pods(objects: list[Object]) -> None:
     for service in of_kind(objects, "Service"):
         assert service["spec"]["selector"] == NODES
         assert all(NODES.items() <= template["metadata"]["labels"].items() for template in templates)
-    for test in of_kind(objects, "Pod"):
+    for test in (*of_kind(objects, "Pod"), *(each["spec"]["template"] for each in of_kind(objects, "Job"))):
         assert not NODES.items() <= test["metadata"]["labels"].items()
 
 
@@ -243,7 +243,7 @@ def test_pods_have_the_time_that_they_need_to_stop(objects: list[Object]) -> Non
 def test_pods_are_restricted(objects: list[Object]) -> None:
     """Every pod and container meets the `restricted` Pod Security Standard."""
     specs = [template["spec"] for _, template in nodes(objects)] + [each["spec"] for each in of_kind(objects, "Pod")]
-    for spec in specs:
+    for spec in specs + [each["spec"]["template"]["spec"] for each in of_kind(objects, "Job")]:
         pod = spec["securityContext"]
         assert pod["runAsNonRoot"] and pod["runAsUser"] > 0 and pod["seccompProfile"]["type"] == "RuntimeDefault"
         assert spec["automountServiceAccountToken"] is False
@@ -414,10 +414,6 @@ def test_the_proxies_of_the_readme_are_trusted_by_each_node(tmp_path: Path) -> N
     assert proxies and (proxies.addresses, proxies.header) == (("10.244.0.0/16",), "x-forwarded-for")
 
 
-def test_role_names_from_references_are_not_checked() -> None:
-    assert render({"config": {"realms": [{"name": "a", "roles": [{"name": {"env": "ROLE"}}]}]}})
-
-
 def test_large_numbers_are_rendered_unchanged() -> None:
     limits = configuration(render({"config": {"limits": {"message_bytes_max": 10485760}}}))["limits"]
     assert limits == {"message_bytes_max": 10485760}
@@ -550,10 +546,6 @@ REFUSED: Final[list[tuple[dict[str, Any], str]]] = [
     ({"config": {"node": {"name": "node-0"}}}, "name"),
     ({"config": {"node": {"drain": {"deadline_s": 0}}}}, "deadline_s"),
     ({"config": {"node": {"drain": {"deadline_s": {"env": "DEADLINE"}}}}}, "must be a number here"),
-    ({"config": {"node": {"drain": {"spread_s": 60}}}}, "should be at least spread_s + answer_s + 5 (67)"),
-    ({"config": {"realms": [{"name": "a", "roles": [{"name": "guest"}]}]}}, 'the role "anonymous", but the roles'),
-    ({"listeners": {"wamp": {"auth": {"ticket": {"principals": {"joe": {"ticket": "a", "role": "b"}}}}}}}, '"b"'),
-    ({"listeners": {"wamp": {"auth": {"anonymous": None}}}}, "listeners.wamp has no authentication method"),
     ({"config": {"cluster": {"voters": []}}}, "voters"),
     ({"config": {"cluster": {"election_timeout_s": 9}}}, "election_timeout_s"),
     ({"config": {"limits": {"nesting_depth_max": 100000}}}, "nesting_depth_max"),
@@ -635,14 +627,9 @@ def test_helm_test_uses_no_listener_that_has_only_mqtt() -> None:
     assert "helm test" not in notes({**MQTT, "listeners": listeners})
 
 
-def test_the_logins_of_mqtt_clients_are_checked_like_the_others() -> None:
-    def values(role: str) -> dict[str, Any]:
-        mqtt = {"port": 1883, "protocols": ["mqtt"], "auth": {}, "mqtt": {"auth": {"anonymous": {"role": role}}}}
-        return {"listeners": {"wamp": {"enabled": False}, "mqtt": mqtt}}
-
-    assert "Anyone can join" in notes(values("anonymous"))
-    with pytest.raises(Refused, match=r'listeners\.mqtt\.mqtt\.auth\.anonymous has the role "lamp"'):
-        render(values("lamp"))
+def test_the_notes_warn_about_anonymous_mqtt_clients() -> None:
+    mqtt = {"port": 1883, "protocols": ["mqtt"], "auth": {}, "mqtt": {"auth": {"anonymous": {"role": "anonymous"}}}}
+    assert "Anyone can join" in notes({"listeners": {"wamp": {"enabled": False}, "mqtt": mqtt}})
 
 
 # ---- notes
@@ -670,7 +657,8 @@ def test_the_notes_warn_if_the_network_policy_hides_an_identity_provider() -> No
 
 def test_the_notes_do_not_warn_without_reason() -> None:
     values = CASES["tls"] | {"listeners": {"wamp": CASES["tls"]["listeners"]["wamp"]}}
-    told = notes(values)
+    assert "A drain can leave two voters on one machine" in notes(values)
+    told = notes(values | {"topologySpread": {"host": "DoNotSchedule"}})
     assert "Before you use it in production" not in told
     assert "wss://router-wampha.infra.svc.cluster.local:8443/ws" in told and "wss://wamp.example.org/ws" in told
 

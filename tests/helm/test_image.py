@@ -13,6 +13,8 @@ from typing import Any, Final
 import pytest
 
 from tests.helm.balancer import Balancer, Target
+from tests.helm.chart_node import ONE_VOTER, check_start
+from tests.helm.charts import render
 from tests.helm.containers import START_S, Container, Network, podman, run_once
 from tests.helm.images import build, compressed_bytes
 from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
@@ -137,6 +139,10 @@ def test_it_serves_read_only_as_any_user_in_one_process(alone: Container, client
     assert len(alone.podman("top", alone.name, "pid").splitlines()) == 2  # a heading, and one process
     with pytest.raises(AssertionError):
         alone.exec("sh", "-c", "true")
+
+
+def test_it_starts_with_the_configuration_of_the_chart(image: str, network: Network, tmp_path: Path) -> None:
+    check_start(render(ONE_VOTER), image, network, tmp_path)
 
 
 def test_the_health_check_probes_liveness(alone: Container, clients: Ways) -> None:

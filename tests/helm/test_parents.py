@@ -40,11 +40,6 @@ def test_anonymous_access_can_be_enabled_explicitly() -> None:
     assert "Anyone can join" in notes(said)
 
 
-def test_a_listener_without_authentication_methods_is_refused() -> None:
-    with pytest.raises(Refused, match=r"listeners.wamp has no authentication method"):
-        render({"listeners": {"wamp": {"auth": {"anonymous": {"enabled": False}}}}})
-
-
 def test_a_parent_chart_can_leave_this_one_out(tmp_path: Path) -> None:
     assert render_within(tmp_path / "with", {"wampha": {"enabled": True}}, "wampha")
     assert not render_within(tmp_path / "without", {"wampha": {"enabled": False}}, "wampha")

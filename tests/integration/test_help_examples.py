@@ -46,7 +46,7 @@ NOT_RUN: Final = {
     "wampha stored --delete --realm realm1 -c config.yaml": "is tests/integration/test_stored_delete.py",
     "wampha stored --file monday.backup": "needs a backup; is tests/integration/test_backup.py",
     "wampha restore monday.backup -c config.yaml": "likewise",
-    "kubectl exec router-wampha-0 -- wampha backup - > monday.backup": "needs Kubernetes; is tests/helm/backups.py",
+    "kubectl exec router-wampha-0 -- wampha backup - > monday.backup": "needs Kubernetes; is make test-kubernetes",
     "wampha kill 1234567890 -c config.yaml": "is tests/integration/test_lists.py",
     'wampha kill 1234567890 --message "Please update your client." -c config.yaml': "likewise",
     "wampha kill 1234567890 --url https://node-a.example.com:9180 --authid alice": "is in test_dashboard.py",

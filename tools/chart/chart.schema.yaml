@@ -146,6 +146,8 @@ properties:
         properties: {enabled: *flag, labels: *texts, alertLabels: *texts}
       dashboard:
         properties: {enabled: *flag, labels: *texts, annotations: *texts}
+  configCheck:
+    properties: {enabled: *flag}
   podDisruptionBudget:
     properties: {enabled: *flag}
   antiAffinity: {enum: [soft, hard, none]}

@@ -1,4 +1,4 @@
-{{/* Checks that the JSON Schema cannot express. Each error says how to fix the values. */}}
+{{/* Checks of the chart's own values that the JSON Schema cannot express. A node checks its configuration in check.yaml. */}}
 {{- define "wampha.checks" -}}
 {{- if and (hasKey .Values "enabled") (not .Values.enabled) -}}
 {{- fail "enabled is false, but this value only works in a parent chart. Give the dependency there condition: wampha.enabled" -}}
@@ -6,7 +6,6 @@
 {{- include "wampha.checkPorts" . -}}
 {{- include "wampha.checkVoters" . -}}
 {{- include "wampha.checkTls" . -}}
-{{- include "wampha.checkRoles" . -}}
 {{- include "wampha.checkSecrets" . -}}
 {{- range $key, $listener := dict "ingress" (and .Values.ingress.enabled .Values.ingress.listener) "httpRoute" (and .Values.httpRoute.enabled .Values.httpRoute.listener) "test" (ne .Values.test.listener "wamp" | ternary .Values.test.listener "") -}}
 {{- if and $listener (not (hasKey $.Values.listeners $listener)) -}}
@@ -20,15 +19,6 @@
 {{- $deadline := dig "node" "drain" "deadline_s" 25 .Values.config -}}
 {{- if kindIs "map" $deadline -}}
 {{- fail "config.node.drain.deadline_s must be a number here, because the chart computes terminationGracePeriodSeconds from it" -}}
-{{- end -}}
-{{- $drain := dig "node" "drain" (dict) .Values.config -}}
-{{- $spread := get $drain "spread_s" | default 10 -}}
-{{- $answer := get $drain "answer_s" | default 2 -}}
-{{- if not (or (kindIs "map" $spread) (kindIs "map" $answer)) -}}
-{{- $needed := addf $spread $answer 5 -}}
-{{- if lt (float64 $deadline) $needed -}}
-{{- fail (printf "config.node.drain.deadline_s is %v, and should be at least spread_s + answer_s + 5 (%v)" $deadline $needed) -}}
-{{- end -}}
 {{- end -}}
 {{- if and .Values.observers.autoscaling.enabled (gt (int .Values.observers.autoscaling.minReplicas) (int .Values.observers.autoscaling.maxReplicas)) -}}
 {{- fail "observers.autoscaling.minReplicas must not be above maxReplicas" -}}
@@ -173,38 +163,6 @@ others are not ready. Argument: (dict "root" $ "live" the existing StatefulSet).
 {{- range $secret, $where := $needed -}}
 {{- if not (lookup "v1" "Secret" $.Release.Namespace $secret) -}}
 {{- fail (printf "%s names the secret %q, which does not exist in namespace %q, so the pods could not start. Run kubectl create secret generic %s --namespace %s --from-file=...; or set secrets.mustExist=false if you create it later" $where $secret $.Release.Namespace $secret $.Release.Namespace) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/* Check that each role in `auth` exists in a realm; otherwise nodes would not start. A role name from {env} or {file} matches any. */}}
-{{- define "wampha.checkRoles" -}}
-{{- $roles := list -}}
-{{- range $realm := concat (.Values.config.realms | default list) (.Values.config.realm_templates | default list) -}}
-{{- range $role := $realm.roles }}{{ $roles = append $roles (kindIs "map" $role.name | ternary "" (toString $role.name)) }}{{ end -}}
-{{- end -}}
-{{- range $name, $listener := .Values.listeners -}}
-{{- if include "wampha.isThere" (dict "root" $ "listener" $listener) -}}
-{{- $auth := $listener.auth | default dict -}}
-{{- $mqtt := $listener.mqtt | default dict -}}
-{{- if not (or (omit $auth "anonymous") (include "wampha.letsAnybodyIn" (dict "listener" $listener)) $mqtt.auth) -}}
-{{- fail (printf "listeners.%s has no authentication method, so no client could join. Add one, for example listeners.%s.auth: {anonymous: {role: %s}}" $name $name (first $roles | default "guest")) -}}
-{{- end -}}
-{{- range $path, $section := dict $name $listener (printf "%s.mqtt" $name) $mqtt -}}
-{{- $auth := $section.auth | default dict -}}
-{{- $given := dict -}}
-{{- if include "wampha.letsAnybodyIn" (dict "listener" $section) }}{{ $_ := set $given "anonymous" (get $auth.anonymous "role") }}{{ end -}}
-{{- range $method, $key := dict "ticket" "principals" "wampcra" "users" "scram" "principals" "cryptosign" "principals" "tls" "principals" -}}
-{{- range $authid, $principal := (get (get $auth $method | default dict) $key) | default dict -}}
-{{- $_ := set $given (printf "%s.%s.%s" $method $key $authid) (get ($principal | default dict) "role") -}}
-{{- end -}}
-{{- end -}}
-{{- range $where, $role := $given -}}
-{{- if and (kindIs "string" $role) (not (has $role $roles)) (not (has "" $roles)) -}}
-{{- fail (printf "listeners.%s.auth.%s has the role %q, but the roles of config.realms are: %s" $path $where $role ($roles | uniq | join ", ")) -}}
-{{- end -}}
-{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

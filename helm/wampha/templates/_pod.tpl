@@ -105,6 +105,12 @@ spec:
   valueFrom: {secretKeyRef: {name: {{ include "wampha.clusterSecret" $ | quote }}, key: {{ . | quote }}}}
 {{- end }}
 {{- end }}
+{{- $given := keys (.Values.secrets.env | default dict) }}
+{{- range .Values.extraEnv }}{{ $given = append $given .name }}{{ end }}
+{{- if not (has "WAMPHA_MACHINE" $given) }}
+- name: WAMPHA_MACHINE
+  valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+{{- end }}
 {{- include "wampha.secretEnvironment" .Values.secrets.env }}
 {{- with .Values.extraEnv }}
 {{ toYaml . }}

@@ -1,0 +1,36 @@
+{{- /* `helm upgrade --reuse-values` may lack `configCheck`. */ -}}
+{{- if dig "enabled" true (.Values.configCheck | default dict) -}}
+{{- $name := printf "%s-check" (include "wampha.fullname" .) -}}
+{{- $config := printf "%s\n" (include "wampha.config" .) -}}
+{{- $pod := include "wampha.checkPod" . -}}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}
+  labels: {{- include "wampha.labels" . | nindent 4 }}
+    app.kubernetes.io/component: check
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+type: Opaque
+data:
+  config.yaml: {{ $config | b64enc }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job cannot change, so `kubectl apply` needs a new name for each new check.
+  name: {{ $name }}-{{ cat $config $pod | sha256sum | trunc 5 }}
+  labels: {{- include "wampha.labels" . | nindent 4 }}
+    app.kubernetes.io/component: check
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-succeeded,hook-failed
+spec:
+  backoffLimit: 0
+  activeDeadlineSeconds: 600
+  ttlSecondsAfterFinished: 3600
+  template: {{- $pod | nindent 4 }}
+{{- end }}

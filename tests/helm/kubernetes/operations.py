@@ -1,0 +1,129 @@
+"""Upgrades, wrong configurations, drains and failures, while clients keep working."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+from typing import Final
+
+import yaml
+
+from tests.helm.charts import CHART, RELEASE
+from tests.helm.images import ROOT
+from tests.helm.kubernetes import traffic
+from tests.helm.kubernetes.release import FULL, SCRIPTS, VOTERS, Release, helm3, image, own_cluster_only
+from tests.support.releases import LAST
+
+APART: Final = {"topologySpread": {"host": "DoNotSchedule"}}
+
+
+def earlier_chart(directory: Path) -> Path:
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", LAST, "helm/wampha"])
+    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
+    return directory / "helm" / "wampha"
+
+
+def starts(release: Release) -> int:
+    """Count the voters' pods that Kubernetes has placed so far."""
+    events = release.get("events", "--field-selector=reason=Scheduled")["items"]
+    return len({each["involvedObject"]["uid"] for each in events if each["involvedObject"]["name"] in VOTERS})
+
+
+def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
+    release.apply({**traffic.values(), **image("-earlier")}, earlier_chart(release.directory))
+    release.settle("the last release is installed")
+    with traffic.running(release):
+        release.apply(traffic.values())
+        release.settle("upgraded")
+        assert [node["machine"] for node in release.status()["nodes"]] == release.machines()
+        release.apply(traffic.values())
+        release.output("helm", "test", RELEASE)
+        assert starts(release) == 2 * len(VOTERS) and not release.errors()
+        release.output("helm", "rollback", RELEASE, "1", "--wait")
+        release.settle("rolled back")
+        assert starts(release) == 3 * len(VOTERS) and not release.errors()
+
+
+def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:
+    missing = traffic.values()
+    missing["listeners"]["wamp"]["auth"]["ticket"]["principals"]["shop"]["ticket"] = {"file": "/etc/wampha-secrets/a/b"}
+    wrong = {
+        "'com.example.#' is not a valid URI": traffic.values("com.example.#"),
+        "permissions[2]": traffic.values("com.twice", "com.twice"),
+        "/etc/wampha-secrets/a/b cannot be read": missing,
+    }
+    assert "a/b cannot be read" in release.refusal(missing) and not release.pods()
+    release.output("helm", "uninstall", RELEASE)
+    release.apply(traffic.values())
+    before = release.uids(), release.get("secret", f"{FULL}-node-config")["data"]
+    with traffic.running(release):
+        for helm, (words, values) in zip(("helm", helm3(), "helm"), wrong.items(), strict=True):
+            assert words in release.refusal(values, *["--atomic"] * (words[0] == "'"), helm=helm)
+            release.report(f"{helm} refused: {words}")
+        assert b"is not a valid URI" in release.documented("logs --tail")
+    assert (release.uids(), release.get("secret", f"{FULL}-node-config")["data"]) == before
+    for outcome, values in (("Failed", traffic.values("other.#")), ("Complete", traffic.values())):
+        check = release.output("helm", "template", *release.arguments(values), "--show-only=templates/check.yaml")
+        release.documented("delete job")
+        release.kubectl("apply", "--filename=-", given=check)
+        release.documented("wait job", **{"--for=condition=Complete": f"--for=condition={outcome}"})
+
+
+@own_cluster_only
+def test_drains_and_a_power_failure_leave_the_voters_apart(release: Release) -> None:
+    release.apply({**traffic.values(durable_sessions=True), **APART})
+    release.settle("installed")
+    machines = release.machines()
+    assert len(set(machines)) == len(VOTERS)
+    with traffic.running(release):
+        for machine in machines:
+            try:
+                release.documented("drain", MACHINE=machine)
+                release.until(lambda: release.get("pods", "--field-selector=spec.nodeName=")["items"], "a voter waits")
+            finally:
+                release.documented("uncordon", MACHINE=machine)
+            release.documented("rollout status")
+            release.settle(f"{machine} is back")
+            assert release.machines() == machines
+        failed = machines[VOTERS.index(release.status()["leader"])]
+        subprocess.run([SCRIPTS / "node.sh", "off", failed.removeprefix("node")], check=True)
+        try:
+            release.documented("out-of-service=", MACHINE=failed)
+            release.until(lambda: failed not in release.machines(), f"the leader's {failed} is off, and has no pod")
+        finally:
+            subprocess.run([SCRIPTS / "node.sh", "on", failed.removeprefix("node")], check=True)
+            release.documented("out-of-service-", MACHINE=failed)
+        release.settle(f"{failed} is repaired")
+    assert release.machines() == machines
+
+
+@own_cluster_only
+def test_voters_on_a_single_machine_are_healthy_and_two_of_three_are_not(release: Release) -> None:
+    def has_alert() -> bool:
+        path = f"--raw=/api/v1/namespaces/{release.namespace}/pods/{VOTERS[0]}:9180/proxy/metrics"
+        return "\nwampha_machine_has_majority 1" in release.kubectl("get", path)
+
+    release.kubectl("label", "node", "node1", "--overwrite", f"pool={release.namespace}")
+    release.apply({"nodeSelector": {"pool": release.namespace}, **APART}, helm=helm3())
+    release.settle("installed on one machine")
+    assert "note: the machine node1 runs 3 of 3 voters" in release.documented("wampha status").decode()
+    release.until(has_alert, "the metric is set")
+    release.kubectl("label", "node", "node2", "--overwrite", f"pool={release.namespace}")
+    release.kubectl("delete", "pod", VOTERS[2])
+    release.until(lambda: "node1 runs 2 of 3 voters" in str(release.status().get("problems")), "that is a problem")
+    release.kubectl("label", "node", "node3", "--overwrite", f"pool={release.namespace}")
+    release.kubectl("rollout", "status", f"statefulset/{FULL}")
+    release.kubectl("delete", "pod", VOTERS[1])
+    release.settle("the voters are apart")
+    release.until(lambda: not has_alert(), "the metric is cleared")
+
+
+def test_the_values_of_the_last_release_pass_the_api_server(release: Release) -> None:
+    for file in sorted((earlier_chart(release.directory) / "ci").glob("*.yaml")):
+        objects = yaml.safe_load_all(release.output("helm", "template", RELEASE, CHART, "--values", file))
+        custom = ("cert-manager.io", "monitoring.coreos.com", "gateway.networking.k8s.io")
+        known = [
+            each for each in objects if each and each["kind"] != "Pod" and not each["apiVersion"].startswith(custom)
+        ]
+        text = yaml.safe_dump_all(known).encode()
+        release.kubectl("create", "--dry-run=server", "--warnings-as-errors", "--filename=-", given=text)

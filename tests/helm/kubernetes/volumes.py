@@ -1,0 +1,72 @@
+"""The README's steps for volumes, backups and the number of voters."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tests.helm.charts import RELEASE
+from tests.helm.kubernetes import traffic
+from tests.helm.kubernetes.release import FULL, IMAGE, README, VOTERS, Release
+from tests.support.wampclient import EVENT
+
+STORED: Final = {"persistence": {"enabled": True}}
+
+
+def retain(release: Release, value: str) -> None:
+    with release.session() as session:
+        session.publish("test.state", [value], retain=True)
+
+
+def retained(release: Release) -> str:
+    with release.session() as session:
+        session.subscribe("test.state", get_retained=True)
+        return str(session.next(EVENT)[4][0])
+
+
+def test_volumes_are_added_to_a_running_release_and_outlive_it(release: Release) -> None:
+    release.apply({})
+    retain(release, "saved")
+    assert "--cascade=orphan" in release.refusal(STORED)
+    release.kubectl("delete", "statefulset", FULL, "--cascade=orphan")
+    assert "ACTION REQUIRED" in release.apply(STORED, wait=False)
+    for name in VOTERS:
+        release.kubectl("delete", "pod", name)
+        release.kubectl("wait", "--for=create", "--timeout=1m", f"pod/{name}")
+        release.kubectl("wait", "--for=condition=Ready", "--timeout=5m", f"pod/{name}")
+    release.output("helm", "uninstall", RELEASE, "--wait")
+    release.until(lambda: not release.pods(), "uninstalled")
+    release.apply({**STORED, "observers": {"replicas": 1}})
+    assert retained(release) == "saved" and not release.errors()
+
+
+def test_backup_and_restore(release: Release) -> None:
+    release.apply(STORED)
+    retain(release, "saved")
+    backup = release.documented("wampha backup")
+    retain(release, "later")
+    (pod,) = re.findall(r"```yaml\n(# restore-pod.yaml\n.*?)```", README, re.DOTALL)
+    release.documented("--replicas=0")
+    release.documented("--for=delete")
+    release.kubectl("apply", "--filename=-", given=re.sub(r"image: .*", f"image: {IMAGE}", pod).encode())
+    release.kubectl("wait", "--for=condition=Ready", "--timeout=5m", "pod/wampha-restore")
+    release.documented("wampha restore", backup)
+    release.documented("delete pod wampha-restore")
+    release.documented("--replicas=3")
+    release.documented("rollout status")
+    assert retained(release) == "saved"
+    for name in VOTERS:
+        release.documented("journal.unused", **{VOTERS[0]: name})
+    release.settle("the previous journals are deleted")
+
+
+def test_voters_and_observers_come_and_go_and_no_other_pod_restarts(release: Release) -> None:
+    values = {**traffic.values(), **STORED}
+    release.apply(values)
+    pods = release.uids()
+    with traffic.running(release):
+        for voters, observers in ((5, 1), (3, 0)):
+            release.apply({**values, "voters": {"replicas": voters}, "observers": {"replicas": observers}})
+            release.until(lambda: len(release.status().get("voters", ())) == voters, f"{voters} voters")  # noqa: B023
+            release.settle("all is well")
+    assert release.uids() == pods

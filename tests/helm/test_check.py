@@ -1,0 +1,126 @@
+"""The Job that checks the configuration before Helm installs it. Its script runs here on the files of its pod."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import os
+import re
+from pathlib import Path
+from typing import Any, Final
+from unittest import mock
+
+import pytest
+
+from tests.helm.charts import render, render_within
+from tests.helm.pods import Object, environment, lay_out, of_kind
+
+Secrets = dict[str, dict[str, bytes]]
+
+
+def check(objects: list[Object], folder: Path, secrets: Secrets | None = None) -> tuple[int, str]:
+    """Run the Job's script as if only the hooks and `secrets` existed. Return its exit status and output."""
+    (job,) = of_kind(objects, "Job")
+    template = job["spec"]["template"]
+    (container,) = template["spec"]["containers"]
+    optional = [each["secret"] for each in template["spec"]["volumes"] if each.get("secret", {}).get("optional")]
+    hooks = [each for each in objects if "helm.sh/hook" in each["metadata"].get("annotations", {})]
+    lay_out(hooks, template, folder, {each["secretName"]: {} for each in optional} | (secrets or {}))
+
+    def moved(text: str) -> str:
+        return re.sub(r"/etc/wampha|/vault|/var/lib/wampha", lambda found: f"{folder}{found[0]}", text)
+
+    file = folder / "etc/wampha/config.yaml"
+    file.write_text(moved(file.read_text()))
+    variables = {name: moved(value) for name, value in environment(container, "check", {}).items()}
+    *_, script, plan = container["command"]
+    names: dict[str, Any] = {"__name__": "check"}
+    exec(script, names)
+    with mock.patch.dict(os.environ, variables), contextlib.redirect_stdout(io.StringIO()) as output:
+        return names["main"](json.loads(moved(plan))), output.getvalue()
+
+
+def login(ticket: Any, role: str = "anonymous") -> dict[str, Any]:
+    return {"listeners": {"wamp": {"auth": {"ticket": {"principals": {"joe": {"ticket": ticket, "role": role}}}}}}}
+
+
+def permitting(*uris: str) -> dict[str, Any]:
+    role = {"name": "anonymous", "permissions": [{"uri": uri, "allow": {"call": True}} for uri in uris]}
+    return {"config": {"realms": [{"name": "realm1", "roles": [role]}]}}
+
+
+FROM_FILE: Final = {**login({"file": "/etc/wampha-secrets/app/joe"}), "secrets": {"files": {"app": "app"}}}
+OTHER_KEY: Final[Secrets] = {"app": {"jane": b"a long ticket"}}
+ISSUER: Final = {"enabled": True, "certManager": {"enabled": True, "issuerRef": {"name": "ours"}}}
+VAULT: Final = {"podAnnotations": {"vault.hashicorp.com/agent-inject": "true"}}
+
+
+@pytest.mark.parametrize(
+    ("values", "words"),
+    [
+        (permitting("com.example.#"), "'com.example.#' is not a valid URI"),
+        (permitting("com.a", "com.a"), "permissions[1]"),
+        (login("a long ticket", "b"), 'no realm has a role "b"'),
+        (login({"env": "NOT_GIVEN"}), "the environment variable NOT_GIVEN is not set"),
+        (FROM_FILE, "app/joe cannot be read"),
+        ({**FROM_FILE, **permitting("a.#"), "secrets": {"files": {"app": "later"}}}, "not a valid URI"),
+        ({"listeners": {"wamp": {"auth": {"anonymous": {"enabled": False}}}}}, "has no authentication method"),
+        ({"config": {"node": {"drain": {"spread_s": 60}}}}, "should be at least spread_s + answer_s + 5 (67)"),
+    ],
+)
+def test_a_wrong_configuration_fails_with_the_message_of_the_node(
+    values: dict[str, Any], words: str, tmp_path: Path
+) -> None:
+    status, output = check(render(values), tmp_path, OTHER_KEY)
+    assert status == 1 and words in output, output
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"persistence": {"enabled": True}},
+        {"peerTls": {"enabled": False}, "clusterSecret": {"oldKey": "old"}},
+        {"tls": {**ISSUER, "clientCertificates": "optional"}, "peerTls": ISSUER},
+    ],
+)
+def test_the_check_needs_no_secret_that_the_release_creates(values: dict[str, Any], tmp_path: Path) -> None:
+    status, output = check(render(values), tmp_path)
+    assert status == 0 and ": OK, node router-wampha-0" in output and "warning" not in output, output
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {**FROM_FILE, "secrets": {"files": {"app": "later"}}},
+        {**FROM_FILE, "secrets": {"files": {"app": "app"}, "mustExist": False}},
+        {**login({"env": "JOE"}), "secrets": {"env": {"JOE": {"secret": "later", "key": "joe"}}}},
+        {"tls": {"enabled": True, "existingSecret": "later"}},
+        {"peerTls": {"existingSecret": "later"}, "clusterSecret": {"existingSecret": "later"}},
+        {**login({"file": "/vault/secrets/joe"}), **VAULT},
+    ],
+)
+def test_an_input_that_may_come_later_is_only_a_warning(values: dict[str, Any], tmp_path: Path) -> None:
+    status, output = check(render(values), tmp_path, OTHER_KEY)
+    assert status == 0 and output.startswith("warning: the check is incomplete"), output
+
+
+def test_a_parent_chart_may_add_a_file_in_the_same_upgrade(tmp_path: Path) -> None:
+    assert check(render_within(tmp_path, {"wampha": FROM_FILE}, "wampha"), tmp_path / "pod", OTHER_KEY)[0] == 0
+
+
+def test_no_volume_can_keep_the_check_from_starting() -> None:
+    volumes = [
+        {"name": "claim", "persistentVolumeClaim": {"claimName": "in-use"}},
+        {"name": "map", "configMap": {"name": "later"}},
+        {"name": "both", "projected": {"sources": [{"secret": {"name": "later"}}]}},
+    ]
+    mounts = [{"name": each["name"], "mountPath": f"/{each['name']}"} for each in volumes]
+    (job,) = of_kind(render({"extraVolumes": volumes, "extraVolumeMounts": mounts}), "Job")
+    found = {each.pop("name"): each for each in job["spec"]["template"]["spec"]["volumes"]}
+    assert found["claim"] == {"emptyDir": {}} and found["map"]["configMap"]["optional"]
+    assert found["both"]["projected"]["sources"][0]["secret"]["optional"]
+
+
+def test_the_check_can_be_turned_off() -> None:
+    assert not of_kind(render({"configCheck": {"enabled": False}}), "Job")

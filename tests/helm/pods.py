@@ -57,12 +57,14 @@ def _files(objects: list[Object], volume: Object, foreign: dict[str, dict[str, b
         name = volume["secret"]["secretName"]
         if name in foreign:
             return foreign[name]
-        return {key: base64.b64decode(value) for key, value in find(objects, "Secret", name)["data"].items()}
+        paths = {each["key"]: each["path"] for each in volume["secret"].get("items", ())}
+        data = find(objects, "Secret", name)["data"]
+        return {paths.get(key, key): base64.b64decode(value) for key, value in data.items()}
     return {}
 
 
 def configuration(objects: list[Object]) -> Object:
     """Return wampha's configuration from the chart's Secret."""
-    (text,) = {each["data"]["config.yaml"] for each in of_kind(objects, "Secret") if "config.yaml" in each["data"]}
+    (text,) = [each["data"]["config.yaml"] for each in of_kind(objects, "Secret") if "config.yaml" in each["data"]]
     loaded: Object = yaml.load(base64.b64decode(text), yaml.CSafeLoader)
     return loaded

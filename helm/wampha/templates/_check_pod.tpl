@@ -103,6 +103,7 @@ A volume that could keep the pod from starting, such as a claim that is in use, 
 {{- $volume := pick (get $ofNodes $mount.name | default dict) "secret" "configMap" "projected" "downwardAPI" "hostPath" "image" -}}
 {{- if eq $mount.name "config" -}}
 {{- $_ := set $volume.secret "secretName" (printf "%s-check" (include "wampha.fullname" $.root)) -}}
+{{- $_ := set $volume.secret "items" (list (dict "key" "proposed.yaml" "path" "config.yaml")) -}}
 {{- else if and (get $issued $mount.name) (hasPrefix "/etc/wampha-tls/" $mount.mountPath) -}}
 {{- $volume = dict -}}
 {{- $_ := unset $mount "readOnly" -}}

@@ -15,7 +15,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
 type: Opaque
 data:
-  config.yaml: {{ $config | b64enc }}
+  proposed.yaml: {{ $config | b64enc }}
 ---
 apiVersion: batch/v1
 kind: Job

@@ -83,6 +83,14 @@ _ONLINE: Final = State.ONLINE
 class MqttSession(RouterClient):
     """A client's subscriptions, queued messages and will. The parts exist from WELCOME on."""
 
+    # With more than 30 attributes, its dictionary would take 1.6 kB. These leave it few enough.
+    __slots__ = (
+        *("_awaiting", "_begun", "_clock", "_closing", "_drops_logged_at", "_timers", "_unstored", "client_id"),
+        *("expires_at", "expiry_s", "export", "gateway", "has_gap", "inbox", "is_bridge", "is_durable", "is_taking"),
+        *("on_ended", "on_login", "on_settled", "outgoing", "publisher", "state", "subscriber", "wamp", "will"),
+        *("will_delay_s", "will_due_at", "window"),
+    )
+
     wamp: WampSide
     outgoing: Outgoing
     publisher: Publisher

@@ -197,7 +197,7 @@ def run(argv: Sequence[str]) -> int:
     )
     parser.add_argument("trial", choices=trials)
     parser.add_argument("--clients", type=int, help="default: 100,000 for failover, 10,000 for churn, 19,000 for limit")
-    parser.add_argument("--election-timeout", type=float, default=5, help="for failover (default: %(default)s s)")
+    parser.add_argument("--election-timeout", type=float, default=2, help="for failover (default: %(default)s s)")
     parser.add_argument("--link-port", type=int, default=9400, help="the first, for failover (default: %(default)s)")
     parser.add_argument("--minutes", type=float, default=60, help="of churn (default: %(default)s)")
     parser.add_argument("--rate", type=int, default=100, help="clients replaced per second (default: %(default)s)")

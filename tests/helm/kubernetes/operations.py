@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -116,6 +119,27 @@ def test_voters_on_a_single_machine_are_healthy_and_two_of_three_are_not(release
     release.kubectl("delete", "pod", VOTERS[1])
     release.settle("the voters are apart")
     release.until(lambda: not has_alert(), "the metric is cleared")
+
+
+def process_of(release: Release, pod: str) -> int:
+    """Return the host's id for the process of one of this release's pods."""
+    address = f"WAMPHA_ADVERTISE={pod}.{FULL}-peers.{release.namespace}.".encode()
+    for file in Path("/proc").glob("[0-9]*/environ"):
+        with suppress(OSError):
+            if address in file.read_bytes():
+                return int(file.parent.name)
+    raise AssertionError(f"{pod} has no process")
+
+
+@own_cluster_only
+def test_a_leader_that_hangs_is_restarted(release: Release) -> None:
+    release.apply(traffic.values(durable_sessions=True))
+    release.settle("installed")
+    leader = release.status()["leader"]
+    with traffic.running(release):
+        os.kill(process_of(release, leader), signal.SIGSTOP)
+        release.until(lambda: release.pods()[leader]["status"]["containerStatuses"][0]["restartCount"], "restarted")
+        release.settle("all is well")
 
 
 def test_the_values_of_the_last_release_pass_the_api_server(release: Release) -> None:

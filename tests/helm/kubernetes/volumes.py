@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from typing import Final
 
 from tests.helm.charts import RELEASE
 from tests.helm.kubernetes import traffic
-from tests.helm.kubernetes.release import FULL, IMAGE, README, VOTERS, Release
+from tests.helm.kubernetes.release import FULL, IMAGE, README, SCRIPTS, VOTERS, Release, own_cluster_only
 from tests.support.wampclient import EVENT
 
 STORED: Final = {"persistence": {"enabled": True}}
@@ -70,3 +71,24 @@ def test_voters_and_observers_come_and_go_and_no_other_pod_restarts(release: Rel
             release.until(lambda: len(release.status().get("voters", ())) == voters, f"{voters} voters")  # noqa: B023
             release.settle("all is well")
     assert release.uids() == pods
+
+
+@own_cluster_only
+def test_a_voter_whose_machine_and_volume_are_gone_starts_elsewhere(release: Release) -> None:
+    release.apply({**STORED, "topologySpread": {"host": "DoNotSchedule"}})
+    retain(release, "saved")
+    voter = VOTERS[release.machines().index("node3")]
+    subprocess.run([SCRIPTS / "node.sh", "off", "3"], check=True)
+    try:
+        release.documented("out-of-service=", MACHINE="node3")
+        release.until(lambda: "node3" not in release.machines(), "the voter has left node3")
+        release.kubectl("delete", "node", "node3")
+        release.kubectl("delete", "pvc", f"wampha-data-{voter}")
+        release.kubectl("delete", "pod", voter)
+        release.until(lambda: "runs 2 of 3 voters" in str(release.status(voter).get("problems")), "it runs elsewhere")
+        release.documented("rollout status")
+        assert retained(release) == "saved"
+    finally:
+        subprocess.run([SCRIPTS / "node.sh", "on", "3"], check=True)
+        release.kubectl("wait", "--for=create", "--timeout=5m", "node/node3")
+        release.run("kubectl", "taint", "node", "node3", "node.kubernetes.io/out-of-service-")

@@ -510,11 +510,11 @@ class MqttSession(RouterClient):
         self.leave(ending, self._release)
 
     def _release(self) -> None:
+        """Break the reference cycles, so that the memory is freed at once."""
         if self.queue is not None:
             self.outgoing.clear()
-        # Break the reference cycles, so that the memory is freed at once.
-        for name in ("wamp", "outgoing", "publisher", "subscriber", "queue", "export"):
-            vars(self).pop(name, None)
+            del self.wamp, self.outgoing, self.publisher, self.subscriber
+        self.queue = self.export = None
 
 
 def _ending(refused: Refused) -> Ending:

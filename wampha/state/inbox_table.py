@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from wampha.names.filters import FilterIndex
+from wampha.state.disposal import DISPOSAL, Disposal
 from wampha.state.inbox_requests import (
     Close,
     Filter,
@@ -118,6 +119,10 @@ class InboxTable:
         self.sessions = 0  # the inboxes without groups and seats
         self.record_bytes = 0
         self.queue_bytes = 0  # of the events and their references
+
+    def __del__(self, disposal: Disposal = DISPOSAL) -> None:  # at exit, the default outlives the module's names
+        for each in (self.inboxes, self.events, self._copies, self._sizes):
+            disposal.add(each)
 
     @property
     def queue_bytes_max(self) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import shutil
 from collections import Counter
@@ -31,6 +32,7 @@ from wampha.state.commands import (
     UseInboxes,
     encode,
 )
+from wampha.state.disposal import DISPOSAL
 from wampha.state.inbox_requests import Close, Filter, Finish, InboxLimits, Listen, Open, Save, Trim
 from wampha.state.inbox_table import RECEIPTS_MAX, REFERENCE_BYTES, SEPARATOR, InboxTable, News
 from wampha.state.machine import Machine
@@ -174,6 +176,20 @@ def test_an_entry_with_many_references_ends_the_iteration() -> None:
 
 
 # ---- the journal
+
+
+def test_a_node_frees_a_dropped_table_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    gc.collect()
+    monkeypatch.setattr(DISPOSAL, "is_enabled", True)
+    table = InboxTable("realm1", InboxLimits(9999, 1 << 20, 1 << 28))
+    for number in range(2500):
+        opened(table, str(number), "ann")
+    inboxes, sizes = table.inboxes, []
+    del table
+    while DISPOSAL:
+        DISPOSAL.free_some()
+        sizes.append(len(inboxes))
+    assert sizes[:2] == [1500, 500]
 
 
 def write(process: Process, *requests: Any) -> None:

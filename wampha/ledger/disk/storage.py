@@ -150,6 +150,7 @@ class Storage:
     def _free_offer(self) -> None:
         """Empty the offer's tables in place, because the machine that loaded them is never garbage-collected."""
         self.offer.tables.kept.archives.clear()
+        self.offer.tables.kept.inboxes.clear()
 
     def tick(self, now: float, *, has_leader: bool) -> None:
         """Continue to load or write the journal, and notice faults of the disk."""

@@ -184,6 +184,12 @@ def test_a_file_is_summarized_and_left_unchanged(site: Site) -> None:
     assert (result.exit_code, site.files()) == (0, before) and "Cookies      1\n" in result.stdout
 
 
+def test_the_summary_of_a_journal_has_its_durable_sessions() -> None:
+    command = ("stored", "--file", str(Path(__file__).parents[1] / "ledger" / "journal-inboxes"))
+    assert json.loads(wampha(*command, "--json").stdout)["durable_sessions"] == 2
+    assert "2 durable session(s); `wampha restore` omits them" in wampha(*command).stdout
+
+
 @pytest.mark.parametrize("length", [0, 30, -70, -1])
 def test_a_file_that_is_not_whole_gives_status_1_and_json(site: Site, length: int) -> None:
     result = wampha("stored", "--file", "-", "--json", input=site.backup[:length])

@@ -11,20 +11,22 @@ from typing import Any
 
 import msgspec
 import pytest
-from twisted.logger import capturedLogs
+from twisted.logger import capturedLogs, formatEvent
 
 from tests.unit.ledger.test_journal import NOW_MS, Process, publications, retained, soon
 from tests.unit.ledger.test_voter_journal import GENERATION, Voter, copy_sample
+from tests.unit.state.test_inbox_table import ANN, LIMITS, posted, write
 from wampha.ledger.disk import journal as journal_module
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.disk_survey import survey
 from wampha.ledger.disk.journal_load import JournalLoad
 from wampha.ledger.disk.lineage import ANCESTORS_MAX, Lineage, Point, Version
-from wampha.ledger.disk.stored_data import Position, StoredData
+from wampha.ledger.disk.stored_data import Position, StoredData, has_events
 from wampha.ledger.disk.voter_files import LineageRecord, read_lineages
 from wampha.ledger.founding.data_choice import DataChoice
 from wampha.ledger.frames import State
 from wampha.limits import MIB
+from wampha.state.inbox_requests import Filter, Listen, Open
 
 VOTERS = ("a", "b", "c")
 OURS, THEIRS, UNKNOWN = Lineage(1), Lineage(2), Lineage()
@@ -216,15 +218,41 @@ def test_a_journal_is_not_replaced_if_it_cannot_be_kept(tmp_path: Path, monkeypa
 
 
 @pytest.mark.parametrize("snapshot", [True, False], ids=["a leader's snapshot", "a founder's data"])
-def test_the_loaded_events_are_freed_when_other_data_arrives(tmp_path: Path, snapshot: bool) -> None:
-    copy_sample("journal-2", tmp_path)
+@pytest.mark.parametrize("sample", ["journal-2", "journal-inboxes"])
+def test_the_loaded_events_are_freed_when_other_data_arrives(tmp_path: Path, snapshot: bool, sample: str) -> None:
+    copy_sample(sample, tmp_path)
     node = Voter(tmp_path)
     if snapshot:
         node.storage.release()
     else:
         node.storage.adopt(StoredData(position=Position(GENERATION, 9)))
     node.end()
-    assert publications(node) == [], "the machine that loaded them lives as long as the process"
+    assert not has_events(node.machine.tables), "the machine that loaded them lives as long as the process"
+
+
+@pytest.mark.parametrize("is_contained", [True, False])
+def test_a_journal_is_kept_if_the_new_data_lacks_the_queued_events_of_its_snapshot(
+    tmp_path: Path, is_contained: bool
+) -> None:
+    first = Voter(tmp_path)
+    first.found()
+    write(first, Open("realm1", "x", 0, 1, ANN, 9, True, LIMITS), Listen("realm1", "x", 1, (Filter("a"),)))
+    write(first, posted(1))
+    queued_at = first.index
+    first.remember(b"cookie")
+    first.rewrite()
+    first.end()
+    with capturedLogs() as logs:
+        node = Voter(tmp_path)
+        successor = Version(node.storage.offer.lineage, GENERATION, queued_at - (not is_contained))
+        lineage = successor.successor(9, alone=False)
+        node.storage.adopt(StoredData(position=Position(GENERATION + 1, 3), lineage=lineage))
+        node.end()
+    assert "and 1 durable session(s) from" in formatEvent(logs[0])
+    later = Voter(tmp_path)
+    later.end()
+    messages = [problem.message for problem in later.journal.problems()]
+    assert len(messages) == (not is_contained) and "0 retained" not in "".join(messages)
 
 
 @pytest.mark.parametrize("has_inodes", [True, False])

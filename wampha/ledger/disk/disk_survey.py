@@ -58,7 +58,7 @@ class DiskSurvey(NamedTuple):
         for name, size_bytes, written_s in self.kept:
             facts = {
                 "path": directory / name,
-                "content": f"{topics[name]} retained topic(s)" if name in topics else _size(size_bytes),
+                "content": f"{topics[name]} retained topic(s)" if topics.get(name) else _size(size_bytes),
                 "time": time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(written_s)),
             }
             if name.startswith(UNUSED):

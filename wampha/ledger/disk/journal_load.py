@@ -19,6 +19,7 @@ from wampha.ledger.disk.stored_data import (
     NO_DATA,
     StoredData,
     drop_cookies,
+    durable_sessions,
     format_time,
     has_events,
     history_events,
@@ -74,9 +75,10 @@ class LoadedJournal(NamedTuple):
             _log.warn("dropped an incomplete write: the last {torn} bytes of {path}", torn=self.torn_bytes, path=path)
         if has_events(data.tables):
             _log.info(
-                "loaded {topics} retained topic(s) and {events} history event(s) from {path}, last written {time}",
+                "loaded {topics} retained topic(s) and {events} history event(s){etc} from {path}, last written {time}",
                 topics=retained_topics(data.tables),
                 events=history_events(data.tables),
+                etc=f" and {count} durable session(s)" if (count := durable_sessions(data.tables)) else "",
                 path=path,
                 time=format_time(data.time_ms),
             )

@@ -84,6 +84,10 @@ def history_events(tables: Tables) -> int:
     return sum(len(each.events) for archive in tables.kept.archives.values() for each in archive.histories.values())
 
 
+def durable_sessions(tables: Tables) -> int:
+    return sum(table.sessions for table in tables.kept.inboxes.values())
+
+
 def format_time(time_ms: int) -> str:
     try:
         time = datetime.datetime.fromtimestamp(time_ms // 1000, datetime.UTC)

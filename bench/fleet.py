@@ -10,9 +10,11 @@ import json
 import select
 import socket
 import ssl
+import struct
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -44,6 +46,7 @@ class Dialect(NamedTuple):
     pong: bytes = b""
     keep_alive: bytes = b""  # from the client
     greeting: bytes = b""  # the end of what the server sends before TLS begins
+    farewells: Sequence[bytes] = ()  # a client's last bytes: a goodbye, a violation, or half a message
 
 
 def _frame(*message: object) -> bytes:
@@ -64,29 +67,36 @@ def _text(value: bytes) -> bytes:
     return len(value).to_bytes(2) + value
 
 
-def mqtt(keep_alive_s: int) -> Dialect:
+def mqtt(keep_alive_s: int, will_topic: bytes = b"") -> Dialect:
     """Return MQTT 3.1.1 with clean sessions. Give the fleet the same `keep_alive_s`."""
-    connect = _text(b"MQTT") + b"\4\2" + keep_alive_s.to_bytes(2)
+    connect = _text(b"MQTT") + (b"\4\6" if will_topic else b"\4\2") + keep_alive_s.to_bytes(2)
+    will = will_topic and _text(will_topic) + _text(b"gone")
     return Dialect(
         lambda number: (
-            (_packet(0x10, connect + _text(b"device%d" % number)), b"\x20\2\0\0"),
+            (_packet(0x10, connect + _text(b"device%d" % number) + will), b"\x20\2\0\0"),
             (_packet(0x82, b"\0\1" + _text(b"all") + b"\0" + _text(b"own/%d" % number) + b"\0"), b"\x90\4\0\1\0\0"),
         ),
         lambda number, payload: _packet(0x30, _text(b"own/%d" % number) + payload),
         keep_alive=b"\xc0\0",
+        farewells=(b"\xe0\0", b"\xf0\0", b"\x30\x40\0"),
     )
 
 
-WEBSOCKET: Final = Dialect(
-    lambda number: (
-        (_UPGRADE, b" 101 "),
-        (_frame(1, "realm1", {"roles": {"publisher": {}, "subscriber": {}}}), b"[2,"),
-        (_frame(32, 1, {}, "all") + _frame(32, 2, {}, f"own.{number}"), b"[33,2,"),
-    ),
-    lambda number, payload: _frame(16, 3, {"exclude_me": False}, f"own.{number}", [payload.decode()]),
-    ping=b"\x89\0",
-    pong=b"\x8a\x80\0\0\0\0",
-)
+def websocket(realm: str) -> Dialect:
+    return Dialect(
+        lambda number: (
+            (_UPGRADE, b" 101 "),
+            (_frame(1, realm, {"roles": {"publisher": {}, "subscriber": {}}}), b"[2,"),
+            (_frame(32, 1, {}, "all") + _frame(32, 2, {}, f"own.{number}"), b"[33,2,"),
+        ),
+        lambda number, payload: _frame(16, 3, {"exclude_me": False}, f"own.{number}", [payload.decode()]),
+        ping=b"\x89\0",
+        pong=b"\x8a\x80\0\0\0\0",
+        farewells=(_frame(6, {}, "wamp.close.normal"), b"\x88\x80\0\0\0\0", _frame(99), _frame(16, 3)[:-2]),
+    )
+
+
+WEBSOCKET: Final = websocket("realm1")
 NATS: Final = Dialect(
     lambda number: (
         (b'CONNECT {"verbose":false}\r\nPING\r\n', b"PONG"),
@@ -216,6 +226,19 @@ class Fleet:
                 client.socket.sendall(client.dialect.publication(client.number, _END.rjust(size, b"x")))
                 client.socket.setblocking(False)
             self.run(_LOGIN_S, lambda: all(each.has_event for each in some))  # noqa: B023 - used at once
+
+    def leave(self, descriptor: int, way: int) -> None:
+        """End a client in one of several ways: with a farewell, a reset, the closing alert of TLS, or a plain close."""
+        connection, farewells = self.up[descriptor].socket, self.up[descriptor].dialect.farewells
+        way %= len(farewells) + 3
+        if way < len(farewells):
+            connection.send(farewells[way])
+        elif way == len(farewells):
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        elif way == len(farewells) + 1 and isinstance(connection, ssl.SSLSocket):
+            with suppress(OSError):  # it does not wait for the server's alert
+                connection.unwrap()
+        self.close(descriptor)
 
     def close(self, descriptor: int) -> Client:
         """Drop a connection without a goodbye."""

@@ -3,7 +3,7 @@
 Half of the clients use MQTT and half WebSocket, and a fifth has TLS. The exit status is 1 if the goal is missed.
 
 failover: kill one of three nodes with workers. Its clients must return, and no other may be disconnected.
-churn: clients of a standalone node leave and come all the time. Its memory must grow by less than 10 %.
+churn: clients leave a standalone node in many ways, others come, and some logins fail. Memory may grow by 10 %.
 limit: offer more TLS clients than fit into a cgroup. The node must stay alive and serve those it has. Needs root.
 """
 
@@ -30,7 +30,7 @@ from typing import Final
 from bench import fleet
 from bench.clients import EVENT_BYTES, configure
 from bench.errors import BenchError, run_program
-from bench.fleet import Client, Fleet
+from bench.fleet import Client, Dialect, Fleet
 from bench.process import RouterProcess
 from bench.routers import Wampha
 from wampha.limits import MIB
@@ -41,17 +41,19 @@ PER_PROCESS: Final = 17_000  # sockets, within a limit of 20,000 open files
 PATIENCE_S: Final = 1200.0
 GROWTH_MAX: Final = 1.1
 DIALECTS: Final = (fleet.WEBSOCKET, fleet.mqtt(PING_S))
+WITH_WILL: Final = (fleet.WEBSOCKET, fleet.mqtt(PING_S, b"wills"))
+REFUSED: Final = (fleet.websocket("nowhere"), fleet.mqtt(PING_S, b"invalid/#"))
 LIMITS: Final = {"ping_interval_s": PING_S, "opening_timeout_s": 30, "hello_timeout_s": 30, "decide_timeout_s": 60}
 
 Ports = Sequence[tuple[int, int]]  # of each node: without and with TLS
 
 
-def client(number: int, ports: Ports) -> Client:
+def client(number: int, ports: Ports, dialects: Sequence[Dialect] = DIALECTS) -> Client:
     """Return a client of the mixed fleet. It starts at one node, and then tries the others."""
     tls, first = number % 5 == 0, number % len(ports)
     others = [*ports[:first], *ports[first + 1 :]]
     random.Random(number).shuffle(others)
-    return Client(number, DIALECTS[number % 2], [each[tls] for each in (ports[first], *others)], tls=tls)
+    return Client(number, dialects[number % 2], [each[tls] for each in (ports[first], *others)], tls=tls)
 
 
 def _drive(numbers: Iterable[int], ports: Ports, parent: Connection) -> None:
@@ -121,11 +123,12 @@ def failover(stack: ExitStack, directory: Path, router: Wampha, options: argpars
 
 
 def churn(stack: ExitStack, directory: Path, router: Wampha, options: argparse.Namespace) -> bool:
-    total, launch, clients = options.clients or 10_000, router.launch(directory), Fleet(keep_alive_s=PING_S)
+    total, launch = options.clients or 10_000, router.launch(directory)
+    clients, failing = Fleet(keep_alive_s=PING_S), Fleet(keep_alive_s=PING_S, retries=False)
     ports = [(launch.port, configure(launch, fleet.certificate(directory), limits=LIMITS))]
     node = stack.enter_context(RouterProcess(launch, None))
     node.wait_until_ready()
-    clients.add(client(number, ports) for number in range(total))
+    clients.add(client(number, ports, WITH_WILL) for number in range(total))
     clients.run(PATIENCE_S, lambda: clients.is_settled)
     numbers, sizes_kib, rng = count(total), [], random.Random(0)
     for part in range(1, 7):
@@ -134,15 +137,19 @@ def churn(stack: ExitStack, directory: Path, router: Wampha, options: argparse.N
             leaving = rng.sample([*clients.up], options.rate)
             clients.send_events([clients.up[each] for each in leaving[:10]], EVENT_BYTES)
             for descriptor in leaving:
-                clients.close(descriptor)
-            clients.add(client(next(numbers), ports) for _ in leaving)
+                clients.leave(descriptor, rng.randrange(1000))
+            clients.add(client(next(numbers), ports, WITH_WILL) for _ in leaving)
+            failing.add(client(rng.randrange(total) + 10**9, ports, REFUSED) for _ in leaving[::20])
+            failing.add([Client(0, fleet.WEBSOCKET, [ports[0][1]])])  # without TLS, so its handshake fails
+            failing.run(0.1)
             clients.run(PATIENCE_S, lambda: clients.is_settled)
             clients.run(now + 1 - time.monotonic())
         sizes_kib.append(node.rss_kib())
         print(f"{options.minutes * part / 6:.1f} minutes: {_mib([node])} MiB", flush=True)
     growth = sizes_kib[-1] / sizes_kib[0]
-    print(f"{next(numbers) - total:,} clients were replaced, and {clients.lost.total()} lost; growth {growth:.3f}")
-    return growth <= GROWTH_MAX and not clients.lost
+    print(f"{next(numbers) - total:,} clients were replaced, and {clients.lost.total()} lost")
+    print(f"{failing.refused:,} logins failed, as they should; growth {growth:.3f}")
+    return growth <= GROWTH_MAX and not clients.lost and not failing.up
 
 
 @contextmanager

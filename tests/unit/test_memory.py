@@ -70,15 +70,17 @@ class Cycle:
 timers, kept, cycle = [], [], Cycle()
 alive, sessions = weakref.ref(cycle), 0
 Exemptions(lambda: sessions, lambda _, call: timers.append(call)).check()
-for sessions in (2999, 3000, 3000, 300, 299):
+for sessions, checks in ((2999, 1), (3000, 1), (3000, 1), (299, 29), (300, 40), (0, 29), (299, 1)):
     kept += [[] for _ in range(40_000)]
-    timers.pop()()
+    for _ in range(checks):
+        timers.pop()()
     if sessions == 3000:
         cycle = None
     print(int(len(gc.get_objects()) > 1000), int(alive() is not None), end=", ")
 """
 
 
-def test_a_large_node_exempts_its_objects_from_collections_until_it_is_small_again() -> None:
+def test_a_large_node_exempts_its_objects_from_collections_until_it_has_been_small_for_a_while() -> None:
+    """Right after a kill of all sessions, their connections still exist, and a collection would take seconds."""
     told = subprocess.run([sys.executable, "-c", EXEMPTING], capture_output=True, text=True, check=True)
-    assert told.stdout == "1 1, 0 1, 0 1, 1 1, 0 0, "
+    assert told.stdout == "1 1, 0 1, 0 1, 1 1, 1 1, 1 1, 0 0, "

@@ -19,6 +19,7 @@ _FEW_SESSIONS: Final = 300
 _MANY_OBJECTS: Final = 30_000  # a session has 20 to 50
 _CHECK_S: Final = 1.0
 _CROWDED_CHECK_S: Final = 0.25
+_CALM_CHECKS: Final = 30  # with few sessions; by then, the connections of the ended ones are closed and freed
 
 
 def tune_collector() -> None:
@@ -41,7 +42,7 @@ class Exemptions:
     def __init__(self, sessions: Callable[[], int], call_later: Callable[[float, Callable[[], None]], object]) -> None:
         self._sessions: Final = sessions
         self._call_later: Final = call_later
-        self._has_exempted = False
+        self._calm_checks_left = 0  # until the exempted objects are collected
 
     def check(self) -> None:
         """Collect the objects that are not exempted yet and exempt the survivors, if there are many. Repeat that."""
@@ -50,11 +51,22 @@ class Exemptions:
         if sessions >= _MANY_SESSIONS and len(gc.get_objects()) >= _MANY_OBJECTS:
             gc.collect()
             gc.freeze()
-            self._has_exempted = True
-        elif sessions < _FEW_SESSIONS and self._has_exempted:
-            gc.unfreeze()
-            tune_collector()
-            self._has_exempted = False
+            self._calm_checks_left = _CALM_CHECKS
+        elif self._calm_checks_left:
+            self._calm_checks_left = self._calm_checks_left - 1 if sessions < _FEW_SESSIONS else _CALM_CHECKS
+            if not self._calm_checks_left:
+                gc.unfreeze()
+                tune_collector()
+
+
+def share_names(kind: type, names: str) -> None:
+    """Enter attribute names into the table that the instances of a class share. Call this before there are any.
+
+    Python takes at most 29 names, and only from the first instances. An instance with another name needs 0.6 kB more.
+    """
+    blank: object = object.__new__(kind)
+    for name in names.split():
+        setattr(blank, name, None)
 
 
 @contextmanager

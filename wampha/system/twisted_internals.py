@@ -23,6 +23,8 @@ from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOProtocol
 from twisted.python import log, reflect
 from twisted.python.failure import Failure
 
+from wampha.system.memory import share_names
+
 # ---- the reactor
 
 # A lease must have expired when a suspended machine wakes up (protocol section 1). Only Linux has such a clock.
@@ -379,3 +381,7 @@ class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
             if not size(connection._into_ssl, null) and not size(connection._from_ssl, null):
                 install(connection._ssl, received := new(memory), unsent := new(memory))  # frees the old ones
                 connection._into_ssl, connection._from_ssl, self._has_grown = received, unsent, False
+
+
+share_names(LeanTlsTransport, "has_heard _has_grown _is_urgent _handshakeDone _producer")
+share_names(tcp.Server, "producer streamingProducer")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+import sys
 from typing import Any
 
 import pytest
@@ -46,6 +47,16 @@ def test_the_handshake_may_arrive_octet_by_octet_with_a_message_behind_it() -> N
     for octet in websocket_request() + ws_frame(b"[1]"):
         transport.protocol.dataReceived(bytes([octet]))
     assert received(bench) == [[1]]
+
+
+def test_a_usual_connection_has_no_table_of_attribute_names_of_its_own() -> None:
+    """If this fails, add the new attribute to `share_names`."""
+    bench = Bench()
+    for _ in range(2):  # Autobahn parses the first request
+        connection = bench.connect(bench.websocket).protocol
+        for data in (websocket_request(), ws_frame(b"[1]")[:3], ws_frame(b"[1]")[3:], ws_frame(b"", PONG)):
+            connection.dataReceived(data)
+    assert sys.getsizeof(vars(connection)) < 400
 
 
 def test_messages_right_behind_the_handshake_are_routed() -> None:

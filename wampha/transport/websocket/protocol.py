@@ -18,6 +18,7 @@ from autobahn.util import encode_truncate
 from autobahn.websocket.types import ConnectionDeny, ConnectionRequest
 
 from wampha.routing.sessions.end_reasons import Ending, EndReason
+from wampha.system.memory import share_names
 from wampha.transport.connection import LONG_MESSAGE, OPEN, OPENING, ClientConnection, Phase
 from wampha.transport.http import responses as http_responses
 from wampha.transport.http.responses import HTTP_VERSION_HINT, PATHS, UPGRADE_HINT, denial, path_of, switching
@@ -511,3 +512,11 @@ for _name, _value in overrides.OPTIONS.items():
 WebSocketConnection.CONFIG_ATTRS = overrides.unset_options(WebSocketConnection)
 for _name, _value in overrides.initial_attributes(WebSocketConnection).items():
     setattr(WebSocketConnection, _name, _value)
+
+
+share_names(  # otherwise the names from Autobahn's first handshake would fill the table
+    WebSocketConnection,
+    "is_open is_closed factory connected transport service _age outbox tick_group data websocket_version _serializer "
+    "websocket_protocol_in_use state _first phase flowing _client_handler _partial _missing _silence _frames_left "
+    "current_frame_masker current_frame control_frame_data _extra_frames proxied",
+)

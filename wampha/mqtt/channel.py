@@ -10,7 +10,7 @@ from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.wire.packets import PUBLISH, V5, Properties
 from wampha.mqtt.wire.properties import write_property
 from wampha.mqtt.wire.strings import binary, integer
-from wampha.mqtt.wire.writing import packet
+from wampha.mqtt.wire.writing import PONG, packet
 from wampha.transport.output.outbox import ClientOutbox
 
 _PACKET_BYTES_MAX: Final = 2**28  # the most that a packet's length field can state
@@ -48,6 +48,10 @@ class Channel:
             return False
         self.outbox.write(data if self._framing is None else self._framing(data))
         return True
+
+    def answer_ping(self, body: bytes) -> bool:
+        """Queue PINGRESP for a valid PINGREQ. Return False if nothing was queued."""
+        return not body and self.write(PONG)
 
     def write_plain(self, message: Message) -> bool:
         """Queue a message with QoS 0 and no flags as a shared frame. Return False if this client needs its own.

@@ -91,7 +91,7 @@ class MqttConnection(ClientConnection):
     _unread: bytearray | None = None  # an incomplete packet, or those that wait while input is paused
     _lacking = 0  # bytes that `_unread` needs before it is parsed again
     _skipping = 0  # bytes of a packet above the limit that have not arrived yet
-    _heard_at = 0.0
+    _heard_at = 0.0  # of the last byte, because a client cannot ping inside a long packet
     _opening_age = 0
 
     def start(self, acceptor: Acceptor) -> None:
@@ -112,6 +112,7 @@ class MqttConnection(ClientConnection):
 
     def _feed(self, data: bytes) -> None:
         """Handle complete packets until input pauses, and keep the remaining bytes."""
+        self._heard_at = self.service.clock.now()
         if (unread := self._unread) is not None:
             if skipping := self._skipping:
                 data, self._skipping = data[skipping:], max(0, skipping - len(data))
@@ -120,7 +121,6 @@ class MqttConnection(ClientConnection):
             if self._lacking > 0:
                 return
             data, self._unread = bytes(unread), None
-        self._heard_at = self.service.clock.now()
         try:
             at = self._read_packets(data)
         except Refused as refused:
@@ -258,25 +258,19 @@ class MqttConnection(ClientConnection):
             self._check_keep_alive(self.session)
 
     def _check_keep_alive(self, session: Receiver) -> None:
-        now = self.service.clock.now()
-        if self._has_heard():  # a client cannot ping inside a long packet
-            self._heard_at = max(self._heard_at, now - self.service.deadlines.tick_s)
-        silent_s = now - self._heard_at
-        is_late = silent_s >= _KEEP_ALIVE_FACTOR * self.keep_alive_s and not self.has_input()
-        if is_late and self.service.deadlines.may_abort():
+        if isinstance(self.transport, LeanTlsTransport):
+            self._heard_at = max(self._heard_at, self.transport.heard_at)
+        silent_s, deadlines = self.service.clock.now() - self._heard_at, self.service.deadlines
+        if (left_s := _KEEP_ALIVE_FACTOR * self.keep_alive_s - silent_s) > 0:
+            deadlines.rest(self, left_s)
+        elif not self.has_input() and deadlines.may_abort():
             self.service.counters.add("clients_cut_silent")
             message = f"no data for {silent_s:.0f} s, with a keep-alive of {self.keep_alive_s} s"
             session.close(Refused(message, Reason.KEEP_ALIVE_TIMEOUT))
 
-    def _has_heard(self) -> bool:
-        """Return True if bytes have arrived since the last call, even if they complete no packet, frame or record."""
-        has_heard, self._age = not self._age, 1  # `dataReceived` resets it
-        if isinstance(self.transport, LeanTlsTransport):
-            has_heard, self.transport.has_heard = self.transport.has_heard, False
-        return has_heard
-
     def on_drained(self) -> None:
         super().on_drained()
+        self._heard_at = self.service.clock.now()
         if self.session is not None:
             self.session.on_drained()
 
@@ -335,6 +329,10 @@ class MqttWebSocketConnection(MqttConnection, WebSocketConnection):  # type: ign
         self = cast(MqttWebSocketConnection, connection)
         self._first = WEBSOCKET_BINARY
         self.start(acceptor)
+
+    def dataReceived(self, data: bytes, was_buffered: bool = False) -> None:  # noqa: N802 - Twisted's name
+        self._heard_at = self.service.clock.now()  # the bytes may complete no frame
+        ClientConnection.dataReceived(self, data, was_buffered)
 
     def consume(self, data: bytes) -> None:
         """Handle the packets that waited. Then handle `data`, or buffer it if input is paused again."""

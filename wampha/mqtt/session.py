@@ -183,6 +183,7 @@ class MqttSession(RouterClient):
                 wire.PUBLISH << 4: self.publisher.publish_plain,
                 wire.PUBLISH << 4 | 1 << 1: self.publisher.publish_acknowledged,
                 wire.PUBACK << 4: self.outgoing.acknowledge_plain,
+                wire.PINGREQ << 4: channel.answer_ping,
             }
             self.outgoing.attach(channel, () if self.inbox is None else self.inbox.doubtful_ids())
             self.gateway.host.outbox.unblock(self)

@@ -338,12 +338,12 @@ _BASE: Final[Any] = TlsTransport  # cheaper than `super`
 class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
     """A client connection's TLS layer, which needs little memory while it is idle. It uses pyOpenSSL's internals."""
 
-    has_heard = False  # bytes have arrived, even if they complete no TLS record; a reader may reset this
+    heard_at = 0.0  # when the last bytes arrived, even if they completed no TLS record
     _has_grown = True  # one of OpenSSL's memory buffers is large, first because of the handshake
     _is_urgent = False
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
-        self.has_heard = True
+        self.heard_at = self.factory._clock.seconds()
         _BASE.dataReceived(self, data)
         if self._has_grown or len(data) > _KEPT_BYTES:
             self._renew_buffers()
@@ -383,5 +383,5 @@ class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
                 connection._into_ssl, connection._from_ssl, self._has_grown = received, unsent, False
 
 
-share_names(LeanTlsTransport, "has_heard _has_grown _is_urgent _handshakeDone _producer")
+share_names(LeanTlsTransport, "heard_at _has_grown _is_urgent _handshakeDone _producer")
 share_names(tcp.Server, "producer streamingProducer")

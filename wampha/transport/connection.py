@@ -547,6 +547,7 @@ class ClientConnection:
         self.flowing = False
         self._age = 0
         self.outbox.group = None
+        self.service.deadlines.rest(self, 0)
         if self._buffered:
             self.service.lease_gate.forget(self)
             self.service.reactor.callLater(0, self.resume)

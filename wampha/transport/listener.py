@@ -356,7 +356,9 @@ class Listener:
     def _encrypted(self) -> Any:
         if self.certificates is None:
             return self._factory
-        return TlsFactory(cast(Any, self.certificates), False, cast(Any, self._factory))
+        return TlsFactory(
+            cast(Any, self.certificates), False, cast(Any, self._factory), cast(Any, self.service.reactor)
+        )
 
     def _behind_proxies(self, factory: Any) -> Any:
         proxies = self.service.proxies

@@ -35,7 +35,7 @@ class Deadlines:
         self.adapt(limits)
         self._reactor: Final = reactor
         self._lease_gate: Final = lease_gate
-        self._groups: Final[list[dict[Watched, None]]] = [{} for _ in range(_GROUPS)]
+        self._groups: Final[list[dict[Watched, float]]] = [{} for _ in range(_GROUPS)]  # -> the end of its rest
         self._at = 0
         self._last_added = 0
         self._timer: Any = None
@@ -70,9 +70,14 @@ class Deadlines:
 
     def add(self, connection: Watched) -> None:
         self._last_added = connection.tick_group = (self._last_added + 1) % _GROUPS
-        self._groups[connection.tick_group][connection] = None
+        self._groups[connection.tick_group][connection] = 0.0
         if self._timer is None:
             self._timer = self._reactor.callLater(self.step_s, self._step)
+
+    def rest(self, connection: Watched, seconds: float) -> None:
+        """Skip the connection's ticks for this long from now, except those without a lease. 0 ends a rest."""
+        if connection in (group := self._groups[connection.tick_group]):
+            group[connection] = self._reactor.seconds() + seconds
 
     def discard(self, connection: Watched) -> None:
         self._groups[connection.tick_group].pop(connection, None)
@@ -92,5 +97,6 @@ class Deadlines:
         frozen = not self._lease_gate.open()
         self._aborts_left = _ABORTS_MAX
         self._at = (self._at + 1) % _GROUPS
-        for connection in list(self._groups[self._at]):
+        now = math.inf if frozen else self._reactor.seconds()
+        for connection in [each for each, due in self._groups[self._at].items() if due <= now]:
             connection.tick(frozen)

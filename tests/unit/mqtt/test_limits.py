@@ -7,12 +7,13 @@ from itertools import count
 import pytest
 
 from tests.chaos.mqtt_limits import publish, subscribe, unsubscribe
-from tests.support.mqtt import CONNACK, DISCONNECT, SUBACK, Message, Reply, connect_packet, packet, variable
+from tests.support.mqtt import CONNACK, DISCONNECT, PINGREQ, SUBACK, Message, Reply, connect_packet, packet, variable
 from tests.support.mqtt_node import MqttNode
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Publish
 from wampha.messages.payload import Payload
 from wampha.mqtt import translator
+from wampha.mqtt.connection import MqttConnection
 from wampha.mqtt.topics import Patterns
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX
 
@@ -24,6 +25,28 @@ def test_a_packet_is_refused_by_its_length_alone():
         assert client.pending() == []
         client.send(b"\x30" + variable(KIB - 2))
         assert client.until_closed() == [Reply(DISCONNECT, reasons=(0x95,))]
+
+
+@pytest.mark.parametrize("websocket", [False, True])
+def test_an_idle_client_is_rarely_checked_and_yet_closed_in_time(monkeypatch, websocket):
+    node, checks, check = MqttNode(), [], MqttConnection._check_keep_alive
+    monkeypatch.setattr(MqttConnection, "_check_keep_alive", lambda *args: checks.append(check(*args)))
+    with node.connect(keep_alive=20, websocket=websocket) as client:
+        node.pass_time(10, 0.1)
+        client.socket.transport.protocol.dataReceived(b"\x82")  # the start of a packet or frame
+        node.pass_time(29.5, 0.1)
+        assert node.core.router.sessions() == 1 and len(checks) == 2
+        node.pass_time(2, 0.1)
+        assert node.core.router.sessions() == 0
+
+
+def test_a_closing_client_times_out_before_its_keep_alive():
+    node = MqttNode()
+    with node.connect(keep_alive=600, websocket=True) as client:
+        node.pass_time(2, 0.1)
+        client.send(packet(PINGREQ, b"invalid"))
+        node.pass_time(Limits().goodbye_timeout_s + 2, 0.1)
+        assert node.core.counters.values["close_timeouts"] == 1
 
 
 def test_connect_has_a_lower_limit_with_room_for_its_longest_fields():

@@ -31,6 +31,7 @@ from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.work import Job
 from wampha.state.stored_event import StoredEvent
+from wampha.system.memory import NO_DEQUE
 
 WINDOW_MAX: Final = 64  # unacknowledged messages of a session with an inbox; also its highest identifier for QoS 2
 _AT_ONCE_BYTES: Final = 32 * KIB  # more waits for its turn among the node's long jobs
@@ -79,7 +80,7 @@ class Outgoing:
     def __init__(self, owner: Owner, host: Host, budget: QueueBudget) -> None:
         self._in_flight: dict[int, Copy] = {}  # by packet identifier: sent, and not acknowledged yet
         self.released: dict[int, None] = {}  # the packet identifiers that await PUBCOMP, oldest first
-        self._queue: Final[deque[_Entry]] = deque()
+        self._queue: deque[_Entry] = NO_DEQUE
         self._unsaved: list[Copy] = []  # the first one has QoS 2, and waits until the inbox has its identifier
         self.owner: Final = owner
         self._host: Final = host
@@ -98,6 +99,11 @@ class Outgoing:
     def count(self) -> int:
         """The queued and unacknowledged messages. A subscription's unsent retained messages count as one."""
         return len(self._queue) + len(self._in_flight)
+
+    def _own_queue(self) -> deque[_Entry]:
+        if self._queue is NO_DEQUE:
+            self._queue = deque()
+        return self._queue
 
     def unkept(self) -> Iterator[bool]:
         """Yield for each unacknowledged message that is not from the inbox, whether it is a retained one."""
@@ -125,7 +131,8 @@ class Outgoing:
 
     def detach(self) -> None:
         self._channel = None
-        self._queue.extendleft(reversed(self._in_flight.values()))
+        if self._in_flight:
+            self._own_queue().extendleft(reversed(self._in_flight.values()))
         self._in_flight, self._unsaved = {}, []
         self._remove(lambda entry: not entry.qos)
 
@@ -181,7 +188,7 @@ class Outgoing:
         is_full = self.size > bytes_max
         if self.inbox is not None:
             entry.after = self.inbox.owned.last
-        self._queue.append(entry)
+        self._own_queue().append(entry)
         self._budget.add(self, entry)
         self._host.outbox.reached(_RECEIVERS)
         if is_full:
@@ -211,7 +218,7 @@ class Outgoing:
 
     def _remove(self, is_unwanted: Callable[[_Entry], bool], *, size: int = 0, newest_first: bool = False) -> int:
         """Remove unwanted entries until at most `size` bytes remain. Return the number of their messages."""
-        queue, kept, count = self._queue, list[_Entry](), 0
+        queue, kept, count = self._queue or deque(), list[_Entry](), 0
         take, put_back = (queue.pop, queue.extend) if newest_first else (queue.popleft, queue.extendleft)
         while queue and self.size > size:
             if is_unwanted(entry := take()):
@@ -250,7 +257,7 @@ class Outgoing:
         """Put the messages of the client's previous session first. Drop those that this session has got as well."""
         known = {copy.message.publication for copy in copies}
         self._remove(lambda entry: type(entry) is Copy and entry.message.publication in known)
-        self._queue.extendleft(reversed(copies))
+        self._own_queue().extendleft(reversed(copies))
         for copy in copies:
             self._budget.add(self, copy)
         self.released = dict.fromkeys(released)
@@ -275,7 +282,7 @@ class Outgoing:
 
     def send(self, room: int = _AT_ONCE_BYTES) -> None:
         """Send queued messages in order, until the client must first read or acknowledge some."""
-        channel, queue = self._channel, self._queue
+        channel, queue = self._channel, self._own_queue() if self.inbox else self._queue
         while (queue or self.inbox) and channel is not None and not (self._is_due or self.pauses or channel.is_slow):
             if room <= 0:
                 self.send_soon()

@@ -33,6 +33,7 @@ from wampha.mqtt.wire.packets import (
 )
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.ports import Cancellable
+from wampha.system.memory import NO_DEQUE
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
 _DROPPED: Final = "the client has repeated the message, which is now dropped"
@@ -60,9 +61,9 @@ class Publisher:
         """`close` ends the connection."""
         self._pending: Final[dict[int, _Receipt]] = {}  # by WAMP request id
         self._aliases: Final[dict[int, bytes]] = {}  # topic alias -> topic
-        self.received: set[int] = set()  # the packet identifiers of QoS 2 messages that await PUBREL
-        self._confirmed: Final[set[int]] = set()  # those that have got PUBREC on this connection
-        self._receipts: Final[deque[_Receipt]] = deque()  # in the order of the packets
+        self.received: dict[int, None] = {}  # the packet identifiers of QoS 2 messages that await PUBREL
+        self._confirmed: Final[dict[int, None]] = {}  # those that have got PUBREC on this connection
+        self._receipts: deque[_Receipt] = NO_DEQUE  # in the order of the packets
         self._wamp: Final = wamp
         self._topics: Final = wamp.translator.published
         self._retried: model.Publish | None = None  # for the packet that comes again; a payload check knows the object
@@ -74,12 +75,17 @@ class Publisher:
         self.origin = 0  # the mark for its messages, once it has asked for No Local
 
     def restore(self, received: Iterable[int]) -> None:
-        self.received = set(received)
+        self.received = dict.fromkeys(received)
 
     def detach(self) -> None:
         self.channel = self.inbox = None
-        self._receipts.clear()
+        self._receipts = NO_DEQUE
         self._stop_timer()
+
+    def _own_receipts(self) -> deque[_Receipt]:
+        if self._receipts is NO_DEQUE:
+            self._receipts = deque()
+        return self._receipts
 
     def publish_plain(self, body: bytes) -> bool:
         """Handle a PUBLISH with QoS 0 and no RETAIN flag like `publish`, but straight from its bytes.
@@ -119,7 +125,7 @@ class Publisher:
         receipt, payload = _Receipt(PUBACK, packet_id), topic.mapping.arguments(body[at:])
         self._request(model.Publish(self._wamp.request_id(), ACKNOWLEDGED_OPTIONS, topic.uri, payload), receipt)
         if receipt.reason is None or self._receipts:
-            self._receipts.append(receipt)
+            self._own_receipts().append(receipt)
         elif self.channel is not None:
             channel.write(ack(channel.version, PUBACK, packet_id, receipt.reason))
         return True
@@ -144,12 +150,12 @@ class Publisher:
         except Refused as refused:
             self._decline(raw, receipt, refused)
         if receipt is not None:
-            self._receipts.append(receipt)
+            self._own_receipts().append(receipt)
             self._send_receipts()
 
     def _is_repeat(self, raw: bytes, packet: Publish) -> bool:
         if self.inbox is not None and self.inbox.is_stale(packet.id, raw + packet.payload):
-            self.received.discard(packet.id)
+            self.received.pop(packet.id, None)
         return packet.id in self.received
 
     def reject(self, packet: Unfit) -> None:
@@ -158,7 +164,7 @@ class Publisher:
             raise Violation(packet.cause, packet.reason)
         receipt = _Receipt(PUBREC if packet.qos == EXACTLY_ONCE else PUBACK, packet.id)
         self._decline(packet.topic, receipt, Violation(packet.cause, packet.reason))
-        self._receipts.append(receipt)
+        self._own_receipts().append(receipt)
         self._send_receipts()
 
     def _decline(self, raw: bytes, receipt: _Receipt | None, refused: Refused) -> None:
@@ -189,14 +195,14 @@ class Publisher:
         if receipt is not None:
             self._pending[request.request], receipt.uri = receipt, request.topic
             if receipt.kind == PUBREC:
-                self.received.add(receipt.id)
+                self.received[receipt.id] = None
         try:
             self._wamp.request(request)
         except RetryLater:
             self._retried = request
             self._pending.pop(request.request, None)
             if receipt is not None and receipt.kind == PUBREC:
-                self.received.discard(receipt.id)
+                self.received.pop(receipt.id, None)
             raise
 
     def _unaliased(self, packet: Publish) -> bytes:
@@ -241,7 +247,7 @@ class Publisher:
         if receipt is None:
             return
         if receipt.kind == PUBREC:
-            self.received.discard(receipt.id)
+            self.received.pop(receipt.id, None)
         if closes:
             self._close(refused)
         else:
@@ -257,13 +263,13 @@ class Publisher:
     def _complete(self, packet_id: int) -> None:
         is_known = packet_id in self.received
         receipt = _Receipt(PUBCOMP, packet_id, Reason.SUCCESS)
-        self.received.discard(packet_id)
+        self.received.pop(packet_id, None)
         if is_known and packet_id not in self._confirmed:  # its PUBREC may be unsent
-            self._receipts.append(receipt)
+            self._own_receipts().append(receipt)
         else:
-            self._receipts.appendleft(receipt)
+            self._own_receipts().appendleft(receipt)
             if is_known:
-                self._confirmed.remove(packet_id)
+                del self._confirmed[packet_id]
                 self._stop_timer()
         self._send_receipts()
 
@@ -275,7 +281,7 @@ class Publisher:
                 if channel.version == V5 and len(self._confirmed) >= self._wamp.settings.in_flight_max:
                     self._await_release()
                     return
-                self._confirmed.add(receipt.id)
+                self._confirmed[receipt.id] = None
             receipts.popleft()
             channel.write(ack(channel.version, receipt.kind, receipt.id, reason))
 

@@ -6,9 +6,10 @@ import gc
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final
 
 MIB: Final = 1024 * 1024
+NO_DEQUE: Final[Any] = ()  # stands for a deque until its first item, because even an empty one takes 760 bytes
 # Parameters of glibc's mallopt(3).
 _TRIM_THRESHOLD: Final = -1
 _MMAP_THRESHOLD: Final = -3

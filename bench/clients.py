@@ -28,9 +28,13 @@ from tests.support.ports import free_ports
 
 PING_S: Final = 10
 WARM_UP: Final = 100  # clients
+_QUIET_S: Final = 3  # shows the server's own CPU time, before the first ping
 EVENT_BYTES: Final = 20_000
 MQTT: Final = fleet.mqtt(PING_S)
-FIGURES: Final = ("idle, KiB", "after an event of 20 kB, KiB", "login, µs", "idle, µs per second")
+FIGURES: Final = (
+    *("idle, KiB", "after an event of 20 kB, KiB", "login, µs"),
+    *("idle, µs per second", "the same with its share of the server's own timers"),
+)
 
 Tls = Mapping[str, str] | None
 Server = Callable[[Path, Tls], tuple[Launch, int]]  # returns the clients' port too
@@ -105,6 +109,9 @@ def measure(server: Server, dialect: Dialect, options: argparse.Namespace, *, tl
 
             connect(range(count, count + WARM_UP))
             clients.send_events(list(clients.up.values()), EVENT_BYTES)
+            clients.run(1)
+            quiet_s = process.cpu_s()
+            clients.run(_QUIET_S)
             empty_kib, began_s = process.rss_kib(), process.cpu_s()
             connect(range(count))
             joined_s = process.cpu_s()
@@ -118,7 +125,8 @@ def measure(server: Server, dialect: Dialect, options: argparse.Namespace, *, tl
             if kept != count + WARM_UP:
                 raise BenchError(f"{launch.name} has {kept} of {count + WARM_UP} clients:\n{process.log_tail()}")
     memory = [(each - empty_kib) / count for each in (idle_kib, used_kib)]
-    return [*memory, (joined_s - began_s) / count * 1e6, idle_s / options.idle_s / kept * 1e6]
+    idle_us, own_us = idle_s / options.idle_s / kept * 1e6, (began_s - quiet_s) / _QUIET_S / kept * 1e6
+    return [*memory, (joined_s - began_s) / count * 1e6, idle_us - own_us, idle_us]
 
 
 def _parse(argv: Sequence[str]) -> argparse.Namespace:

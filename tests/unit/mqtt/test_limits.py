@@ -121,10 +121,10 @@ def test_packets_that_take_long_pause_their_connection():
     node = MqttNode()
     with node.connect() as client:
         node.service.clock.now = map((0.01).__mul__, count()).__next__
-        client.send(packet(12) * 100)
-        assert len(client.socket.taken()) < 2 * 10
+        client.send(b"\x62\2\0\1" * 100)  # PUBREL
+        assert len(client.socket.taken()) < 4 * 10
         node.rest()
-        assert len(client.socket.taken()) > 2 * 90
+        assert len(client.socket.taken()) > 4 * 90
 
 
 @pytest.mark.parametrize(

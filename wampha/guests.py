@@ -17,6 +17,7 @@ from wampha.extension import Host
 from wampha.messages import model
 from wampha.messages.payload import Payload
 from wampha.names.uri import EXACT, UriRules
+from wampha.routing.access.authorizer import Authorization
 from wampha.routing.clients.client_handler import ClientHandler
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.failures import LOGINS, REQUESTS, FailureKey
@@ -30,7 +31,7 @@ from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, Ending, Notify
-from wampha.routing.sessions.session import Session, audit_fields
+from wampha.routing.sessions.session import NULL_CONNECTION, Session, audit_fields
 from wampha.routing.sessions.unconnected import Unconnected
 from wampha.state.commands import KeptEvent
 from wampha.state.session_table import SessionRow
@@ -259,6 +260,8 @@ class Guest(Unconnected):
     def _leave(self, ending: Ending, done: Callback) -> None:
         self._handler.lost(ending)
         del self._handler, self.request  # they form reference cycles
+        if hasattr(self, "session") and isinstance(self.session.permissions, Authorization):
+            self.session.permissions.client = NULL_CONNECTION  # so does this
         done()
 
 

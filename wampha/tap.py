@@ -46,7 +46,12 @@ from wampha.system.filewatch import FileWatch, Fingerprints, stat_fingerprints
 from wampha.system.logger import Logger
 from wampha.system.memory import Exemptions, keep_freed_memory, tune_collector
 from wampha.system.threads import Threads
-from wampha.system.twisted_internals import skip_cancelled_timers, use_boottime, use_fast_polling
+from wampha.system.twisted_internals import (
+    free_closed_connectors,
+    skip_cancelled_timers,
+    use_boottime,
+    use_fast_polling,
+)
 from wampha.transport.connection_limits import raise_descriptor_limit
 
 if TYPE_CHECKING:
@@ -234,6 +239,7 @@ class NodeService(Service):
             self._log.info("{remark}", remark=remark)
         use_fast_polling(reactor)
         skip_cancelled_timers(reactor)
+        free_closed_connectors()
         raise_descriptor_limit()
         tune_collector()
         DISPOSAL.is_enabled = True

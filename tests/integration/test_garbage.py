@@ -1,4 +1,4 @@
-"""Reference counting frees a client's objects at once, without waiting for a full garbage collection."""
+"""Reference counting frees a client's objects at once. A large node would never collect a cycle (`Exemptions`)."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ import contextlib
 import http.client
 import socket
 import ssl
+import struct
 from collections.abc import Callable, Iterator
 from functools import partial
 from http import HTTPStatus
+from itertools import chain, repeat
 from pathlib import Path
 from typing import Final
 
@@ -52,6 +54,7 @@ SHORT_S: Final = 0.3
 TIMES: Final = 3  # repetitions after a warm-up run, which may leave objects behind
 CHALLENGE, AUTHENTICATE = 4, 5
 AUTHENTICATOR: Final = "garbage.authenticate"
+LONGPOLL: Final = {"path": "/lp", "type": "longpoll", "auth": {"anonymous": {"role": ALL_RIGHTS["name"]}}}
 
 Join = Callable[..., Session]
 
@@ -70,34 +73,39 @@ class Collected:
         for realm in settings["realms"]:
             if realm["name"] == RESUMABLE_REALM:
                 realm["resumable_sessions"]["grace_s"] = SHORT_S
+            if realm["name"] == META_REALM:
+                realm["roles"].append({"name": "asked", "authorizer": "garbage.authorize"})
+        settings["listeners"][0]["auth"]["ticket"] = {"principals": {"asked": {"ticket": "secret", "role": "asked"}}}
         publisher = {"path": "/publish", "type": "publisher", "realm": REALM, "role": ALL_RIGHTS["name"]}
-        longpoll = {"path": "/lp", "type": "longpoll", "auth": {"anonymous": {"role": ALL_RIGHTS["name"]}}}
+        proxy = {"path": "/backend", "type": "proxy", "url": f"http://127.0.0.1:{port}"}
         settings["listeners"] += [
             {
                 "endpoint": f"tcp:{self.encrypted}:interface=127.0.0.1",
                 "tls": {"certificate": "server.pem", "key": "server.key"},
                 "auth": {"anonymous": {"role": ALL_RIGHTS["name"]}},
                 "compression": True,
+                "protocols": ["websocket", "rawsocket", "mqtt"],
+                "mqtt": {"realm": REALM},
             },
             {
                 "endpoint": f"tcp:{self.asking}:interface=127.0.0.1",
                 "auth": {"ticket": {"type": "dynamic", "authenticator": AUTHENTICATOR}},
-                "paths": [publisher, longpoll],
+                "paths": [publisher, LONGPOLL, proxy],
             },
         ]
         self.node: Final = NodeProcess(folder, "garbage", port, settings)
         dynamic = {"uri": "dynamic.*", "type": "dynamic", "decoder": "absent.decode", "encoder": "absent.encode"}
         payloads = [{"uri": "native.*", "type": "native"}, dynamic]
         mqtt.accept_mqtt(self.node, realm=META_REALM, payloads=payloads)
-        self._uncollected: Final = Uncollected(self.node)
+        self.uncollected: Final = Uncollected(self.node)
 
     def check(self, do: Callable[[], object], *, staying: int = 0, times: int = TIMES) -> None:
         """Run `do` several times and check that no cycles remain. `staying` clients stay connected meanwhile."""
         do()
-        self._uncollected.garbage(staying)
+        self.uncollected.garbage(staying)
         for _ in range(times):
             do()
-        assert self._uncollected.garbage(staying) == {}
+        assert self.uncollected.garbage(staying) == {}
 
 
 @pytest.fixture(scope="module")
@@ -240,6 +248,24 @@ def test_a_tls_session_leaves_no_cyclic_garbage(
     collected.check(lambda: farewell(join()))
 
 
+def test_a_tls_connection_that_breaks_leaves_no_cyclic_garbage(collected: Collected) -> None:
+    def live() -> None:
+        with RawClient(collected.encrypted) as plain:
+            plain.send(b"GET / HTTP/1.1\r\n\r\n")
+        for end in ("alert", "reset", "invalid record", "half a record"):
+            dialled = socket.create_connection(("127.0.0.1", collected.encrypted))
+            with collected.trust.wrap_socket(dialled, server_hostname="localhost") as encrypted:
+                mqtt.connect(encrypted)
+                if end == "alert":
+                    encrypted.unwrap()
+                elif end == "reset":
+                    encrypted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                else:
+                    socket.socket.send(encrypted, b"\x17\3\3\0\x20" + bytes(32 if end == "invalid record" else 9))
+
+    collected.check(live, times=1)
+
+
 @pytest.mark.parametrize("transport", TRANSPORTS)
 def test_a_connection_without_a_session_leaves_no_cyclic_garbage(collected: Collected, transport: str) -> None:
     def live() -> None:
@@ -272,8 +298,16 @@ def test_an_http_request_leaves_no_cyclic_garbage(collected: Collected) -> None:
         with contextlib.closing(connection):
             connection.request("POST", "/publish", '{"topic": "garbage.http"}', {"Content-Type": "application/json"})
             assert connection.getresponse().status == HTTPStatus.OK
+            connection.request("POST", "/publish", "{", {"Content-Type": "application/json", "Content-Length": "9"})
 
     collected.check(live)
+
+
+def test_the_end_of_a_proxied_websocket_leaves_no_cyclic_garbage(collected: Collected) -> None:
+    with WebSocketClient(collected.asking) as client:
+        assert client.shake_hands(path="/backend/ws").startswith(b"HTTP/1.1 101")
+        collected.uncollected.garbage(staying=1)  # from Twisted's HTTP client, which lives only for the handshake
+    assert collected.uncollected.garbage() == {}
 
 
 @pytest.mark.parametrize("farewell", ["close", "goodbye", "violation"])
@@ -331,6 +365,11 @@ def mqtt_have_requests_refused(open_client: Connect) -> None:
         assert client.subscribe("$share/a/b", "x" * 2000) == (0x9E, 0x8F)
 
 
+def mqtt_have_an_authorizer(open_client: Connect) -> None:
+    open_client(username="asked", password="secret").close()
+    open_client(username="asked", password="wrong", reason=0x86).close()
+
+
 def mqtt_be_replaced(open_client: Connect) -> None:
     with open_client("twice", will=WILL) as first, open_client("twice"):
         first.until_closed()
@@ -355,6 +394,7 @@ MQTT_WAYS: Final = [
     mqtt_break_the_protocol,
     mqtt_be_refused,
     mqtt_have_requests_refused,
+    mqtt_have_an_authorizer,
     mqtt_be_replaced,
     mqtt_come_back_and_start_clean,
     mqtt_leave_before_connack,
@@ -392,7 +432,7 @@ def test_an_mqtt_websocket_leaves_no_cyclic_garbage(collected: Collected) -> Non
     collected.check(live)
 
 
-def test_a_closed_encrypted_link_leaves_no_cyclic_garbage(tmp_path: Path) -> None:
+def test_a_forwarded_long_poll_and_a_closed_encrypted_link_leave_no_cyclic_garbage(tmp_path: Path) -> None:
     authority = Authority.new(30)
     write(tmp_path, CA, authority.key, authority.certificate)
     cluster = Cluster(tmp_path)
@@ -400,16 +440,19 @@ def test_a_closed_encrypted_link_leaves_no_cyclic_garbage(tmp_path: Path) -> Non
         write(tmp_path, node.name, *authority.sign(node.name, [], 30))
         files = {"certificate": f"{node.name}.pem", "key": f"{node.name}.key", "ca": "ca.pem"}
         node.settings["cluster"]["tls"] = files
+        node.settings["listeners"][0]["paths"] = [LONGPOLL]
     staying, restarted = cluster["b"], [cluster["a"], cluster["c"]]  # b accepts one link and dials the other
     uncollected = Uncollected(staying)
     try:
         cluster.start()
         uncollected.garbage()
+        ports = chain([cluster["a"].port], repeat(staying.port))
+        LongPollClient(0, connect=lambda: http.client.HTTPConnection("127.0.0.1", next(ports), timeout=WAIT_S)).join()
         for node in restarted:
             node.kill()
             staying.wait_for_log(f"data link to {node.name} is down")
             node.launch().wait_until_serving()
         in_cycles = {name for each in uncollected.garbage() for name in each.split(" -> ")}
-        assert not {"Link", "EncryptedTransport", "PacedWriter"} & in_cycles
+        assert not {"Link", "EncryptedTransport", "PacedWriter", "_RemoteSession"} & in_cycles
     finally:
         cluster.end()

@@ -17,7 +17,7 @@ from heapq import heappop
 from typing import Any, Final, cast
 
 from OpenSSL import SSL
-from twisted.internet import defer, tcp, unix
+from twisted.internet import defer, endpoints, tcp, unix
 from twisted.internet.abstract import FileDescriptor
 from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOProtocol
 from twisted.python import log, reflect
@@ -319,6 +319,15 @@ def stop_listening(port: Any) -> defer.Deferred[Any]:
         tcp.Port.connectionLost(port, failure)  # type: ignore[no-untyped-call]  # untyped in Twisted
 
     return defer.maybeDeferred(port.stopListening).addErrback(close)
+
+
+def free_closed_connectors() -> None:
+    """Break the reference cycles that an endpoint's outgoing connection leaves when it closes."""
+
+    def forget(factory: Any, connector: Any, reason: Failure) -> None:
+        factory._connector = connector.transport = None
+
+    cast(Any, endpoints)._WrappingFactory.clientConnectionLost = forget
 
 
 class TlsTransport(TLSMemoryBIOProtocol):

@@ -141,9 +141,9 @@ class LongPollSessions:
 
         self.query(session.owner, question, on_answer)
 
-    def forget(self, request: _ForwardedRequest) -> None:
+    def forget(self, number: int) -> None:
         """Stop waiting for the reply to a forwarded request."""
-        self._requests.pop(request.number, None)
+        self._requests.pop(number, None)
 
     def _end(self, request: _ForwardedRequest, problem: str | None) -> None:
         if self._requests.pop(request.number, None) is not None:
@@ -268,12 +268,12 @@ class _RemoteSession:
     owner: Owner
     path: str
     session_id: str
-    _pending_fetch: _ForwardedRequest | None = None
+    _pending_fetch: int = 0  # its number; the request itself would form a reference cycle
 
-    def _forward(self, step: str, body: bytes, on_reply: _OnReply) -> _ForwardedRequest:
+    def _forward(self, step: str, body: bytes, on_reply: _OnReply) -> int:
         request = _ForwardedRequest(self, step, body, on_reply)
         self._sessions.forward(request)
-        return request
+        return request.number
 
     def send(self, body: bytes, sent: Sent) -> None:
         def on_reply(reply: LongPollReply, answer: Callable[[bool], None]) -> None:
@@ -293,8 +293,7 @@ class _RemoteSession:
         self._pending_fetch = self._forward("receive", fetch.mark.encode(), on_reply)
 
     def forget(self, fetch: Fetch) -> None:
-        if self._pending_fetch is not None:
-            self._sessions.forget(self._pending_fetch)
+        self._sessions.forget(self._pending_fetch)
 
     def unreached(self) -> None:
         self._sessions.forget(self._forward("unreached", b"", lambda reply, answer: None))

@@ -72,7 +72,7 @@ class Authorization:
     _realm: str
     _session: int
     _grant: Grant
-    _client: Client
+    client: Client
     _auth_calls: AuthCalls
     _outbox: Outbox
     _timeout_s: float  # how long an uncacheable decision waits for its message to use it
@@ -153,7 +153,7 @@ class Authorization:
             call_options = {name: value for name, value in options.items() if name != "match"}
             if key.match != EXACT:
                 call_options["match"] = key.match
-            extra, transport = dict(self._grant.authextra), self._client.connection_details()
+            extra, transport = dict(self._grant.authextra), self.client.connection_details()
             subject = {**self._subject(), "authextra": extra, "transport": transport}
             args = (subject, key.uri, key.action, call_options)
             step = CallProcedure(self._realm, self._authorizer.procedure, args)

@@ -224,7 +224,7 @@ class Login:
             self._finished = True
         except SessionRefused as refused:
             self._finished = True
-            self._refuse(refused)
+            self._refuse(refused.with_traceback(None))  # it would form a reference cycle
         else:
             self._await(step)
 

@@ -52,6 +52,7 @@ class PacedChannel(http.HTTPChannel):
         if self._next_request is not None:
             self._next_request.cancel()
             self._next_request = None
+        self._transferDecoder = None  # of an incomplete body; it forms a reference cycle
         super().connectionLost(reason)
 
     def callLater(self, period: float, func: Callable[[], None]) -> Any:  # noqa: N802 - Twisted's name

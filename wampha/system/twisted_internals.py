@@ -347,6 +347,7 @@ _BASE: Final[Any] = TlsTransport  # cheaper than `super`
 class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
     """A client connection's TLS layer, which needs little memory while it is idle. It uses pyOpenSSL's internals."""
 
+    factory: Any
     heard_at = 0.0  # when the last bytes arrived, even if they completed no TLS record
     _has_grown = True  # one of OpenSSL's memory buffers is large, first because of the handshake
     _is_urgent = False

@@ -658,6 +658,7 @@ def test_the_notes_warn_if_the_network_policy_hides_an_identity_provider() -> No
 def test_the_notes_do_not_warn_without_reason() -> None:
     values = CASES["tls"] | {"listeners": {"wamp": CASES["tls"]["listeners"]["wamp"]}}
     assert "A drain can leave two voters on one machine" in notes(values)
+    assert "A drain can" in notes({"antiAffinity": "none", "topologySpread": {"zone": "DoNotSchedule"}})
     told = notes(values | {"topologySpread": {"host": "DoNotSchedule"}})
     assert "Before you use it in production" not in told
     assert "wss://router-wampha.infra.svc.cluster.local:8443/ws" in told and "wss://wamp.example.org/ws" in told

@@ -109,6 +109,23 @@ def test_a_parent_chart_may_add_a_file_in_the_same_upgrade(tmp_path: Path) -> No
     assert check(render_within(tmp_path, {"wampha": FROM_FILE}, "wampha"), tmp_path / "pod", OTHER_KEY)[0] == 0
 
 
+def test_a_node_that_exits_with_a_message_fails(tmp_path: Path) -> None:
+    with mock.patch("wampha.node.libraries._untested", return_value={"twisted": "1.0"}):
+        status, output = check(render({}), tmp_path)
+    assert status == 1 and "wampha cannot start" in output, output
+
+
+@pytest.mark.parametrize("values", [{"image": {"pullSecrets": [{"name": "a"}]}}, {"serviceAccount": {"create": False}}])
+def test_an_installation_does_not_wait_for_a_pull_secret_that_the_parent_chart_creates(
+    values: dict[str, Any], tmp_path: Path
+) -> None:
+    def events(objects: list[Object]) -> set[str]:
+        return {each["metadata"]["annotations"]["helm.sh/hook"] for each in of_kind(objects, "Job")}
+
+    assert events(render(values)) == {"pre-install,pre-upgrade,pre-rollback"}
+    assert events(render_within(tmp_path, {"wampha": values}, "wampha")) == {"pre-upgrade,pre-rollback"}
+
+
 def test_no_volume_can_keep_the_check_from_starting() -> None:
     volumes = [
         {"name": "claim", "persistentVolumeClaim": {"claimName": "in-use"}},

@@ -25,6 +25,8 @@ def wampha(*arguments: str | Path) -> tuple[bool, list[str]]:
             command([str(each) for each in arguments], prog_name="wampha")
         except SystemExit as ended:
             status = ended.code
+            if isinstance(status, str):
+                print(status)
     return not status, [line for line in output.getvalue().splitlines() if not re.fullmatch(r"\d+ problems?", line)]
 
 

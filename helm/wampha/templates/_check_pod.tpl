@@ -5,8 +5,7 @@ Helm creates anything. So it must start without the release's Secrets, and witho
 {{- define "wampha.checkPod" -}}
 {{- $full := include "wampha.fullname" . -}}
 {{- $first := printf "%s-0" $full -}}
-{{- /* A parent chart can change a Secret or ConfigMap in the same upgrade. */ -}}
-{{- $incomplete := or (not .Values.secrets.mustExist) (contains "/charts/" .Template.BasePath) -}}
+{{- $incomplete := not (empty (include "wampha.inputsComeLater" .)) -}}
 {{- $plan := dict "file" "/etc/wampha/config.yaml" "nodes" (list $first) "substitutes" (dict) "mounts" (list) "variables" (list) "incomplete" $incomplete -}}
 {{- if and .Values.peerTls.enabled .Values.peerTls.existingSecret -}}
 {{- $_ := set $plan "nodes" (slice (include "wampha.nodeNames" . | splitList " ") 0 (int (include "wampha.nodesMin" .))) -}}
@@ -68,6 +67,11 @@ spec:
   volumes: {{- toYaml $storage.volumes | nindent 4 }}
 {{- end -}}
 
+{{/* "true" if a Secret or ConfigMap may change after the check. A parent chart can do that in the same upgrade. */}}
+{{- define "wampha.inputsComeLater" -}}
+{{- if or (not .Values.secrets.mustExist) (contains "/charts/" .Template.BasePath) }}true{{ end -}}
+{{- end -}}
+
 {{/* The first voter's variables. Adds the names of those that may be missing to the plan: (dict "root" $ "plan" plan). */}}
 {{- define "wampha.checkEnvironment" -}}
 {{- $plan := .plan -}}
@@ -81,7 +85,9 @@ spec:
 {{- $_ := set (unset $entry "valueFrom") "value" (sha256sum $entry.name) -}}
 {{- else if $reference -}}
 {{- $_ := set $reference "optional" true -}}
+{{- if or $plan.incomplete (not $from.secretKeyRef) (not (lookup "v1" "Secret" $.root.Release.Namespace $reference.name)) -}}
 {{- $_ := set $plan "variables" (append $plan.variables $entry.name) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- toYaml $entries -}}

@@ -3,6 +3,9 @@
 {{- $name := printf "%s-check" (include "wampha.fullname" .) -}}
 {{- $config := printf "%s\n" (include "wampha.config" .) -}}
 {{- $pod := include "wampha.checkPod" . -}}
+{{- /* Before an installation, the pod could not get its image with a pull Secret or ServiceAccount that comes later. */ -}}
+{{- $mayWait := and (include "wampha.inputsComeLater" .) (or .Values.image.pullSecrets (not .Values.serviceAccount.create)) -}}
+{{- $events := printf "%spre-upgrade,pre-rollback" (empty $mayWait | ternary "pre-install," "") -}}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -10,7 +13,7 @@ metadata:
   labels: {{- include "wampha.labels" . | nindent 4 }}
     app.kubernetes.io/component: check
   annotations:
-    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook: {{ $events }}
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
 type: Opaque
@@ -25,7 +28,7 @@ metadata:
   labels: {{- include "wampha.labels" . | nindent 4 }}
     app.kubernetes.io/component: check
   annotations:
-    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook: {{ $events }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-succeeded,hook-failed
 spec:

@@ -40,10 +40,10 @@ def own_cluster() -> Iterator[None]:
     """Run a cluster that has the images. Stop a cluster that a killed run has left."""
     with tempfile.TemporaryDirectory() as directory:
         archive = Path(directory, "images.tar")
-        save_images(archive)
         subprocess.run([SCRIPTS / "down.sh"], check=True)
         try:
-            subprocess.run([SCRIPTS / "up.sh"], check=True)
+            subprocess.run([SCRIPTS / "up.sh"], check=True)  # first, because it refuses an unsuitable host
+            save_images(archive)
             subprocess.run([SCRIPTS / "load.sh", archive], check=True)
             yield
         finally:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +34,26 @@ def starts(release: Release) -> int:
     return len({each["involvedObject"]["uid"] for each in events if each["involvedObject"]["name"] in VOTERS})
 
 
+@contextmanager
+def powered_off(machine: str) -> Iterator[None]:
+    subprocess.run([SCRIPTS / "node.sh", "off", machine.removeprefix("node")], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run([SCRIPTS / "node.sh", "on", machine.removeprefix("node")], check=True)
+
+
+@contextmanager
+def out_of_service(release: Release, machine: str) -> Iterator[None]:
+    """Cut a machine's power and taint it during the block, as the README says."""
+    try:
+        with powered_off(machine):
+            release.documented("out-of-service=", MACHINE=machine)
+            yield
+    finally:
+        release.documented("out-of-service-", MACHINE=machine)
+
+
 def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
     release.apply({**traffic.values(), **image("-earlier")}, earlier_chart(release.directory))
     release.settle("the last release is installed")
@@ -50,17 +72,21 @@ def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
 def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:
     missing = traffic.values()
     missing["listeners"]["wamp"]["auth"]["ticket"]["principals"]["shop"]["ticket"] = {"file": "/etc/wampha-secrets/a/b"}
+    no_key = {**traffic.values(), "secrets": {"env": {"SHOP": {"secret": "tickets", "key": "shop"}}}}
+    no_key["listeners"]["wamp"]["auth"]["ticket"]["principals"]["shop"]["ticket"] = {"env": "SHOP"}
+    release.put("secret generic", "tickets", {"other": b"a long ticket"})
     wrong = {
         "'com.example.#' is not a valid URI": traffic.values("com.example.#"),
         "permissions[2]": traffic.values("com.twice", "com.twice"),
         "/etc/wampha-secrets/a/b cannot be read": missing,
+        "the environment variable SHOP is not set": no_key,
     }
     assert "a/b cannot be read" in release.refusal(missing) and not release.pods()
     release.output("helm", "uninstall", RELEASE)
     release.apply(traffic.values())
     before = release.uids(), release.get("secret", f"{FULL}-node-config")["data"]
     with traffic.running(release):
-        for helm, (words, values) in zip(("helm", helm3(), "helm"), wrong.items(), strict=True):
+        for helm, (words, values) in zip(("helm", helm3()) * 2, wrong.items(), strict=True):
             assert words in release.refusal(values, *["--atomic"] * (words[0] == "'"), helm=helm)
             release.report(f"{helm} refused: {words}")
         assert b"is not a valid URI" in release.documented("logs --tail")
@@ -83,21 +109,51 @@ def test_drains_and_a_power_failure_leave_the_voters_apart(release: Release) -> 
             try:
                 release.documented("drain", MACHINE=machine)
                 release.until(lambda: release.get("pods", "--field-selector=spec.nodeName=")["items"], "a voter waits")
+                other = next(each for each in machines if each != machine)
+                options = "--ignore-daemonsets", "--delete-emptydir-data", "--dry-run=server", "--timeout=2s"
+                assert b"disruption budget" in release.run("kubectl", "drain", other, *options).stderr
             finally:
                 release.documented("uncordon", MACHINE=machine)
             release.documented("rollout status")
             release.settle(f"{machine} is back")
             assert release.machines() == machines
         failed = machines[VOTERS.index(release.status()["leader"])]
-        subprocess.run([SCRIPTS / "node.sh", "off", failed.removeprefix("node")], check=True)
-        try:
-            release.documented("out-of-service=", MACHINE=failed)
+        with out_of_service(release, failed):
             release.until(lambda: failed not in release.machines(), f"the leader's {failed} is off, and has no pod")
-        finally:
-            subprocess.run([SCRIPTS / "node.sh", "on", failed.removeprefix("node")], check=True)
-            release.documented("out-of-service-", MACHINE=failed)
+        release.documented("rollout status")
         release.settle(f"{failed} is repaired")
+        with powered_off(machines[1]):
+            release.until(lambda: "node_absent" in str(release.status().get("problems")), f"{machines[1]} is off")
+        release.settle("its voter has rejoined by itself")
     assert release.machines() == machines
+
+
+@own_cluster_only
+def test_by_default_a_drain_joins_two_voters_and_the_taint_ends_their_failure(release: Release) -> None:
+    def problems() -> str:
+        return str(release.status(survivor).get("problems"))
+
+    release.apply({})
+    drained = release.machines()[0]
+    try:
+        release.documented("drain", MACHINE=drained)
+    finally:
+        release.documented("uncordon", MACHINE=drained)
+    release.documented("rollout status")
+    machines = release.machines()
+    (survivor,) = [name for name, machine in zip(VOTERS, machines, strict=True) if machine != machines[0]]
+    release.until(lambda: f"{machines[0]} runs 2 of 3 voters" in problems(), "the status names the machine")
+    with out_of_service(release, machines[0]):
+        release.until(lambda: "no_quorum" in problems(), "the cluster has stopped")
+        release.until(lambda: machines[0] not in release.machines(), "the pods are released")
+        release.documented("rollout status")
+        release.session().close()
+        release.report("the cluster serves again")
+    release.kubectl("wait", "--for=condition=Ready", "--timeout=5m", f"node/{machines[0]}")
+    release.until(lambda: not release.get("node", machines[0])["spec"].get("taints"), "the machine is back")
+    machines = release.machines()
+    release.kubectl("delete", "pod", VOTERS[machines.index(max(machines, key=machines.count))])
+    release.settle("the voters are apart")
 
 
 @own_cluster_only
@@ -142,7 +198,7 @@ def test_a_leader_that_hangs_is_restarted(release: Release) -> None:
         release.settle("all is well")
 
 
-def test_the_values_of_the_last_release_pass_the_api_server(release: Release) -> None:
+def test_the_values_of_the_last_release_pass_the_api_server_and_the_check(release: Release) -> None:
     for file in sorted((earlier_chart(release.directory) / "ci").glob("*.yaml")):
         objects = yaml.safe_load_all(release.output("helm", "template", RELEASE, CHART, "--values", file))
         custom = ("cert-manager.io", "monitoring.coreos.com", "gateway.networking.k8s.io")
@@ -151,3 +207,10 @@ def test_the_values_of_the_last_release_pass_the_api_server(release: Release) ->
         ]
         text = yaml.safe_dump_all(known).encode()
         release.kubectl("create", "--dry-run=server", "--warnings-as-errors", "--filename=-", given=text)
+        here = {"image": {**image()["image"], "digest": ""}, "affinity": None, "nodeSelector": None}
+        options = "--values", file, "--values=-", "--show-only=templates/check.yaml"
+        check = release.output("helm", "template", RELEASE, CHART, *options, given=json.dumps(here).encode())
+        release.kubectl("apply", "--filename=-", given=check)
+        release.documented("wait job")
+        release.documented("delete job")
+        release.kubectl("delete", "secret", "--selector=app.kubernetes.io/component=check")

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.mqtt_node import MqttNode
+from wampha.mqtt.subscriber import Subscriber
 from wampha.routing.rules.permissions import Permission
 
 
@@ -40,3 +43,20 @@ def test_filters_beyond_those_that_the_broker_indexes_still_match():
                 sender.publish(topic, b"")
             assert one.message().topic == f"fleet/x/d{number}/{deep}y"
         assert not one.pending()
+
+
+@pytest.mark.parametrize("text", ["#", "+/+/+", "+/session/#"])
+def test_the_events_of_the_router_visit_no_session_whose_filter_starts_with_a_wildcard(text, monkeypatch):
+    node, visits = MqttNode(), []
+    with node.connect("watcher") as watcher:
+        watcher.subscribe(text)
+        monkeypatch.setattr(Subscriber, "append", lambda _, message: visits.append(message.uri))
+        with node.connect("device") as device:
+            device.subscribe("a")
+        node.core.router.announce("wampha.link.on_gap", [])
+        node.pass_time(0.2)
+        assert visits == []
+        watcher.subscribe("wamp/session/+")
+        node.connect("other").close()
+        node.pass_time(0.2)
+        assert visits == ["wamp.session.on_join", "wamp.session.on_leave"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.support.core import Node
 from tests.unit.routing.meta.keyed import says, session_of, texts
+from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 
 
 def test_a_narrowed_member_gets_only_matching_events_until_it_subscribes_again() -> None:
@@ -28,3 +29,17 @@ def test_a_narrowed_member_gets_only_matching_events_until_it_subscribes_again()
     narrow.subscribed("dev.", match="prefix")
     says(publisher, "again", "dev.x.d2")
     assert texts(narrow) == ["again"]
+
+
+def test_a_white_list_is_looked_up_among_many_subscribers_and_follows_their_changes() -> None:
+    node = Node()
+    publisher, gone, kept, *others = (node.join() for _ in range(30))
+    for peer in (publisher, gone, kept, *others):
+        peer.subscribed("room")
+    (subscription,) = node.router.subscriptions("realm1")
+    ids = [session_of(each).id for each in (publisher, gone, kept)]
+    assert [each.id for each in subscription.candidates("room", ReceiverFilter({"eligible": [*ids, *ids, 7]}))] == ids
+    gone.unsubscribe(subscription.id)
+    (late := node.join()).subscribed("room")
+    says(publisher, "private", "room", eligible=[*ids, session_of(late).id])
+    assert list(map(texts, (publisher, gone, kept, late, others[0]))) == [[], [], ["private"], ["private"], []]

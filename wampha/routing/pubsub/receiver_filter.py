@@ -9,6 +9,8 @@ from typing import Final
 from wampha.errors import InvalidArgument
 from wampha.messages.model import Options
 from wampha.messages.options import BINARY, RECEIVER_LISTS
+from wampha.names.uri import is_reserved
+from wampha.routing.rules.slow_policy import ABOUT_SLOW
 from wampha.routing.sessions.session import Session
 
 _FILTER_OPTIONS: Final = frozenset((*RECEIVER_LISTS, BINARY))
@@ -18,28 +20,29 @@ _ATTRIBUTES: Final = (("", attrgetter("id")), ("_authid", attrgetter("authid")),
 class ReceiverFilter:
     """A publication's black and white lists. It also flags a binary payload, which some clients cannot read."""
 
-    __slots__ = ("_black", "_is_by_role", "_white", "is_binary")
+    __slots__ = ("_black", "_is_by_role", "is_binary", "white")
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, topic: str = "") -> None:
         # Pairs of (session attribute getter, entries). An absent list allows all; an empty white list allows none.
-        self._white: Final = [
-            (getter, frozenset(options[f"eligible{of}"])) for of, getter in _ATTRIBUTES if f"eligible{of}" in options
+        self.white: Final = [
+            (get, dict.fromkeys(options[f"eligible{of}"])) for of, get in _ATTRIBUTES if f"eligible{of}" in options
         ]
         self._black: Final = [
             (getter, frozenset(options[f"exclude{of}"])) for of, getter in _ATTRIBUTES if f"exclude{of}" in options
         ]
-
+        if topic in ABOUT_SLOW:
+            self._black.append((attrgetter("client.slow"), frozenset((True,))))
         self._is_by_role: Final = "eligible_authrole" in options or "exclude_authrole" in options
         self.is_binary: Final = BINARY in options
 
     @classmethod
-    def of(cls, options: Options) -> ReceiverFilter | None:
-        """Build the filter from PUBLISH options. Return None if they have no black or white list and no `enc_algo`."""
-        return None if _FILTER_OPTIONS.isdisjoint(options) else cls(options)
+    def of(cls, options: Options, topic: str) -> ReceiverFilter | None:
+        """Build the filter from PUBLISH options. Return None for a client's event without lists and `enc_algo`."""
+        return None if _FILTER_OPTIONS.isdisjoint(options) and not is_reserved(topic) else cls(options, topic)
 
     def select(self, subscribers: Iterable[Session]) -> tuple[Session, ...]:
         """Return the subscribers that are on every white list and on no black list, in their original order."""
-        for getter, eligible in self._white:
+        for getter, eligible in self.white:
             subscribers = [session for session in subscribers if getter(session) in eligible]
         for getter, excluded in self._black:
             subscribers = [session for session in subscribers if getter(session) not in excluded]

@@ -1,9 +1,9 @@
 """Measure how long a node is blocked when a third of a large cluster dies: `python -m bench.deaths`.
 
 One real node is the only voter. The other members exist only in its log: this program proposes their commands and
-records their pings. Each client has a session and five topics of its own. The dead nodes' clients then fail over.
+records their pings. Each client has a session and some topics of its own. The dead nodes' clients then fail over.
 
-The figures are CPU times of event-loop iterations, with garbage collection. The exit status is 1 if one exceeds 150 ms
+The figures are CPU times of event-loop iterations, with garbage collection. The exit status is 1 if one exceeds 100 ms
 after the tables were first filled.
 """
 
@@ -23,13 +23,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from bench.paths import EVERYTHING, reactor, run_and_exit
+from bench.process import listening_rss_kib
 from wampha import tap
 from wampha.ledger.raft import RaftLedger
 from wampha.state.commands import VERSION, AddRoute, Command, Outcome, Owner, Report, Up
 from wampha.state.session_updates import Join, Transport
 
-GOAL_MS: Final = 150
-TOPICS: Final = 5  # of each client
+GOAL_MS: Final = 100
 CLIENTS_PER_REPORT: Final = 40
 IN_FLIGHT: Final = 2000  # commands, as in a real cluster
 TRANSPORT: Final = Transport("websocket", "json", "tcp4:192.0.2.1:50000")
@@ -68,7 +68,8 @@ def start(directory: Path) -> RaftLedger:
 class Cluster:
     """The real node's ledger, and the members that this program plays."""
 
-    def __init__(self, ledger: RaftLedger, nodes: int) -> None:
+    def __init__(self, ledger: RaftLedger, nodes: int, topics: int) -> None:
+        self._topics: Final = topics  # of each client
         self.ledger: Final = ledger
         self.alive = [Owner(f"n{number}", number) for number in range(1, nodes)]
         self.iterations_ms: list[float] = []
@@ -105,19 +106,21 @@ class Cluster:
             joins = (Join(each, "realm1", f"client-{each}", "user", "ticket", "static", TRANSPORT) for each in group)
             yield Report(owner, self._reports[owner], tuple(joins))
             for client in group:
-                for topic in range(TOPICS):
+                for topic in range(self._topics):
                     yield self.route(owner, f"com.example.client.{client:08}.{topic}", client)
 
     def route(self, owner: Owner, topic: str, session: int) -> AddRoute:
         return AddRoute(owner, next(self._numbers), "realm1", "exact", topic, session, 1_700_000_000_000)
 
-    def report(self, phase: str) -> float:
+    def report(self, phase: str, logins: int = 0) -> float:
         """Print the longest iterations since the last report, and return the longest."""
-        longest, self.iterations_ms = sorted(self.iterations_ms, reverse=True)[:3], []
+        longest, used_s = sorted(self.iterations_ms, reverse=True)[:3], sum(self.iterations_ms) / 1000
+        self.iterations_ms = []
         tables = self.ledger.tables
         rows = f"{len(tables.up):3} nodes {len(tables.session_table):9,} clients"
-        rows += f" {sum(map(len, tables.routes.values())):11,} routes"
-        print(f"{phase:20}{rows}   longest, ms:", *(f"{each:4.0f}" for each in longest), flush=True)
+        rows += f" {sum(map(len, tables.routes.values())):11,} routes {listening_rss_kib(os.getpid()) // 1024:6,} MiB"
+        rate = f"   {logins / used_s:,.0f} logins per second of CPU time" if logins else ""
+        print(f"{phase:20}{rows}   longest, ms:", *(f"{each:4.0f}" for each in longest), rate, flush=True)
         return longest[0]
 
 
@@ -129,7 +132,7 @@ def measure(cluster: Cluster, clients: int, deaths: int, *, meta: bool) -> float
     if meta:
         cluster.commit(iter([cluster.route(cluster.alive[-1], "wamp.subscription.on_delete", 1)]))
     cluster.commit(cluster.connect(range(1, clients + 1)))
-    cluster.report("clients connect")
+    cluster.report("clients connect", clients)
 
     began = time.thread_time()
     gc.collect()
@@ -142,7 +145,7 @@ def measure(cluster: Cluster, clients: int, deaths: int, *, meta: bool) -> float
     longest.append(cluster.report(f"{deaths} nodes die"))
 
     cluster.commit(cluster.connect(homeless))
-    return max(*longest, cluster.report("clients fail over"))
+    return max(*longest, cluster.report("clients fail over", len(homeless)))
 
 
 def main() -> None:
@@ -150,6 +153,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=50)
     parser.add_argument("--clients", type=int, default=300_000)
     parser.add_argument("--deaths", type=int, default=16)
+    parser.add_argument("--topics", type=int, default=5, help="of each client")
     parser.add_argument("--meta", action="store_true", help="a client subscribes to wamp.subscription.on_delete")
     options = parser.parse_args()
     if not 0 < options.deaths < options.nodes - 1:
@@ -157,7 +161,7 @@ def main() -> None:
 
     def run() -> None:
         with tempfile.TemporaryDirectory() as directory:
-            cluster = Cluster(start(Path(directory)), options.nodes)
+            cluster = Cluster(start(Path(directory)), options.nodes, options.topics)
             longest_ms = measure(cluster, options.clients, options.deaths, meta=options.meta)
         print(
             f"With full tables, the longest iteration took {longest_ms:.0f} ms; the goal is {GOAL_MS} ms.", flush=True

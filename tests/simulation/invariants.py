@@ -273,7 +273,7 @@ def _index_of(host: Host, want: Want) -> Any:
     key, tables = want.key, host.ledger.tables
     if key.table == ROUTES:
         route = tables.route(key.realm, key.match, key.uri)
-        return route.owners.get(want.owner) if route else None
+        return route.id + route.owners[want.owner] if route and want.owner in route.owners else None
     row = tables.registration(key.realm, key.match, key.uri)
     callee = row.callee(want.owner, want.session) if row else None
     return callee.index if callee else None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from sys import intern
 from typing import Final
 
 from wampha.names.uri import MATCHES
@@ -21,12 +22,19 @@ class RouteRules:
 
     def remove_node(self, owner: Owner) -> None:
         context = self._apply_context
+        for sole in context.tables.sole_routes_of(owner):
+            if not context.reports(owner, sole.realm):
+                for encoder in context.encoders.values():
+                    encoder.before_clearing(sole.owners)
+                context.unreported += len(sole.routes) - 1
+                context.tables.abandon_routes(owner, sole.realm)
         routes = context.tables.routes_of(owner)
         context.changes += [_removed(route, owner, 0) for route in routes if context.reports(owner, route.realm)]
         if context.encoders:
             for route in routes:
                 context.before_change(route)
         context.tables.remove_route_owner(owner, routes)
+        context.tables.forget_routes(owner)
 
     def _on_add(self, index: int, add: AddRoute) -> Outcome:
         context = self._apply_context
@@ -56,13 +64,13 @@ class RouteRules:
         route = tables.route(add.realm, add.match, add.topic)
         if route is None:
             created = add.created
-            route = Route(context.id_offset + index, add.realm, add.match, add.topic, created, {})
-            tables.add_route(route)
+            route = Route(context.id_offset + index, add.realm, intern(add.match), add.topic, created, {})
+            tables.add_route(route, owner, index)
         elif owner in route.owners:
             return route.id  # keep the original index: nodes have known the row since that entry
         else:
             context.before_change(route)
-        tables.add_route_owner(route, owner, index)
+            tables.add_route_owner(route, owner, index)
         if report:
             context.changes.append(RouteAdded(owner, add.realm, add.match, add.topic, route.id, add.session, created))
         return route.id
@@ -87,5 +95,5 @@ def _removed(route: Route, owner: Owner, session: int) -> RouteRemoved:
 
     `session` was that node's last subscriber, or 0 if the node died.
     """
-    last, added = len(route.owners) == 1, route.owners[owner]
+    last, added = len(route.owners) == 1, route.id + route.owners[owner]
     return RouteRemoved(owner, route.realm, route.match, route.topic, route.id, session, last, added)

@@ -9,6 +9,7 @@ leave.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from itertools import repeat
 from typing import Any, Final
 
 import msgspec
@@ -87,12 +88,12 @@ class SessionRules:
     def remove_node(self, owner: Owner) -> None:
         """End all sessions of a dead incarnation (protocol rule 28). Remember the resumable ones for a later resume."""
         table = self._session_table
-        for row in list(table.owned(owner).values()):
-            lock = table.locks.unlock(row.id)
-            if lock is not None:
-                table.locks.add_lost(_lost(row, lock))
-            self._apply_context.changes.append(SessionLeft(row, table.remove(row).all()))
-        table.remove_node(owner)
+        rows, locks = table.owned(owner), table.locks.active()
+        for session in filter(locks.__contains__, rows):
+            table.locks.add_lost(_lost(rows[session], locks[session]))
+            table.locks.unlock(session)
+        due = table.remove_node(owner)
+        self._apply_context.changes += map(SessionLeft, rows.values(), map(due.get, rows, repeat(())))
 
     def _report(self, index: int, report: Report) -> Outcome:
         context = self._apply_context

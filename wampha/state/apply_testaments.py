@@ -24,6 +24,7 @@ from wampha.state.stored_event import StoredEvent
 from wampha.state.tables import Tables
 
 REFERENCES_MAX: Final = 500_000  # to the testaments of one entry; inboxes lose further ones
+_DUE: Final = (SessionLeft, TestamentsDue)
 _pack: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -39,7 +40,7 @@ def store_due(context: ApplyContext, index: int, owner: Owner, first: int) -> No
     refused, report, news = [], 0, News()
     for position in range(first, len(changes)):
         change = changes[position]
-        if not isinstance(change, SessionLeft | TestamentsDue) or not _takes_log(change):
+        if not (isinstance(change, _DUE) and change.testaments and _takes_log(change)):
             continue
         changes[position] = msgspec.structs.replace(change, from_log=True)
         realm, report = change.member.realm, max(report, change.report)

@@ -20,20 +20,31 @@ class Disposal:
 
     def __init__(self) -> None:
         self._containers: Final[deque[Container]] = deque()
+        self._sweeps: Final[deque[Iterator[None]]] = deque()
         self.is_enabled = False  # only a running node frees in steps; other programs free at once
 
     def __bool__(self) -> bool:
-        return bool(self._containers)
+        return bool(self._containers or self._sweeps)
 
     def add(self, container: Container) -> None:
         """Free a container's items later. Nothing else may use the container any more."""
         if self.is_enabled and container:
             self._containers.append(container)
 
+    def run(self, sweep: Iterator[None]) -> None:
+        """Run steps that free rows which no reader can see any more."""
+        if self.is_enabled:
+            self._sweeps.append(sweep)
+        else:
+            deque(sweep, maxlen=0)
+
     def steps(self) -> Iterator[None]:
         """Free all waiting items, and yield after each small portion."""
-        while self._containers:
-            self.free_some()
+        while self:
+            if self._containers:
+                self.free_some()
+            elif next(self._sweeps[0], True):
+                self._sweeps.popleft()
             yield
 
     def free_some(self) -> None:

@@ -6,7 +6,11 @@ may keep references.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import lru_cache
+from itertools import groupby
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -16,6 +20,9 @@ from wampha.state.commands import Owner
 from wampha.state.session_updates import DESTROYED, DETACHED, Evidence, Join, Lock, Testament, Transport
 
 _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
+_NO_DETAILS: Final[dict[str, Any]] = {}
+# Returns an equal value that other rows have. `sys.intern` would keep each name forever in Python 3.12.
+_shared: Final[Any] = lru_cache(maxsize=4096)(lambda value: value)
 _ANONYMOUS: Final = "anonymous"
 NAME_KIND: Final = "wampha.name_kind"  # a hidden entry of `SessionRow.more` (protocol rule 166)
 
@@ -35,18 +42,11 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
     key: str = ""  # no other session of the realm has it; empty if the session has taken none
 
     @staticmethod
-    def of(join: Join, owner: Owner) -> SessionRow:
+    def of(join: Join, owner: Owner, more: dict[str, Any] | None = None) -> SessionRow:
         """Build the replicated details of a session that has joined at the node `owner`."""
-        return SessionRow(
-            id=join.session,
-            realm=join.realm,
-            owner=owner,
-            authid=join.authid,
-            authrole=join.authrole,
-            authmethod=join.authmethod,
-            authprovider=join.authprovider,
-            transport=join.transport,
-        )
+        auth = (join.authid, _shared(join.authrole), _shared(join.authmethod), _shared(join.authprovider))
+        transport = Transport(_shared(join.transport.type), _shared(join.transport.protocol), join.transport.peer)
+        return SessionRow(join.session, _shared(join.realm), _shared(owner), *auth, transport, more or _NO_DETAILS)
 
     def yields_to(self, authid: str, authrole: str, authmethod: str) -> bool:
         """Return True if the log lets this login take the session's key. `auth/users.py` decides before that.
@@ -280,13 +280,23 @@ class SessionTable:
     def report(self, owner: Owner, number: int, index: int) -> None:
         self._reported[owner] = LastReport(number, index)
 
-    def remove_node(self, owner: Owner) -> None:
-        """Forget the ids of a dead node's killed sessions, and the number of its last batch of session updates.
+    def remove_node(self, owner: Owner) -> dict[int, tuple[Testament, ...]]:
+        """Remove a dead node's sessions, killed ids and last batch number. Return the testaments by session id.
 
-        The caller must remove the node's sessions first.
+        The caller must unlock the sessions first. This runs no Python code for a session without key and testaments.
         """
+        rows = self._owned.pop(owner, {})
+        deque(map(self._rows.pop, rows), maxlen=0)
+        for realm, group in groupby(rows.values(), attrgetter("realm")):
+            deque(map(self._realms[realm].pop, map(attrgetter("id"), group)), maxlen=0)
+            if not self._realms[realm]:
+                del self._realms[realm]
+        for row in filter(attrgetter("key"), rows.values()) if self._keys else ():
+            del self._keys[row.realm, row.key]
         self._killed.pop(owner, None)
         self._reported.pop(owner, None)
+        testators = filter(self._testaments.__contains__, rows)
+        return {each: self.set_testaments(rows[each].realm, each, NOTHING).all() for each in testators}
 
 
 def _drop(rows: dict[Any, dict[int, Any]], key: Any, session: int) -> None:

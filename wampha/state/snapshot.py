@@ -56,6 +56,7 @@ class Encoder:
     def __init__(self, tables: Tables) -> None:
         self.position: Final = {owner: place for place, owner in enumerate(tables.up)}
         self._former: Final[dict[Route, list[tuple[int, int]]]] = {}  # changed route -> its original owners
+        self._cleared: Final[dict[int, tuple[object, dict[Owner, int]]]] = {}  # id of `owners` -> it, and a copy
         rows = [section.rows(tables) for section in SECTIONS]
         counts = [sum(len(group) for _, group in by_realm) for by_realm in rows]
         while len(counts) > ORIGINAL_SECTIONS + 1 and not counts[-1]:  # earlier releases refuse unknown sections
@@ -78,6 +79,11 @@ class Encoder:
         if not self._stopped and route not in self._former:
             self._former[route] = self._owners(route)
 
+    def before_clearing(self, owners: dict[Owner, int]) -> None:
+        """Do the work of `before_change` for all routes that share these `owners`."""
+        if not self._stopped:
+            self._cleared[id(owners)] = (owners, dict(owners))
+
     def owners_of(self, route: Route) -> list[tuple[int, int]]:
         """Return (position in the member list, log index) for each node that had this route at the snapshot's start."""
         former = self._former.get(route)
@@ -94,6 +100,7 @@ class Encoder:
         self._stopped = True
         self._pieces = iter(())
         self._former.clear()
+        self._cleared.clear()
 
     def _make(self, header: _Facts, rows: list[Sequence[tuple[str, Rows]]]) -> Iterator[bytes]:
         yield _PREFIX + _ENCODER.encode(header)
@@ -104,9 +111,9 @@ class Encoder:
                 yield _PREFIX + _ENCODER.encode((tag, [section.pack(realm, row, self) for realm, row in part]))
 
     def _owners(self, route: Route) -> list[tuple[int, int]]:
-        position = self.position
+        position, owners = self.position, route.owners or self._cleared[id(route.owners)][1]
         # Skip owners that came up after the start. They only occur in routes that are new, saved or already encoded.
-        return [(position[owner], index) for owner, index in route.owners.items() if owner in position]
+        return [(position[owner], route.id + place) for owner, place in owners.items() if owner in position]
 
 
 class Decoder:

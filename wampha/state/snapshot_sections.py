@@ -9,6 +9,7 @@ from array import array
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from operator import attrgetter
+from sys import intern
 from typing import Annotated, Any, Final, Protocol
 
 import msgspec
@@ -22,7 +23,7 @@ from wampha.state.losses import Loss, Losses
 from wampha.state.ordering import Declaration
 from wampha.state.retained_table import View
 from wampha.state.session_table import LostSession, SessionRow, Terms
-from wampha.state.session_updates import SCOPES, Evidence, Lock, Testament, Transport
+from wampha.state.session_updates import SCOPES, Evidence, Join, Lock, Testament, Transport
 from wampha.state.stored_event import StoredEvent, weight
 from wampha.state.tables import Callee, Registration, Route, Tables
 
@@ -93,9 +94,9 @@ class RouteSection(Section):
 
     def restore(self, rows: Sequence[_RouteRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
-            route = Route(row.id, row.realm, row.match, row.topic, row.created, {})
-            tables.add_route(route)
-            for position, index in row.owners:
+            route = Route(row.id, row.realm, intern(row.match), row.topic, row.created, {})
+            tables.add_route(route, owners[row.owners[0][0]], row.owners[0][1])
+            for position, index in row.owners[1:]:
                 tables.add_route_owner(route, owners[position], index)
 
 
@@ -168,8 +169,8 @@ class SessionSection(Section):
 
     def restore(self, rows: Sequence[_SessionRow], tables: Tables, owners: Sequence[Owner]) -> None:
         for row in rows:
-            auth = (row.authid, row.authrole, row.authmethod, row.authprovider)
-            tables.session_table.add(SessionRow(row.id, row.realm, owners[row.member], *auth, row.transport, row.more))
+            join = Join(row.id, row.realm, row.authid, row.authrole, row.authmethod, row.authprovider, row.transport)
+            tables.session_table.add(SessionRow.of(join, owners[row.member], row.more))
 
 
 class _TestamentRow(msgspec.Struct, frozen=True, array_like=True):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from operator import attrgetter
 from typing import Final
 
 import attrs
@@ -17,12 +18,16 @@ from wampha.names.patterns import PatternIndex, overlap
 from wampha.names.uri import PREFIX
 from wampha.state.commands import Owner
 from wampha.state.cookie_table import Cookies
+from wampha.state.disposal import DISPOSAL
 from wampha.state.event_table import EventTable
+from wampha.state.route_index import Route as Route  # noqa: PLC0414 - exported with the other rows
+from wampha.state.route_index import RouteIndex, SoleRoutes
 from wampha.state.session_table import SessionTable
 from wampha.state.vacancies import Vacancies
 
 _META_PREFIXES: Final = ("wamp.subscription.", "wamp.registration.")
 META_INITIALS: Final = ("w", ".", "")  # only a topic or pattern with such a first character can match those
+_NO_OWNERS: Final[dict[Owner, int]] = {}
 DEAD_MAX: Final = 200  # dead incarnations to remember; a late `Up` from an older one looks like a new node
 
 
@@ -32,21 +37,6 @@ class NodeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     address: str  # host:port of its peer listener
     version: str
     reads: int = 1  # the newest command version that the node can read
-
-
-class Route(msgspec.Struct, eq=False, gc=False):
-    """A subscription to (realm, match, topic), with the nodes that have subscribers for it.
-
-    Python's garbage collector does not track routes, or dictionaries that hold only routes. Scanning a million of them
-    would block the node for 0.3 s.
-    """
-
-    id: int  # the subscription id, derived from the log index that created the route
-    realm: str
-    match: str
-    topic: str
-    created: int  # ms since 1970 by the proposer's wall clock
-    owners: dict[Owner, int]  # owner -> the log index that added it; only `Tables` changes it
 
 
 class Callee(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -85,7 +75,7 @@ class Tables:
     number: dict[Owner, int] = attrs.Factory(dict)  # incarnation -> its last route or callee command (rule 30)
     dead: dict[int, None] = attrs.Factory(dict)  # the last DEAD_MAX dead incarnations, oldest first
     session_table: SessionTable = attrs.Factory(SessionTable)
-    routes: dict[str, PatternIndex[Route]] = attrs.Factory(dict)  # by realm; a realm without routes has no entry
+    routes: dict[str, RouteIndex] = attrs.Factory(dict)  # by realm; a realm without routes has no entry
     registrations: dict[str, PatternIndex[Registration]] = attrs.Factory(dict)  # by realm; an empty realm has no entry
     kept: EventTable = attrs.Factory(EventTable)
     cookies: Cookies = attrs.Factory(Cookies)
@@ -94,7 +84,8 @@ class Tables:
     watched: dict[str, set[int]] = attrs.Factory(dict)
     _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # registration id -> (realm, match, procedure)
     # Indexes by incarnation, so that removing a dead node's rows does not scan the rows of all nodes.
-    _owned_routes: dict[Owner, dict[int, Route]] = attrs.Factory(lambda: defaultdict(dict))  # by id
+    _sole_routes: dict[Owner, dict[str, SoleRoutes]] = attrs.Factory(lambda: defaultdict(dict))  # by realm
+    _owned_routes: dict[Owner, dict[int, Route]] = attrs.Factory(lambda: defaultdict(dict))  # all others, by id
     _owned_callees: dict[Owner, dict[int, int]] = attrs.Factory(lambda: defaultdict(dict))  # log index -> registration
 
     def readable(self) -> int:
@@ -121,10 +112,12 @@ class Tables:
     def subscription(self, realm: str, subscription: int) -> Route | None:
         """Return the realm's route with this subscription id, or None.
 
-        This searches one dictionary per node. A single dictionary of all routes would block the event loop for too long
-        when it is resized.
+        This searches two dictionaries per node. A single dictionary of all routes would block the event loop for too
+        long when it is resized.
         """
-        route = next((owned[subscription] for owned in self._owned_routes.values() if subscription in owned), None)
+        sole = (realms[realm].routes for realms in self._sole_routes.values() if realm in realms)
+        found = (each[subscription] for each in (*sole, *self._owned_routes.values()) if subscription in each)
+        route = next(found, None)
         return route if route is not None and route.realm == realm else None
 
     def registered(self, realm: str, registration: int) -> Registration | None:
@@ -133,8 +126,11 @@ class Tables:
 
     def routes_of(self, owner: Owner) -> list[Route]:
         """Return the routes that have subscribers on the node `owner`, oldest first."""
-        routes = self._owned_routes.get(owner, {})
-        return [routes[route_id] for route_id in sorted(routes)]
+        sole = (route for each in self.sole_routes_of(owner) for route in each.routes.values())
+        return sorted((*sole, *self._owned_routes.get(owner, {}).values()), key=attrgetter("id"))
+
+    def sole_routes_of(self, owner: Owner) -> list[SoleRoutes]:
+        return list(self._sole_routes.get(owner, {}).values())
 
     def registrations_of(self, owner: Owner) -> Iterator[tuple[str, Registration]]:
         """Yield (realm, registration) for the registrations that have a callee on the node `owner`, oldest first."""
@@ -146,38 +142,79 @@ class Tables:
 
     # ---- changing routes
 
-    def add_route(self, route: Route) -> None:
-        """Add a route (a subscription) that lists no nodes yet. Its id and (realm, match, topic) must be unused."""
+    def add_route(self, route: Route, owner: Owner, index: int) -> None:
+        """Add a route with the node that the log entry `index` gave it. Its id and pattern must be unused."""
+        realms, place = self._sole_routes[owner], index - route.id
+        sole = realms.get(route.realm)
+        if sole is None:
+            sole = realms[route.realm] = SoleRoutes(route.realm, {owner: place}, {})
+        elif place < sole.owners[owner]:  # a snapshot began with routes that this node has not created
+            for each in list(sole.routes.values()):
+                self._separate(each)
+            self.add_route(route, owner, index)
+            return
+        assert route.id not in sole.routes and route.id not in self._owned_routes[owner], "two rows have the same id"
+        if place == sole.owners[owner]:
+            route.realm, route.owners, sole.routes[route.id] = sole.realm, sole.owners, route
+        else:
+            self.add_route_owner(route, owner, index)
         if route.realm not in self.routes:
-            self.routes[route.realm] = PatternIndex()
+            self.routes[route.realm] = RouteIndex()
         self.routes[route.realm].add(route.match, route.topic, route)
         if route.topic[:1] in META_INITIALS and _is_meta_route(route):
             self.watched.setdefault(route.realm, set()).add(route.id)
 
     def add_route_owner(self, route: Route, owner: Owner, index: int) -> None:
         """Record that the log entry at `index` added the node `owner` to the route."""
+        if len(route.owners) == 1:
+            self._separate(route)
         owned = self._owned_routes[owner]
         assert route.id not in owned, "two rows have the same id"
-        route.owners[owner] = index
+        route.owners[owner] = index - route.id
         owned[route.id] = route
+
+    def _separate(self, route: Route) -> None:
+        """Give a route that has one node its own `owners`, unless it has that."""
+        (owner,) = route.owners
+        if route.id not in (owned := self._owned_routes[owner]):
+            self._remove_sole(owner, route)
+            route.owners, owned[route.id] = dict(route.owners), route
+
+    def _remove_sole(self, owner: Owner, route: Route) -> None:
+        realms = self._sole_routes[owner]
+        routes = realms[route.realm].routes
+        del routes[route.id]
+        if not routes:
+            del realms[route.realm]
 
     def remove_route_owner(self, owner: Owner, routes: Sequence[Route]) -> None:
         """Remove the node `owner` from these routes, and delete the routes that no other node has."""
         owned = self._owned_routes[owner]
         for route in routes:
-            del owned[route.id]
+            if owned.pop(route.id, None) is None:
+                self._remove_sole(owner, route)
             if len(route.owners) > 1:
                 del route.owners[owner]
             else:
-                route.owners.clear()  # faster than hashing and comparing the owner
+                route.owners = _NO_OWNERS
                 index = self.routes[route.realm]
                 index.remove(route.match, route.topic)
                 if not index.size:
                     del self.routes[route.realm]
                 if route.realm in self.watched:
                     self._unwatch(route)
-        if not owned:
-            del self._owned_routes[owner]
+
+    def abandon_routes(self, owner: Owner, realm: str) -> None:
+        """Delete a dead node's `SoleRoutes` in constant time. The realm must not be in `watched`."""
+        index = self.routes[realm]
+        DISPOSAL.run(index.abandon(self._sole_routes[owner].pop(realm)))
+        if not index.size:
+            del self.routes[realm]
+
+    def forget_routes(self, owner: Owner) -> None:
+        """Drop the indexes of a dead node that has no routes left."""
+        self._owned_routes.pop(owner, None)
+        self._sole_routes.pop(owner, None)
 
     def _unwatch(self, route: Route) -> None:
         self.watched[route.realm].discard(route.id)

@@ -64,7 +64,7 @@ def test_a_command_is_applied_and_safe_before_propose_returns() -> None:
     assert outcomes == [(Outcome.OK, 2)]
     found = ledger.tables.route("realm1", "exact", "a.topic")
     assert found is not None
-    assert found.owners[ME] <= ledger.safe
+    assert found.id + found.owners[ME] <= ledger.safe
 
 
 def test_row_changes_are_reported_in_batches_and_in_log_order() -> None:

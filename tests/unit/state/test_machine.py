@@ -76,6 +76,11 @@ def unroute(owner: Owner, number: int, topic: str = "t", match: str = "exact") -
     return RemoveRoute(owner, number, REALM, match, topic)
 
 
+def added(route):
+    """Return the log index that added each of the route's nodes."""
+    return {owner: route.id + place for owner, place in route.owners.items()}
+
+
 def offer(owner: Owner, number: int, session: int, procedure: str = "p") -> AddRegistration:
     return AddRegistration(owner, number, REALM, "exact", procedure, "single", session)
 
@@ -213,7 +218,7 @@ def test_rule_28_all_rows_of_an_incarnation_go_in_one_entry(log: Log) -> None:
         NodeGone(A, "left"),
     ]
     tables = log.machine.tables
-    assert tables.route(REALM, "exact", "t1").owners == {B: 4}
+    assert added(tables.route(REALM, "exact", "t1")) == {B: 4}
     assert tables.route(REALM, "prefix", "t2") is None
     assert tables.registrations == {}
     assert tables.number == {B: 1}
@@ -274,7 +279,7 @@ def test_a_subscription_id_is_the_index_that_created_the_route_for_all_owners(lo
     log(route(A, 1))
     log(route(B, 1))
     found = log.machine.tables.route(REALM, "exact", "t")
-    assert (found.id, found.owners) == (3, {A: 3, B: 4})
+    assert (found.id, added(found)) == (3, {A: 3, B: 4})
     assert log.machine.take_changes() == [
         RouteAdded(A, REALM, "exact", "t", 3, 0, 0),
         RouteAdded(B, REALM, "exact", "t", 3, 0, None),
@@ -359,7 +364,7 @@ def test_an_existing_route_keeps_id_and_index_when_added_again(log: Log) -> None
     log(route(A, 1))
     log.machine.take_changes()
     assert log(route(A, 2)) is Outcome.OK
-    assert log.machine.tables.route(REALM, "exact", "t").owners == {A: 3}
+    assert added(log.machine.tables.route(REALM, "exact", "t")) == {A: 3}
     assert log.machine.take_changes() == []
 
 
@@ -367,7 +372,7 @@ def test_a_route_lives_until_its_last_owner_removes_it(log: Log) -> None:
     log(route(A, 1))
     log(route(B, 1))
     log(unroute(A, 2))
-    assert log.machine.tables.route(REALM, "exact", "t").owners == {B: 4}
+    assert added(log.machine.tables.route(REALM, "exact", "t")) == {B: 4}
     log(unroute(B, 2))
     assert log.machine.tables.routes == {}
     log(route(A, 3))
@@ -601,7 +606,7 @@ def test_ids_may_have_an_offset_and_survive_a_snapshot() -> None:
             machine.tables.registration(REALM, "exact", "p"),
         )
         assert found is not None and registration is not None
-        assert (found.id, found.owners[A]) == (1002, 2)
+        assert (found.id, added(found)[A]) == (1002, 2)
         assert (registration.id, registration.callees[0].index) == (1003, 3)
 
 

@@ -171,7 +171,7 @@ class MetaApis(Part):
                     self._queue_behind_gate(change, change.owner)
                 elif kind is RegistrationAdded and self._follows_revocation():
                     self._gates.guard(change.owner)  # `on_unregister` follows the new callee's traffic too
-            elif kind is SessionLeft and self._announces_kill(change):  # its node may not have ended the session yet
+            elif kind is SessionLeft and change.killed and self._announces_kill(change):  # it may still be open
                 self._queue_behind_gate(change, change.member.owner)
             elif kind in self._events:
                 self._queue_change(change)
@@ -186,9 +186,7 @@ class MetaApis(Part):
         return type(last) is RegistrationRemoved and bool(last.reason) and self._gates.is_collecting
 
     def _announces_kill(self, change: SessionLeft) -> bool:
-        """Return True if a meta call has killed this session, and local subscribers may get events about that."""
-        if change.killed is None:
-            return False
+        """Return True if local subscribers may get events about a session that a meta call has killed."""
         has_testaments = bool(change.testaments) and not change.from_log
         return has_testaments or self._has_subscribers(change.member.realm, (ON_LEAVE,))
 

@@ -22,11 +22,10 @@ from wampha.mqtt.topics import Naming
 from wampha.mqtt.wire.packets import EXACTLY_ONCE, Publish, Reason, Refused
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX, binary, topic_name
 from wampha.names.patterns import PatternIndex
-from wampha.names.uri import check_not_reserved, is_reserved
+from wampha.names.uri import check_not_reserved, is_reserved, make_room
 from wampha.state.commands import KeptEvent
 
 _Found = TypeVar("_Found")
-_CACHED_MAX: Final = 20_000  # topics per direction; a full cache is cleared
 # (QoS above 0, retain) -> PUBLISH.Options
 _OPTIONS: Final = {
     (acknowledge, retain): {
@@ -230,8 +229,7 @@ def _is_source(data: bytes, payload: Payload, mapping: Value | Dynamic) -> bool:
         return False
 
 
-def _remembered(cache: dict[Any, Any], key: object, topic: _Found) -> _Found:
-    if len(cache) >= _CACHED_MAX:
-        cache.clear()
+def _remembered(cache: dict[Any, Any], key: str | bytes, topic: _Found) -> _Found:
+    make_room(cache, key)
     cache[key] = topic
     return topic

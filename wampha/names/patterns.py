@@ -9,12 +9,11 @@ from typing import Final, Generic, TypeVar
 
 import attrs
 
-from wampha.names.uri import EXACT, PREFIX, WILDCARD
+from wampha.names.uri import EXACT, PREFIX, WILDCARD, make_room
 
 T = TypeVar("T")
 
 _OTHER: Final = "#"  # a placeholder component that no valid URI or pattern contains
-_MATCH_CACHE_MAX: Final = 10_000  # cached lookups; the cache is cleared when it is full
 
 
 def matcher(match: str, pattern: str) -> Callable[[str], bool]:
@@ -187,8 +186,7 @@ class PatternIndex(Generic[T]):
         matches = self._cache.get(uri)
         if matches is None:
             matches = tuple(self._search(uri))
-            if len(self._cache) >= _MATCH_CACHE_MAX:
-                self._cache.clear()
+            make_room(self._cache, uri)
             self._cache[uri] = matches
         return matches
 

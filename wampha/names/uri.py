@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from hashlib import blake2b
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from wampha.errors import InvalidArgument, InvalidUri
 
@@ -19,7 +19,8 @@ _SPACES: Final = r"\t-\r\x1c- \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205
 _LOOSE: Final = rf"[^{_SPACES}.#]"
 _STRICT: Final = r"[0-9a-z_]"
 _RESERVED: Final = {"wamp": "the protocol", "wampha": "the router"}  # first component -> its owner
-_KNOWN_MAX: Final = 10_000  # valid URIs cached per realm; the cache is cleared when it is full
+_CACHED_MAX: Final = 50_000  # entries in a cache by URI: a topic for each client of a full process
+_SHORT: Final = 100  # characters; longer URIs may fill only a fifth of such a cache
 
 
 HISTORY_RESUME: Final = "wampha.history.resume"
@@ -46,6 +47,12 @@ def _grammar(character: str) -> dict[str, re.Pattern[str]]:
 _GRAMMARS: Final = {False: _grammar(_LOOSE), True: _grammar(_STRICT)}
 
 
+def make_room(cache: set[str] | dict[Any, Any], key: str | bytes) -> None:
+    """Clear a cache by URI or topic name if it is too full for this new key."""
+    if len(cache) >= (_CACHED_MAX if len(key) <= _SHORT else _CACHED_MAX // 5):
+        cache.clear()
+
+
 class UriRules:
     """Validates URIs for one realm. It caches valid concrete URIs, so the hot path checks each only once."""
 
@@ -70,8 +77,7 @@ class UriRules:
         if uri in self._known:
             return
         self.check_pattern(EXACT, uri)
-        if len(self._known) >= _KNOWN_MAX:
-            self._known.clear()
+        make_room(self._known, uri)
         self._known.add(uri)
 
     def check_reason(self, uri: str) -> None:

@@ -12,7 +12,6 @@ from tests.support.mqtt_node import MqttNode
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Publish
 from wampha.messages.payload import Payload
-from wampha.mqtt import translator
 from wampha.mqtt.connection import MqttConnection
 from wampha.mqtt.topics import Patterns
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX
@@ -63,7 +62,7 @@ def test_connect_has_a_lower_limit_with_room_for_its_longest_fields():
 
 
 def test_the_caches_of_topics_are_limited(monkeypatch):
-    monkeypatch.setattr(translator, "_CACHED_MAX", 10)
+    monkeypatch.setattr("wampha.names.uri._CACHED_MAX", 10)
     with MqttNode().connect() as client:
         client.subscribe("#")
         for number in range(25):

@@ -76,11 +76,12 @@ def test_a_pattern_that_was_not_added_cannot_be_removed() -> None:
         index_of().remove(EXACT, "a")
 
 
-def test_the_match_cache_is_limited() -> None:
+def test_the_match_cache_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.names.uri._CACHED_MAX", 10)
     index = index_of((PREFIX, ""))
-    for number in range(25_000):
+    for number in range(25):
         index.match(f"topic{number}")
-    assert len(index._cache) <= 10_000
+    assert len(index._cache) <= 10
 
 
 def test_a_deep_uri_among_many_wildcards_visits_each_pattern_at_most_once_per_component() -> None:

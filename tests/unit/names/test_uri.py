@@ -85,11 +85,14 @@ def test_names_that_merely_start_with_wamp_are_not_reserved() -> None:
     check_not_reserved("wampham.test")
 
 
-def test_the_cache_of_valid_uris_is_limited() -> None:
-    rules = UriRules(strict=False, bytes_max=100, components_max=5)
-    for number in range(25_000):
-        rules.check(f"topic{number}")
-    assert len(rules._known) <= 10_000
+@pytest.mark.parametrize(("length", "count_max"), [(100, 50_000), (101, 10_000)])
+def test_the_cache_of_valid_uris_is_limited(length: int, count_max: int) -> None:
+    rules = UriRules(strict=False, bytes_max=200, components_max=5)
+    rules._known.update(map(str, range(count_max - 1)))
+    rules.check("a" * length)
+    assert len(rules._known) == count_max
+    rules.check("b" * length)
+    assert len(rules._known) == 1
 
 
 def test_a_loose_uri_may_contain_every_character_except_whitespace_dots_and_hashes() -> None:

@@ -24,7 +24,8 @@ from wampha.errors import AwaitingAuthorization, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Error, Event, Invocation, Subscribe, Subscribed
 from wampha.messages.payload import Payload
 from wampha.names.patterns import matcher
-from wampha.routing.rules.permissions import VERDICTS_MAX, Permissions
+from wampha.routing.rules.named_permissions import VERDICTS_MAX
+from wampha.routing.rules.permissions import Permissions
 
 
 def role(*uris: str, filtered: bool = False, **more: Any) -> Any:

@@ -213,11 +213,12 @@ def test_denials_of_router_uris_do_not_block_a_pattern_registration() -> None:
         permissions(("prefix", "", "subscribe"), ("prefix", "wamp.", "")).require_pattern("subscribe", "prefix", "")
 
 
-def test_the_verdict_cache_is_limited() -> None:
+def test_the_verdict_cache_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.names.uri._CACHED_MAX", 10)
     rules = permissions(("prefix", "", "call"))
-    for number in range(25_000):
+    for number in range(25):
         rules.require("call", f"p{number}")
-    assert len(rules._verdicts["call"]) <= 10_000
+    assert len(rules._verdicts["call"]) <= 10
 
 
 def test_a_realm_of_the_configuration_becomes_rules() -> None:

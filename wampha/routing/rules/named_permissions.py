@@ -20,21 +20,13 @@ from typing import Final
 from wampha.names.authids import PLACEHOLDER, PLACEHOLDERS, has_placeholder, uri_component
 from wampha.names.patterns import covers
 from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
-from wampha.routing.rules.permissions import (
-    ACTIONS,
-    REFUSED,
-    VERDICTS_MAX,
-    Authorizer,
-    Permission,
-    Permissions,
-    Verdict,
-    verdict_of,
-)
+from wampha.routing.rules.permissions import ACTIONS, REFUSED, Authorizer, Permission, Permissions, Verdict, verdict_of
 
 # These cannot be a user's name or a part of a valid URI, because they contain `#`.
 _SOMEBODY: Final = ("#somebody", "#some-client")  # names that no permission spells out
 _OTHERS: Final = "#others"  # the verified names that a URI does not contain
 _UNVERIFIED: Final = "#unverified"
+VERDICTS_MAX: Final = 10_000  # URIs with verdicts by name, per role and action; a full cache is cleared
 _SHOWN_MAX: Final = 100  # characters of a name in an error message
 
 _Names = tuple[str, ...]  # a component for each of `PLACEHOLDERS`

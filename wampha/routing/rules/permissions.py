@@ -16,14 +16,13 @@ from typing import Final, Protocol
 from wampha.errors import NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.names.patterns import PatternIndex, common
-from wampha.names.uri import EXACT, OPEN_PROCEDURES, PREFIX, WILDCARD, is_reserved
+from wampha.names.uri import EXACT, OPEN_PROCEDURES, PREFIX, WILDCARD, is_reserved, make_room
 
 ACTIONS: Final = ("call", "register", "publish", "subscribe", "presence")
 # For error messages; the other actions are verbs themselves.
 VERBS: Final = {"publish": "publish to", "subscribe": "subscribe to", "presence": "see the presence of"}
 _ROUTER_PREFIXES: Final = ("wamp.", "wampha.")
 _ROUTER_ONLY_ACTIONS: Final = ("register", "publish")  # clients can never do these with the router's URIs
-VERDICTS_MAX: Final = 10_000  # cached per role and action; a full cache is cleared
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,8 +221,7 @@ class Permissions:
         if uri in OPEN_PROCEDURES and action == "call":
             verdict = PLAIN
         verdicts = self._verdicts[action]
-        if len(verdicts) >= VERDICTS_MAX:
-            verdicts.clear()
+        make_room(verdicts, uri)
         verdicts[uri] = verdict
         return verdict
 

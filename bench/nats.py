@@ -54,8 +54,11 @@ HEADING: Final = (
 )
 
 
-def _history(options: argparse.Namespace) -> list[dict[str, object]]:
-    return [{**HISTORY, "ordered": True} if options.ordered else HISTORY]
+def _launches(router: Wampha, directory: Path, options: argparse.Namespace) -> list[Launch]:
+    history = [{**HISTORY, "ordered": True} if options.ordered else HISTORY]
+    if options.standalone:
+        return [router.launch(directory, history=history)]
+    return router.launch_cluster(directory, NODES, history)
 
 
 def _start(stack: ExitStack, launches: Sequence[Launch]) -> list[RouterProcess]:
@@ -68,38 +71,40 @@ def _start(stack: ExitStack, launches: Sequence[Launch]) -> list[RouterProcess]:
 def wampha_group(stack: ExitStack, name: str, launches: Sequence[Launch]) -> Group:
     """Start the nodes. Connect the publisher to a follower, and a subscriber to each other node."""
     servers = _start(stack, launches)
-    clients = [WampClient(server.port) for server in servers]
+    clients = [WampClient(server.port) for server in (servers * NODES)[:NODES]]
     for client in clients:
         stack.callback(client.socket.close)
     nodes = clients[0].ask(RESULT, CALL, 1, {}, "wampha.cluster.nodes")[3][0]
     leads = [node["leads"] for node in sorted(nodes, key=lambda node: node["name"])]
-    publisher = clients.pop(leads.index(False))
+    publisher = clients.pop(leads.index(False) if len(servers) > 1 else 0)
     for client in clients:
         for topic in (PLAIN, STORED):
             client.ask(SUBSCRIBED, SUBSCRIBE, 2, {}, topic)
     return Group(name, servers, publisher, clients)
 
 
-def nats_group(stack: ExitStack, program: str, directory: Path) -> Group:
-    """Start the servers. Create a stream with three replicas, and a consumer for each subscriber."""
-    ports = free_ports(2 * NODES)
-    routes = [f"nats://127.0.0.1:{port}" for port in ports[NODES:]]
+def nats_group(stack: ExitStack, program: str, directory: Path, count: int = NODES) -> Group:
+    """Start the servers. Create a stream with a replica on each, and a consumer for each subscriber."""
+    ports = free_ports(2 * count)
+    routes = [f"nats://127.0.0.1:{port}" for port in ports[count:]]
     launches = []
     for number, (port, route) in enumerate(zip(ports, routes, strict=False)):
         own = directory / f"nats{number}"
         own.mkdir()
         command = [program, "-a", "127.0.0.1", "-p", str(port), "-n", own.name, "-js", "-sd", str(own)]
-        command += ["--cluster_name", "bench", "--cluster", route, "--routes", ",".join(routes)]
+        if count > 1:
+            command += ["--cluster_name", "bench", "--cluster", route, "--routes", ",".join(routes)]
         launches.append(Launch("nats-server", command, own, port, {}, accepts=references.speaks_nats))
     servers = _start(stack, launches)
-    admin, publisher, *subscribers = clients = [NatsClient(port) for port in (ports[0], *ports[:NODES])]
+    homes = (ports[:count] * NODES)[:NODES]
+    admin, publisher, *subscribers = clients = [NatsClient(port) for port in (ports[0], *homes)]
     for client in clients:
         stack.callback(client.socket.close)
     publisher.subscribe("ack")
     for number, subscriber in enumerate(subscribers):
         subscriber.subscribe(PLAIN)
         subscriber.subscribe(f"out{number}")
-    stream = {"name": "S", "subjects": [STORED], "storage": "memory", "num_replicas": NODES, "max_msgs": STORED_MAX}
+    stream = {"name": "S", "subjects": [STORED], "storage": "memory", "num_replicas": count, "max_msgs": STORED_MAX}
     admin.ask("$JS.API.STREAM.CREATE.S", stream)
     for number in range(len(subscribers)):
         consumer = {"deliver_subject": f"out{number}", "ack_policy": "none", "num_replicas": 1, "mem_storage": True}
@@ -131,12 +136,10 @@ def compare(stack: ExitStack, directory: Path, loads: Sequence[Load], options: a
     if options.other:
         routers[f", {options.other.name}"] = Wampha(Path(sys.executable), options.other.resolve(), monitored=True)
     groups = {
-        note: wampha_group(
-            stack, f"wampha{note}", router.launch_cluster(directory / str(number), NODES, _history(options))
-        )
+        note: wampha_group(stack, f"wampha{note}", _launches(router, directory / str(number), options))
         for number, (note, router) in enumerate(routers.items())
     }
-    nats = nats_group(stack, program, directory)
+    nats = nats_group(stack, program, directory, 1 if options.standalone else NODES)
     print(HEADING)
     for load in loads:
         rounds = [[group.measure(load) for group in (*groups.values(), nats)] for _ in range(options.rounds)]
@@ -149,7 +152,7 @@ def compare(stack: ExitStack, directory: Path, loads: Sequence[Load], options: a
 
 def profile(stack: ExitStack, directory: Path, loads: Sequence[Load], options: argparse.Namespace) -> None:
     """Print the share of each part of a node in the CPU time of stored events."""
-    launches = Wampha(Path(sys.executable), monitored=True).launch_cluster(directory, NODES, _history(options))
+    launches = _launches(Wampha(Path(sys.executable), monitored=True), directory, options)
     files = [launch.directory / "samples.json" for launch in launches]
     group = wampha_group(stack, "wampha", list(map(sampled, launches, files)))
     samples = {}
@@ -168,6 +171,7 @@ def run(argv: Sequence[str]) -> int:
     parser.add_argument("--scale", type=float, default=1.0, help="multiply the events of a round by this")
     parser.add_argument("--stored", action="store_true", help="leave out plain events")
     parser.add_argument("--ordered", action="store_true", help="store the events in an ordered history")
+    parser.add_argument("--standalone", action="store_true", help="compare one node with one server")
     parser.add_argument("--other", type=Path, metavar="CHECKOUT", help="also measure another checkout of wampha")
     parser.add_argument("--profile", action="store_true", help="profile wampha's nodes, without NATS")
     parser.add_argument("--functions", type=int, default=0, metavar="N", help="with --profile, also list N functions")

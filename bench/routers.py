@@ -177,10 +177,12 @@ class Wampha:
         number = _output([self._python, "-c", code], **self._environment)
         return f"wampha {number}{_commit()}, {describe_python(self._python)}"
 
-    def launch(self, directory: Path, workers: int = 1) -> Launch:
+    def launch(self, directory: Path, workers: int = 1, history: Sequence[dict[str, Any]] = ()) -> Launch:
         """Configure a standalone node."""
         (port,) = free_ports(1)
         configuration = _wampha_configuration("bench1", port, self._permissions)
+        if history:
+            configuration["realms"][0]["history"] = list(history)
         if workers > 1:  # older checkouts do not know the key
             configuration["node"]["workers"] = workers
         if self._compression:  # older checkouts do not know the key

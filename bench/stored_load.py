@@ -106,7 +106,7 @@ class NatsClient(Client):
     def subscribe(self, subject: str) -> None:
         self.socket.sendall(f"SUB {subject} {subject}\r\n".encode())
 
-    def ask(self, subject: str, value: dict[str, Any]) -> None:
+    def ask(self, subject: str, value: dict[str, Any]) -> Any:
         """Repeat a request to JetStream until it succeeds, because its leader may not be elected yet."""
         self.subscribe("answer")
         body, end, answer = json.dumps(value).encode(), time.monotonic() + WAIT_S, None
@@ -115,7 +115,7 @@ class NatsClient(Client):
             while (answer := self.take()) is None and select.select([self.socket], [], [], 2)[0]:
                 self.fill()
             if answer and "error" not in json.loads(answer):
-                return
+                return json.loads(answer)
             time.sleep(0.5)
         raise BenchError(f"JetStream answers {subject} with {answer!r}.")
 

@@ -13,6 +13,7 @@ from wampha.state.commands import (
     AddRegistration,
     AddRoute,
     Command,
+    Keep,
     Leave,
     Outcome,
     Owner,
@@ -26,6 +27,7 @@ from wampha.status import NodeStatus
 from wampha.system.logger import Logger
 
 RECONCILE_S: Final = 0.05  # tick interval, the same as in a cluster
+_AT_ONCE_MAX: Final = 4  # commands that store events, per read; a further one waits for the end of the read
 _BATCHED_COMMANDS: Final = frozenset((AddRoute, RemoveRoute, AddRegistration, RemoveRegistration))
 
 
@@ -61,6 +63,8 @@ class LocalLedger:
         self._serving = False
         self._timer: Cancellable | None = None
         self._unreported = False  # routes or registrations have changed
+        self._stores = 0  # commands that store events, in this read
+        self._deferred: tuple[Command, Callable[[Outcome], None]] | None = None  # their writer has one in flight
         self._report_timer: Cancellable | None = None
         self._flush_follows: Final = flush_follows
 
@@ -82,8 +86,15 @@ class LocalLedger:
         """Apply a command, and call `LedgerEvents.applied` and `outcome` before returning.
 
         Changes of subscriptions and registrations can be numerous, so `LedgerEvents.applied` gets them later, in
-        batches: from `flush`, or with the next command of another kind. `outcome` is never delayed.
+        batches: from `flush`, or with the next command of another kind. `outcome` is not delayed.
+
+        In a burst of stored events, a command waits for `flush`. The rest of the read then forms one batch.
         """
+        if isinstance(command, Keep) and self._flush_follows():
+            self._stores += 1
+            if self._stores > _AT_ONCE_MAX:
+                self._deferred = (command, outcome)
+                return
         self.applied = self.safe = index = self.applied + 1
         result = self.machine.execute(index, command)
         if type(command) not in _BATCHED_COMMANDS:
@@ -95,6 +106,9 @@ class LocalLedger:
         outcome(result)
 
     def append_queued(self) -> tuple[Command, ...]:
+        if (deferred := self._deferred) is not None:
+            self._stores, self._deferred = 0, None
+            self.propose(*deferred)
         return ()
 
     def add_route(self, add: AddRoute) -> int:
@@ -125,15 +139,17 @@ class LocalLedger:
             self._report_timer = self._clock.call_later(0, self._on_report_timer)
 
     def flush(self) -> None:
-        """Pass the batched changes of subscriptions and registrations to `LedgerEvents.applied`. Only log its errors.
+        """Apply a deferred command, and pass the batched changes to `LedgerEvents.applied`. Only log its errors.
 
         If nothing else calls this method, a timer does so in the next event-loop iteration.
         """
-        if self._unreported:
+        if self._unreported or self._stores:
+            self._stores = 0
             try:
+                self.append_queued()
                 self._report_changes()
             except Exception:
-                self._log.failure("reporting changed routes and registrations to the router failed")
+                self._log.failure("reporting changed routes, registrations or stored events to the router failed")
 
     def _report_changes(self) -> None:
         self._unreported = False

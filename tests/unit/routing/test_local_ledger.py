@@ -43,10 +43,14 @@ class Alone:
 
     def __init__(self, *histories: Ring, **limits: int) -> None:
         self.counters, self.clock = Counters(), FakeClock()
-        self.lifecycle = Mock(Lifecycle)
+        self.lifecycle, self.is_reading = Mock(Lifecycle), False
         ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
         self.ledger = LocalLedger(
-            machine=Machine(self.counters), owner=Owner("a", 1), clock=self.clock, events=ledger_event_dispatcher
+            machine=Machine(self.counters),
+            owner=Owner("a", 1),
+            clock=self.clock,
+            events=ledger_event_dispatcher,
+            flush_follows=lambda: self.is_reading,
         )
         self.router = Router(
             Ports(
@@ -88,6 +92,25 @@ def test_everything_is_answered_within_the_request() -> None:
     assert node.ledger.tables.registrations == {}
     assert node.counters["proposals"] == 12
     assert node.counters["rows_doubted"] == 0
+
+
+def test_a_burst_of_stored_events_shares_log_entries_and_ends_with_its_read() -> None:
+    node = Alone(Ring("exact", "stored", 100, 250_000))
+    publisher, subscriber = Peer(node), Peer(node)
+    subscriber.subscribed("stored")
+    subscriber.subscribed("plain")
+    for _ in range(2):
+        node.is_reading, before, topics = True, node.ledger.applied, ["stored"] * 50 + ["plain", "stored"]
+        requests = [publisher.publish(each, Payload.of([at]), acknowledge=True) for at, each in enumerate(topics)]
+        publisher.subscribe("later")
+        assert [each.request for each in publisher.take()] == requests[:4]
+        node.is_reading = False
+        node.ledger.flush()
+        assert [each.request for each in publisher.take()] == requests[4:]
+        assert [each.payload for each in subscriber.take()] == [Payload.of([at]) for at in range(len(topics))]
+        assert node.ledger.applied - before <= 8
+        node.clock.advance(0.1)
+        assert publisher.one().request == requests[-1] + 1
 
 
 def test_a_route_lasts_from_its_first_subscriber_to_its_last() -> None:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from itertools import accumulate
+from operator import itemgetter
 from typing import Any, Final, Protocol
 
 import attrs
@@ -211,7 +214,7 @@ class Snapshots:
         length = len(replica.log)
         if length <= entries_max and self._log_bytes <= self._cut_at_bytes:
             return
-        keep = min(replica.applied - 1, max(replica.log_end[1] - entries_max // 2, self._index_for_half(bytes_max)))
+        keep = min(replica.applied - 1, replica.log_end[1] - self._newest_that_fit(entries_max // 2, bytes_max // 2))
         needed = min(replica.first_needed_index(), self._sending.needed() or replica.applied)
         overgrown = length > LOG_TIMES_MAX * entries_max or self._log_bytes > LOG_TIMES_MAX * bytes_max
         if needed < keep and overgrown:
@@ -220,18 +223,14 @@ class Snapshots:
         else:
             keep = min(keep, needed)
         replica.discard_before(keep)
-        self._log_bytes = sum(len(entry[0]) for entry in replica.log[:])
+        self._log_bytes = sum(map(len, map(itemgetter(0), replica.log[:])))
         self._cut_at_bytes = max(bytes_max, self._log_bytes + bytes_max // 8)  # peers may have blocked the trim
 
-    def _index_for_half(self, bytes_max: int) -> int:
-        """Return the index after which the log holds at most half of `bytes_max`, or 0 if the whole log fits."""
-        room = bytes_max // 2
-        log: list[Entry] = list(self._replica.log[:])
-        for command, index, _ in reversed(log):
-            room -= len(command)
-            if room < 0:
-                return index
-        return 0
+    def _newest_that_fit(self, count_max: int, bytes_max: int) -> int:
+        """Return how many of the newest entries fit both limits, or `count_max` if the whole log does."""
+        newest: list[Entry] = self._replica.log[: -count_max - 1 : -1]
+        count = bisect(list(accumulate(map(len, map(itemgetter(0), newest)))), bytes_max)
+        return count if count < len(newest) else count_max
 
     # ---- sending
 

@@ -104,8 +104,9 @@ def test_an_mqtt_websocket_at_a_wamp_port_is_refused(node):
 
 
 def test_tls_at_a_plain_port_is_refused(node):
+    context = ssl.create_default_context()  # on a busy machine, this takes longer than the listener waits
     with socket.create_connection(("127.0.0.1", node.mqtt_port)) as plain, pytest.raises(ssl.SSLError):
-        ssl.create_default_context().wrap_socket(plain, server_hostname="localhost")
+        context.wrap_socket(plain, server_hostname="localhost")
     assert node.logged("begin with TLS", "no `tls` section", "mqtt://") == 1
 
 

@@ -1,6 +1,6 @@
 # `make` lists the targets. Everything runs in .venv. `make run` and `make cluster` install only the router
 # (packaging/requirements/requirements.lock). The other targets also install the development tools (requirements-dev.lock).
-PYTHON ?= python3
+PYTHON ?= $(shell python3 tools/python.py || echo python3)
 BIN := .venv/bin
 ROUTER := .venv/.router
 READY := .venv/.ready
@@ -232,7 +232,7 @@ $(ROUTER): $(LOCKS)/requirements.lock $(LOCKS)/requirements-dev.lock setup.cfg p
 		{ echo "wampha needs Python 3.11 or newer; choose one with: make PYTHON=python3.12" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || \
 		{ echo "this Python cannot make virtual environments; on Debian: apt-get install python3-venv" >&2; exit 1; }
-	@echo "wampha: installing the router into .venv (once, about a minute)"
+	@echo "wampha: installing the router into .venv with $(PYTHON) (once, about a minute)"
 	@$(PYTHON) -m venv --clear .venv
 	@sed -n '/^setuptools==/,/# via/p; /^wheel==/,/# via/p' $(LOCKS)/requirements-dev.lock > .venv/builders.lock
 	@$(BIN)/pip install $(QUIETLY) --require-hashes --no-deps -r .venv/builders.lock

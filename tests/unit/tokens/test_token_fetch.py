@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import socket
 import ssl
@@ -91,6 +92,7 @@ def test_a_private_ca_is_trusted_only_if_configured_and_https_never_falls_back(
     assert server.fetches == 0
 
 
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Debian 12's Python leaves a proxy's refusal to the collector
 def test_a_proxy_gets_the_request_and_no_error_shows_its_password(server: Provider) -> None:
     requests: list[bytes] = []
 
@@ -102,6 +104,8 @@ def test_a_proxy_gets_the_request_and_no_error_shows_its_password(server: Provid
         fetch(source(server, issuer=f"https://localhost:{server.port}", proxy=f"http://u:hidden@127.0.0.1:{port}"))
     assert requests[0].startswith(b"CONNECT localhost:%d " % server.port)
     assert "hidden" not in str(raised.value)
+    del raised
+    gc.collect()
 
 
 def certificate_for_localhost(folder: Path) -> tuple[str, ssl.SSLContext]:

@@ -91,9 +91,10 @@ $("session").addEventListener("close", () => currentView().parameters.session &&
 $("session").addEventListener("click", ({ target }) => (target === $("session") || target === $("session-close")) && $("session").close());
 $("session-end").addEventListener("click", () => {
   const { session } = currentView().parameters;
+  const loss = shown?.waiting_messages ? `, and loses ${count(shown.waiting_messages)} queued message(s)` : "";
   confirmAction({
     title: "End this session?",
-    lines: [element("p", {}, `Session ${session}`, ...(shown ? [" of ", isolated(shown.authid)] : []), " ends at once."), "The client may reconnect. To keep it out, change the configuration."],
+    lines: [element("p", {}, `Session ${session}`, ...(shown ? [" of ", isolated(shown.authid)] : []), ` ends at once${loss}.`), "The client may reconnect. To keep it out, change the configuration."],
     field: "Message for the client (optional)",
     button: "End session",
     async run(message) {

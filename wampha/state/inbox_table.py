@@ -245,7 +245,7 @@ class InboxTable:
             inbox.record_bytes = size
             self.add(inbox)
         self._charge(inbox, -(size := inbox.record_bytes))
-        inbox.user = _compact(request.user)
+        inbox.user = _compact(request.user, inbox.name)
         inbox.holder, inbox.expiry_s, inbox.closed_ms = request.session, request.expiry_s, 0
         self._charge(inbox, size)
 
@@ -338,7 +338,7 @@ class InboxTable:
 
     def add(self, inbox: Inbox) -> None:
         """Add a new inbox, group or seat, or one from a snapshot. Raise KeyError for an unknown event."""
-        self.inboxes[inbox.name], inbox.user = inbox, _compact(inbox.user)
+        self.inboxes[inbox.name], inbox.user = inbox, _compact(inbox.user, inbox.name)
         self.sessions += SEPARATOR not in inbox.name
         self.queue_bytes += REFERENCE_BYTES * inbox.count
         for serial in inbox.queue:
@@ -384,9 +384,9 @@ def _advance(inbox: Inbox, count: int, size: int) -> None:
         inbox.queue, inbox.head = inbox.queue[inbox.head :], 0
 
 
-def _compact(user: UserRow) -> UserRow:
-    """Return a user that shares the strings of its role and its kind of name with all others."""
-    return user[0], intern(user[1]), intern(user[2]), user[3]
+def _compact(user: UserRow, name: str) -> UserRow:
+    """Return a user that shares its role and its kind of name with all others, and an equal name with its inbox."""
+    return name if user[0] == name else user[0], intern(user[1]), intern(user[2]), user[3]
 
 
 def _without(items: Iterable[Any], removed: Iterable[Any]) -> tuple[Any, ...]:

@@ -103,7 +103,7 @@ class Traffic:
         eventually(lambda: "publisher" in self.received, PATIENCE_S, "the last requests end")
         with suppress(AssertionError):
             eventually(lambda: all(self.published[-1] in each for each in self.received.values()), 60, "the last event")
-        assert self.answered and not self.failures
+        assert self.answered and not self.failures, self.failures
         for name, numbers in self.received.items():
             once = list(dict.fromkeys(numbers)) if name.startswith("device") else numbers
             assert once == self.published, f"{name} lacks {sorted(set(self.published) - set(once), key=int)}"

@@ -83,7 +83,7 @@ def test_a_voter_whose_machine_and_volume_are_gone_starts_elsewhere(release: Rel
         release.documented("out-of-service=", MACHINE="node3")
         release.until(lambda: "node3" not in release.machines(), "the voter has left node3")
         release.kubectl("delete", "node", "node3")
-        release.kubectl("delete", "pvc", f"wampha-data-{voter}")
+        release.kubectl("delete", "pvc", f"wampha-data-{voter}", "--wait=false")  # it may wait for the new claim
         release.kubectl("delete", "pod", voter)
         release.until(lambda: "runs 2 of 3 voters" in str(release.status(voter).get("problems")), "it runs elsewhere")
         release.documented("rollout status")

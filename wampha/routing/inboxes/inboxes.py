@@ -113,23 +113,10 @@ class Inboxes(Part):
         The inbox starts empty with `clean`, after its expiry, and for another user. `done` may run at once.
         """
         user = User.of(session.grant)
-
-        def begin() -> None:
-            if (error := self._refusal(session, name)) is not None:
-                done(error)
-            elif not self._ledger.tables.kept.inbox_epoch:
-                self._marks.join(begin)
-            else:
-                former, now_ms = self.find(session.realm, name), self._ports.clock.wall_ms()
-                present = (
-                    former is not None and not (clean or former.has_expired(now_ms)) and user.is_same(_user_of(former))
-                )
-                holder, row = (
-                    former.holder if former else 0,
-                    (user.authid, user.role, user.kind.value, user.is_anonymous),
-                )
-                request = Open(session.realm, name, holder, session.id, row, expiry_s, not present, limits)
-                self.write(request, partial(decided, request))
+        # Closures that call each other would form a cycle, which keeps the session in memory.
+        again = partial(
+            self.open, session, name, clean=clean, expiry_s=expiry_s, limits=limits, on_change=on_change, done=done
+        )
 
         def decided(request: Open) -> None:
             inbox, epoch = self.find(session.realm, name), self._ledger.tables.kept.inbox_epoch
@@ -138,16 +125,27 @@ class Inboxes(Part):
                 self._ports.counters.problems.report("inboxes_full", _FULL, for_s=_PROBLEM_S)
                 done(InboxesFull(f"This realm {_FULL}."))
             elif inbox is None or inbox.holder != session.id:
-                begin()
+                again()
             elif session.open:
                 owned = OwnedInbox(self, session, name, on_change, present=not request.clean, epoch=epoch)
                 self._owned.setdefault(session.realm, {})[name] = owned
                 done(owned)
             else:  # its client never learns of a new inbox, and would later take it for its former one
                 self._close(session.realm, name, session.id, 0 if request.clean else None)
-                begin()
+                again()
 
-        begin()
+        if (error := self._refusal(session, name)) is not None:
+            done(error)
+        elif not self._ledger.tables.kept.inbox_epoch:
+            self._marks.join(again)
+        else:
+            former, now_ms = self.find(session.realm, name), self._ports.clock.wall_ms()
+            present = (
+                former is not None and not (clean or former.has_expired(now_ms)) and user.is_same(_user_of(former))
+            )
+            holder, row = former.holder if former else 0, (user.authid, user.role, user.kind.value, user.is_anonymous)
+            request = Open(session.realm, name, holder, session.id, row, expiry_s, not present, limits)
+            self.write(request, partial(decided, request))
 
     def discard(self, session: Session, name: str, done: Callable[[WampError | None], None]) -> None:
         """Delete the inbox `name`, if there is one, for a session that has taken that key."""

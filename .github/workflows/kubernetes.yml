@@ -13,7 +13,7 @@ concurrency: # a newer commit cancels the run of the same branch or pull request
 jobs:
   chart:
     runs-on: ubuntu-24.04 # includes Python, Node.js, Docker, kind, kubectl and Helm
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
         with:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import accept_mqtt, connect
+from tests.support.mqtt_cluster import wait_until_ready
 from tests.support.nodes import START_S, Cluster, eventually
 from tests.support.releases import COMMITS, unpacked
 
@@ -58,7 +59,7 @@ def test_the_documented_rollback_keeps_the_retained_events(tmp_path: Path) -> No
             eventually(lambda: node.status()["storage"]["position"][1] and node.status()["ready"], START_S, "a journal")  # noqa: B023
             node.stop()
             use_code([node], code)
-            node.launch().wait_until_serving()
+            wait_until_ready(node.launch())  # it must vote again before the next one stops
         with connect(c.port, "device", clean=False, session_expiry=600) as device:
             device.subscribe("dev/#", options=1)
             assert not device.connack.present and device.message().payload == b"kept"

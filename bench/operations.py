@@ -18,7 +18,7 @@ from bench.routers import REALM, Wampha
 from tests.support.rawclients import ws_frame
 from tests.support.transports import websocket_request
 from wampha.config.load import load
-from wampha.system.twisted_internals import use_boottime, use_fast_polling
+from wampha.system.twisted_internals import share_read_buffer, use_boottime, use_fast_polling
 
 MANY = 64  # messages per burst
 AT_ONCE = 8  # clients that join at once: as many as the router reads in one event-loop iteration
@@ -67,6 +67,7 @@ class TurnedNode:
 
         use_boottime(reactor)
         use_fast_polling(reactor)
+        share_read_buffer()
         with tempfile.TemporaryDirectory() as directory:
             launch = Wampha(Path(sys.executable), mqtt=mqtt).launch(Path(directory))
             node = Node(settings=load(Path(directory, "wampha.yaml")), reactor=reactor)

@@ -24,7 +24,7 @@ from bench.stored_load import IN_FLIGHT, PADDING, STORED
 from bench.stored_profile import part_of
 from tests.support.transports import websocket_request
 from wampha.config.load import load
-from wampha.system.twisted_internals import use_fast_polling
+from wampha.system.twisted_internals import share_read_buffer, use_fast_polling
 
 ORDERED: Final = "ordered"  # a topic whose events are numbered
 SINGLE_EVENTS: Final = 50
@@ -33,7 +33,7 @@ CALLS: Final = {  # column -> the function that it counts
     "frames": "ControlCarrier.add",
     "ledger runs": "RaftLedger._process",
     "timers": "DelayedCall.__init__",
-    "reads": "Connection.doRead",
+    "reads": "share_read_buffer.<locals>.read",
     "writes": "write_direct",
 }
 HEADING: Final = f"| | bytecodes | {' | '.join(CALLS)} | most bytecodes |\n" + "| --- " * (len(CALLS) + 3) + "|"
@@ -85,6 +85,7 @@ class TurnedCluster:
         self._reactor.seconds = lambda: self._time[0]
         self.tracer: Tracer | None = None
         use_fast_polling(reactor)
+        share_read_buffer()
         with tempfile.TemporaryDirectory() as directory:
             history = [{"uri": STORED, "limit": IN_FLIGHT}, {"uri": ORDERED, "limit": IN_FLIGHT, "ordered": True}]
             launches = Wampha(Path(sys.executable)).launch_cluster(Path(directory), 3, history)

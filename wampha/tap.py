@@ -48,6 +48,7 @@ from wampha.system.memory import Exemptions, keep_freed_memory, tune_collector
 from wampha.system.threads import Threads
 from wampha.system.twisted_internals import (
     free_closed_connectors,
+    share_read_buffer,
     skip_cancelled_timers,
     use_boottime,
     use_fast_polling,
@@ -240,6 +241,7 @@ class NodeService(Service):
         use_fast_polling(reactor)
         skip_cancelled_timers(reactor)
         free_closed_connectors()
+        share_read_buffer()
         raise_descriptor_limit()
         tune_collector()
         DISPOSAL.is_enabled = True

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import socket
+import struct
+import tracemalloc
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from twisted.internet import main, tcp
 from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.error import ConnectionDone
 from twisted.internet.task import Clock
 from twisted.logger import globalLogPublisher
 
-from wampha.system.twisted_internals import call_soon, skip_cancelled_timers, use_fast_polling
+from wampha.system.twisted_internals import call_soon, share_read_buffer, skip_cancelled_timers, use_fast_polling
 
 
 class Reader:
@@ -187,3 +191,30 @@ def test_another_reactor_is_left_alone() -> None:
     other = object()
     assert not use_fast_polling(other)
     assert not skip_cancelled_timers(other)
+
+
+@pytest.mark.parametrize(("is_reset", "end"), [(False, main.CONNECTION_DONE), (True, main.CONNECTION_LOST)])
+def test_a_read_allocates_only_what_has_arrived(monkeypatch: pytest.MonkeyPatch, is_reset: bool, end: object) -> None:
+    monkeypatch.setattr(tcp.Connection, "doRead", tcp.Connection.doRead)  # restores it afterwards
+    share_read_buffer()
+    received: list[bytes] = []
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as theirs,
+        server.accept()[0] as ours,
+    ):
+        transport = tcp.Connection(ours, SimpleNamespace(dataReceived=received.append), reactor=object())
+        assert transport.doRead() is None  # nothing has arrived
+        ours.settimeout(5)
+        tracemalloc.start()
+        try:
+            for data in (b"the first", b"next"):
+                theirs.sendall(data)
+                assert transport.doRead() is None
+            assert tracemalloc.get_traced_memory()[1] < 4096
+        finally:
+            tracemalloc.stop()
+        theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_reset, 0))
+        theirs.close()
+        assert transport.doRead() is end
+    assert received == [b"the first", b"next"]

@@ -17,7 +17,7 @@ from heapq import heappop
 from typing import Any, Final, cast
 
 from OpenSSL import SSL
-from twisted.internet import defer, endpoints, tcp, unix
+from twisted.internet import defer, endpoints, main, tcp, unix
 from twisted.internet.abstract import FileDescriptor
 from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOProtocol
 from twisted.python import log, reflect
@@ -290,6 +290,29 @@ def write_direct(transport: Any, data: bytes) -> None:
             return
         data = data[sent:]
     transport.write(data)
+
+
+def share_read_buffer() -> None:
+    """Let all socket transports read into one buffer, and copy only what has arrived.
+
+    `recv` allocates 64 KiB and then shortens the block. The allocator later gives the short piece to a lasting object,
+    and the rest is too small for the next read. While clients came and went, the heap grew by 150 bytes for each.
+    """
+    buffer = memoryview(bytearray(FileDescriptor.bufferSize))
+
+    def read(transport: Any) -> object:
+        try:
+            size = transport.socket.recv_into(buffer)
+        except BlockingIOError:
+            return None
+        except OSError:
+            return main.CONNECTION_LOST
+        if not size:
+            return main.CONNECTION_DONE
+        transport.protocol.dataReceived(buffer[:size].tobytes())
+        return None
+
+    cast(Any, tcp.Connection).doRead = read
 
 
 def read_direct(transport: Any, bytes_max: int) -> bytes:

@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count, islice
 from pathlib import Path
+from random import Random
 from typing import Any, Final
 
 from bench.paths import EVERYTHING, reactor, run_and_exit
@@ -107,7 +108,7 @@ class Cluster:
             yield Report(owner, self._reports[owner], tuple(joins))
             for client in group:
                 for topic in range(self._topics):
-                    yield self.route(owner, f"com.example.client.{client:08}.{topic}", client)
+                    yield self.route(owner, f"com.example.client.{client:016}.{topic}", client)
 
     def route(self, owner: Owner, topic: str, session: int) -> AddRoute:
         return AddRoute(owner, next(self._numbers), "realm1", "exact", topic, session, 1_700_000_000_000)
@@ -131,7 +132,7 @@ def measure(cluster: Cluster, clients: int, deaths: int, *, meta: bool) -> float
     cluster.commit(Up(owner, (), "", "0", VERSION) for owner in cluster.alive)
     if meta:
         cluster.commit(iter([cluster.route(cluster.alive[-1], "wamp.subscription.on_delete", 1)]))
-    cluster.commit(cluster.connect(range(1, clients + 1)))
+    cluster.commit(cluster.connect(Random(0).sample(range(1, 2**53), clients)))
     cluster.report("clients connect", clients)
 
     began = time.thread_time()

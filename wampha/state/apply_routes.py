@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from heapq import merge
+from operator import attrgetter
 from sys import intern
 from typing import Final
 
 from wampha.names.uri import MATCHES
 from wampha.state.apply_context import ApplyContext, Handler
-from wampha.state.changes import RouteAdded, RouteRemoved
+from wampha.state.changes import RouteAdded, RouteRemoved, RoutesRemoved
 from wampha.state.commands import AddRoute, Command, Outcome, Owner, RemoveRoute
 from wampha.state.tables import Route
 
@@ -22,14 +24,26 @@ class RouteRules:
 
     def remove_node(self, owner: Owner) -> None:
         context = self._apply_context
-        for sole in context.tables.sole_routes_of(owner):
-            if not context.reports(owner, sole.realm):
-                for encoder in context.encoders.values():
-                    encoder.before_clearing(sole.owners)
-                context.unreported += len(sole.routes) - 1
-                context.tables.abandon_routes(owner, sole.realm)
-        routes = context.tables.routes_of(owner)
-        context.changes += [_removed(route, owner, 0) for route in routes if context.reports(owner, route.realm)]
+        tables, is_own = context.tables, context.local_name in (None, owner.name)
+        removed: dict[str, list[RouteRemoved]] = {realm: [] for realm in tables.watched}
+        abandoned = {}
+        for sole in () if is_own else tables.sole_routes_of(owner):
+            if sole.realm in removed:
+                abandoned[sole.realm] = _all_removed(list(sole.routes.values()), owner, sole.owners[owner])
+            for encoder in context.encoders.values():
+                encoder.before_clearing(sole.owners)
+            context.unreported += len(sole.routes)
+            tables.abandon_routes(owner, sole.realm)
+        routes = tables.routes_of(owner)
+        for route in routes:
+            if route.realm in abandoned:
+                removed[route.realm].append(_removed(route, owner, 0))
+            elif context.reports(owner, route.realm):
+                context.changes.append(_removed(route, owner, 0))
+        context.unreported += sum(map(len, removed.values()))
+        for realm, changes in abandoned.items():
+            in_order = merge(changes, removed[realm], key=attrgetter("subscription"))
+            context.changes.append(RoutesRemoved(owner, realm, iter(in_order)))
         if context.encoders:
             for route in routes:
                 context.before_change(route)
@@ -88,6 +102,14 @@ class RouteRules:
             if report:
                 context.changes.append(_removed(route, owner, remove.session))
             context.tables.remove_route_owner(owner, (route,))
+
+
+def _all_removed(routes: list[Route], owner: Owner, place: int) -> Iterator[RouteRemoved]:
+    """Yield the changes for a dead node's `SoleRoutes`, oldest first. Each route is freed when its turn comes."""
+    routes.sort(key=attrgetter("id"), reverse=True)
+    while routes:
+        route = routes.pop()
+        yield RouteRemoved(owner, route.realm, route.match, route.topic, route.id, 0, True, route.id + place)
 
 
 def _removed(route: Route, owner: Owner, session: int) -> RouteRemoved:

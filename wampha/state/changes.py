@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
@@ -58,6 +58,14 @@ class RouteRemoved(Change, frozen=True, gc=False):
     session: int  # the last subscriber; 0 if the node died
     last: bool  # no node has the subscription any more
     added: int  # the log index that added this node to the route; unique
+
+
+class RoutesRemoved(Change, frozen=True, gc=False):
+    """Another node died with routes in this realm. There may be very many, so its one reader creates their changes."""
+
+    owner: Owner
+    realm: str
+    changes: Iterator[RouteRemoved]  # oldest route first
 
 
 class RegistrationAdded(Change, frozen=True, gc=False):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import chain
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -12,6 +14,7 @@ from wampha.names.patterns import PatternIndex
 from wampha.state.commands import Owner
 
 _STEP_ROUTES: Final = 300  # removed per step, in about 0.5 ms
+WHOLE_MAX: Final = 600_000  # routes in one dictionary; Python takes about 40 ms to resize it
 _OWNERS: Final = attrgetter("owners")
 
 
@@ -38,13 +41,71 @@ class SoleRoutes(msgspec.Struct, eq=False, gc=False):
     routes: dict[int, Route]  # by id
 
 
+class _Shards:
+    """A dictionary of routes that has become too large to resize. New topics go into 32 others, by their hash."""
+
+    __slots__ = ("_first", "_parts")
+
+    def __init__(self, first: dict[str, Route]) -> None:
+        self._first: Final = first
+        self._parts: Final[list[dict[str, Route]]] = [{} for _ in range(32)]
+
+    def __len__(self) -> int:
+        return sum(map(len, self._parts), len(self._first))
+
+    def __contains__(self, topic: str) -> bool:
+        return topic in self._parts[hash(topic) & 31] or topic in self._first
+
+    def __setitem__(self, topic: str, route: Route) -> None:
+        """Add the route of a new topic."""
+        self._parts[hash(topic) & 31][topic] = route
+
+    def __delitem__(self, topic: str) -> None:
+        if self._parts[hash(topic) & 31].pop(topic, None) is None:
+            del self._first[topic]
+
+    def get(self, topic: str) -> Route | None:
+        return self._parts[hash(topic) & 31].get(topic) or self._first.get(topic)
+
+    def parts(self) -> list[dict[str, Route]]:
+        return [self._first, *self._parts]
+
+    def values(self) -> Iterator[Route]:
+        return chain.from_iterable(map(dict.values, self.parts()))
+
+
+class RouteCopy:
+    """A realm's routes at one moment, by match policy and then in log order. That order is the same on all nodes."""
+
+    def __init__(self, by_match: list[list[list[Route]]]) -> None:
+        self._by_match: Final = by_match
+
+    def __len__(self) -> int:
+        return sum(map(len, chain.from_iterable(self._by_match)))
+
+    def __iter__(self) -> Iterator[Route]:
+        return chain.from_iterable(merge(*parts, key=attrgetter("id")) for parts in self._by_match)
+
+
 class RouteIndex(PatternIndex[Route]):
-    """A realm's routes. Its readers never see a route without owners."""
+    """A realm's routes. Its readers never see a route without owners. Only `copy` has a fixed order."""
 
     __slots__ = ()
 
+    def divide(self, match: str) -> None:
+        """Stop the growth of the dictionary for this match policy, if it is too large."""
+        table = self._tables[match]
+        if type(table) is dict and len(table) >= WHOLE_MAX:
+            self._tables[match] = cast(Any, _Shards(table))
+
     def __iter__(self) -> Iterator[Route]:
-        routes = super().__iter__()
+        return iter(self._visible(super().__iter__()))
+
+    def copy(self) -> RouteCopy:
+        tables = (table.parts() if isinstance(table, _Shards) else [table] for table in self._tables.values())
+        return RouteCopy([[list(self._visible(part.values())) for part in parts] for parts in tables])
+
+    def _visible(self, routes: Iterable[Route]) -> Iterable[Route]:
         return routes if self.size == sum(map(len, self._tables.values())) else filter(_OWNERS, routes)
 
     def get(self, match: str, uri: str) -> Route | None:

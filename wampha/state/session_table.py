@@ -181,7 +181,7 @@ class SessionTable:
 
         A killed session's id stays in use until its node reports that the session has ended.
         """
-        return session in self._rows or self.is_killed(session)
+        return session in self._rows or (bool(self._killed) and self.is_killed(session))
 
     def is_killed(self, session: int) -> bool:
         """Return True if the session was killed through the meta API, and its node has not reported its end yet."""

@@ -86,8 +86,8 @@ class RoutesPiece(msgspec.Struct, frozen=True, array_like=True, tag=1):
 class RouteSection(Section):
     piece = RoutesPiece
 
-    def rows(self, tables: Tables) -> list[tuple[str, list[Route]]]:
-        return [(realm, list(routes)) for realm, routes in tables.routes.items()]
+    def rows(self, tables: Tables) -> list[tuple[str, Rows]]:
+        return [(realm, routes.copy()) for realm, routes in tables.routes.items()]
 
     def pack(self, realm: str, route: Route, start: SnapshotStart) -> tuple[object, ...]:
         return (realm, route.match, route.topic, route.id, start.owners_of(route), route.created)

@@ -1,7 +1,8 @@
 """Holds a node's copy of the replicated tables (protocol section 1).
 
 In a running cluster, only the command handlers that `machine.py` calls may write to them. Dictionaries keep log order,
-so nodes that applied the same log have equal tables in the same order, even if they used a snapshot.
+so nodes that applied the same log have equal tables in the same order, even if they used a snapshot. Only a very large
+`RouteIndex` restores that order when it is copied.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from wampha.state.commands import Owner
 from wampha.state.cookie_table import Cookies
 from wampha.state.disposal import DISPOSAL
 from wampha.state.event_table import EventTable
+from wampha.state.route_index import WHOLE_MAX, RouteIndex, SoleRoutes
 from wampha.state.route_index import Route as Route  # noqa: PLC0414 - exported with the other rows
-from wampha.state.route_index import RouteIndex, SoleRoutes
 from wampha.state.session_table import SessionTable
 from wampha.state.vacancies import Vacancies
 
@@ -158,9 +159,12 @@ class Tables:
             route.realm, route.owners, sole.routes[route.id] = sole.realm, sole.owners, route
         else:
             self.add_route_owner(route, owner, index)
-        if route.realm not in self.routes:
-            self.routes[route.realm] = RouteIndex()
-        self.routes[route.realm].add(route.match, route.topic, route)
+        routes = self.routes.get(route.realm)
+        if routes is None:
+            routes = self.routes[route.realm] = RouteIndex()
+        routes.add(route.match, route.topic, route)
+        if routes.size >= WHOLE_MAX:
+            routes.divide(route.match)
         if route.topic[:1] in META_INITIALS and _is_meta_route(route):
             self.watched.setdefault(route.realm, set()).add(route.id)
 
@@ -205,9 +209,11 @@ class Tables:
                     self._unwatch(route)
 
     def abandon_routes(self, owner: Owner, realm: str) -> None:
-        """Delete a dead node's `SoleRoutes` in constant time. The realm must not be in `watched`."""
-        index = self.routes[realm]
-        DISPOSAL.run(index.abandon(self._sole_routes[owner].pop(realm)))
+        """Delete a dead node's `SoleRoutes` without visiting them."""
+        index, sole = self.routes[realm], self._sole_routes[owner].pop(realm)
+        for watching in sole.routes.keys() & self.watched.get(realm, ()):
+            self._unwatch(sole.routes[watching])
+        DISPOSAL.run(index.abandon(sole))
         if not index.size:
             del self.routes[realm]
 

@@ -639,6 +639,13 @@ def test_a_tick_applies_a_limited_number_of_bytes(monkeypatch: pytest.MonkeyPatc
     assert (bench.engine.applied, bench.engine.busy) == (2, True)
 
 
+def test_a_tick_applies_entries_for_a_limited_time() -> None:
+    bench = Bench()
+    bench.engine.seconds = lambda: len(bench.applied) / 1000
+    bench.append(1, (1, 0), *[(index, 1) for index in range(2, 100)], commit=99)
+    assert (bench.engine.applied, bench.engine.busy) == (32, True)
+
+
 def test_a_long_log_is_sent_over_several_ticks() -> None:
     bench = Bench(batch_bytes_max=40)
     bench.elect()

@@ -8,6 +8,7 @@ import pytest
 
 from wampha.metrics import Counters
 from wampha.state import route_index, tables
+from wampha.state.changes import RouteRemoved, RoutesRemoved
 from wampha.state.commands import AddRoute, Command, Leave, Owner, RemoveRoute, Report, Up
 from wampha.state.disposal import Disposal
 from wampha.state.machine import Machine
@@ -54,16 +55,36 @@ def seen(of: Machine) -> object:
     return [(realm, len(index)) for realm, index in routes], matched, by_id, of.tables.watched, of.snapshot()
 
 
-@pytest.mark.parametrize("seed", range(8))
-def test_tables_look_the_same_whatever_remains_to_be_removed(disposal: Disposal, seed: int) -> None:
+def removals(of: Machine) -> object:
+    """Return the changes for removed routes in the watched realms, in their order within each realm."""
+    changes = [
+        each
+        for change in of.take_changes()
+        for each in (change.changes if isinstance(change, RoutesRemoved) else (change,))
+        if isinstance(each, RouteRemoved) and each.realm in of.tables.watched
+    ]
+    return sorted(changes, key=lambda each: each.realm)
+
+
+def limit_dictionaries(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+    for module in (tables, route_index):
+        monkeypatch.setattr(module, "WHOLE_MAX", size)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_tables_look_the_same_whatever_remains_to_be_removed(disposal: Disposal, seed: int, monkeypatch) -> None:
     rng, eager, lazy, pending = Random(seed), machine(None), machine(), 0
     encoder, expected = lazy.begin_snapshot(), lazy.snapshot()
     for index, command in enumerate(commands(rng), 1):
-        assert eager.execute(index, command) is lazy.execute(index, command)
+        limit_dictionaries(monkeypatch, 1000)
+        outcome = eager.execute(index, command)
+        limit_dictionaries(monkeypatch, 1 + seed % 3 if seed % 2 else 1000)
+        assert lazy.execute(index, command) is outcome
         pending += bool(disposal)
         if rng.random() < 0.2:
             next(disposal.steps(), None)
         assert seen(lazy) == seen(eager)
+        assert removals(lazy) == removals(eager)
         if not index % 25:
             assert list(iter(encoder.piece, None)) == expected
             lazy.restore(lazy.snapshot())
@@ -85,3 +106,28 @@ def test_rows_share_their_equal_parts_and_a_death_leaves_the_removal_for_later(d
     assert (len(stored), lazy.tables.route("r", "exact", "a.1")) == (11, None)
     list(disposal.steps())
     assert (list(stored), len(lazy.tables.routes["r"])) == (["b"], 1)
+
+
+def test_no_dictionary_of_routes_grows_beyond_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    limit_dictionaries(monkeypatch, 100)
+    made, owner = machine(), Owner("a", 1)
+    made.execute(1, Up(owner, (), "", ""))
+    for number in range(2, 1002):
+        made.execute(number, AddRoute(owner, number, "r", "exact", f"a.{number}"))
+    index = made.tables.routes["r"]
+    assert max(map(len, index._tables["exact"].parts())) == 100
+    assert [each.topic for each in index.copy()] == [f"a.{number}" for number in range(2, 1002)]
+    assert len(index) == len(index.copy()) == len(set(index)) == 1000
+
+
+def test_a_death_beside_a_meta_subscriber_creates_the_changes_later(disposal: Disposal) -> None:
+    lazy, dead, other = machine(), Owner("a", 1), Owner("b", 2)
+    log = [Up(dead, (), "", ""), Up(other, (), "", ""), AddRoute(other, 1, "r", "prefix", "")]
+    for index, command in enumerate([*log, *(AddRoute(dead, n, "r", "exact", f"a.{n}") for n in range(1, 11))], 1):
+        lazy.execute(index, command)
+    lazy.take_changes()
+    lazy.execute(20, Leave(dead))
+    many, _ = lazy.take_changes()
+    assert len(lazy.tables.routes["r"]._tables["exact"]) == 10
+    list(disposal.steps())
+    assert [each.topic for each in many.changes] == [f"a.{n}" for n in range(1, 11)]

@@ -79,6 +79,7 @@ pysyncobj.journal.loads = loads
 LIBRARY_VERSION: Final = "0.3.17"
 APPLIED_PER_TICK_MAX: Final = 2000  # entries; a lagging node applies the rest in later ticks
 APPLIED_BYTES_MAX: Final = 1 << 19  # the same limit in bytes, for large entries such as batches of events
+APPLIED_S_MAX: Final = 0.03  # the same in time, because several large dictionaries may be resized by one batch
 QUEUED_MAX: Final = 10_000  # commands that wait for a leader
 GROUP_BYTES_MAX: Final = 1 << 16  # per `Forwarded` message: a few hundred commands, or a millisecond of work
 NEVER_S: Final = 1e9
@@ -351,6 +352,8 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
                     else:
                         on_result(None, FAIL_REASON.DISCARDED)
             if size >= APPLIED_BYTES_MAX or has_many_changes():
+                break
+            if not index % 32 and self._engine.seconds() - began > APPLIED_S_MAX:
                 break
         self._engine.on_batch_applied(self._SyncObj__raftLastApplied - applied, size, began)
 

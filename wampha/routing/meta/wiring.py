@@ -45,6 +45,7 @@ from wampha.state.changes import (
     RegistrationRemoved,
     RouteAdded,
     RouteRemoved,
+    RoutesRemoved,
     SessionJoined,
     SessionLeft,
     SubscriberChanged,
@@ -56,6 +57,7 @@ from wampha.state.commands import Owner
 _TOPICS: Final[Mapping[type, tuple[str, ...]]] = {
     RouteAdded: (subscriptions.ON_CREATE,),
     RouteRemoved: (ON_UNSUBSCRIBE, subscriptions.ON_DELETE),
+    RoutesRemoved: (ON_UNSUBSCRIBE, subscriptions.ON_DELETE),
     SubscriberChanged: (ON_SUBSCRIBE, ON_UNSUBSCRIBE),
     RegistrationAdded: (registrations.ON_CREATE, registrations.ON_REGISTER),
     RegistrationRemoved: (registrations.ON_UNREGISTER, registrations.ON_DELETE),
@@ -129,6 +131,7 @@ class MetaApis(Part):
             TestamentsDue: self._testaments.due,
             RouteAdded: self._subscriptions.route_added,
             RouteRemoved: self._subscriptions.route_removed,
+            RoutesRemoved: self._publish_next,
             SubscriberChanged: self._subscriptions.subscriber_changed,
             RegistrationAdded: self._registrations.registered,
             RegistrationRemoved: self._registrations.unregistered,
@@ -291,6 +294,11 @@ class MetaApis(Part):
                 self._log_delivery.when_delivered(first.index, self.publish_pending)
             return True
         return self._gates.holds(first) if type(first) is Gate else self._last_events.holds(first)
+
+    def _publish_next(self, many: RoutesRemoved) -> None:
+        if (change := next(many.changes, None)) is not None:
+            self._queue.appendleft(many)
+            self._subscriptions.route_removed(change)
 
     def _gone(self, change: NodeGone) -> None:
         self._last_events.on_node_gone(change.owner)

@@ -15,6 +15,7 @@ from wampha.messages.payload import Payload
 from wampha.mqtt.connection import MqttConnection
 from wampha.mqtt.topics import Patterns
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX
+from wampha.routing.pubsub.subscription_events import SubscriptionEvents
 
 
 def test_a_packet_is_refused_by_its_length_alone():
@@ -197,6 +198,22 @@ def test_a_paused_publisher_continues_only_after_the_next_poll():
         before = node.core.counters.snapshot()["publications"]
         node.turn()  # a real reactor runs these timers before it polls again
         assert node.core.counters.snapshot()["publications"] == before < 500
+
+
+def test_a_local_subscriber_of_all_topics_causes_no_reports_of_subscribes(monkeypatch):
+    node, reported = MqttNode(), []
+    monkeypatch.setattr(SubscriptionEvents, "_report", lambda *_, begins: reported.append(begins))
+    with node.connect() as everything, node.connect() as device:
+        everything.subscribe("#")
+        device.subscribe("a")
+        device.unsubscribe("a")
+        assert reported == []
+        monkeypatch.setattr(node.core.outbox, "deliver", lambda *_: None)  # it cannot write to the next client
+        node.core.join().subscribe("", match="prefix")  # shares the route of `#`, and does get meta events
+        reported.clear()
+        device.subscribe("a")
+        device.unsubscribe("a")
+        assert reported == [True, False]
 
 
 def test_subscribers_of_all_topics_do_not_examine_meta_events(monkeypatch):

@@ -4,7 +4,7 @@ One real node is the only voter. The other members exist only in its log: this p
 records their pings. Each client has a session and some topics of its own. The dead nodes' clients then fail over.
 
 The figures are CPU times of event-loop iterations, with garbage collection. The exit status is 1 if one exceeds 100 ms
-after the tables were first filled.
+in a collection, the deaths or the failover.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ from bench.paths import EVERYTHING, reactor, run_and_exit
 from bench.process import listening_rss_kib
 from wampha import tap
 from wampha.ledger.raft import RaftLedger
-from wampha.state.commands import VERSION, AddRoute, Command, Outcome, Owner, Report, Up
-from wampha.state.session_updates import Join, Transport
+from wampha.messages.payload import Payload
+from wampha.state.commands import VERSION, AddRoute, Command, ExtendedReport, Outcome, Owner, Report, Up
+from wampha.state.session_updates import Claim, Join, Testament, Transport
 
 GOAL_MS: Final = 100
 CLIENTS_PER_REPORT: Final = 40
@@ -66,10 +67,17 @@ def start(directory: Path) -> RaftLedger:
     return ledger
 
 
+def will(client: int) -> Claim:
+    """Return the request of an MQTT device for its client id, with a retained will."""
+    testament = Testament(client, f"status.{client:016}", Payload.of(["offline"]), {"retain": True}, {})
+    return Claim(client, f"device-{client}", testament, None, silent=False)
+
+
 class Cluster:
     """The real node's ledger, and the members that this program plays."""
 
-    def __init__(self, ledger: RaftLedger, nodes: int, topics: int) -> None:
+    def __init__(self, ledger: RaftLedger, nodes: int, topics: int, *, wills: bool) -> None:
+        self._wills: Final = wills
         self._topics: Final = topics  # of each client
         self.ledger: Final = ledger
         self.alive = [Owner(f"n{number}", number) for number in range(1, nodes)]
@@ -105,7 +113,11 @@ class Cluster:
             owner, group = self.alive[turn % len(self.alive)], clients[first : first + CLIENTS_PER_REPORT]
             self._reports[owner] += 1
             joins = (Join(each, "realm1", f"client-{each}", "user", "ticket", "static", TRANSPORT) for each in group)
-            yield Report(owner, self._reports[owner], tuple(joins))
+            if self._wills:
+                facts = (*joins, *map(will, group))
+                yield ExtendedReport(owner, self._reports[owner], facts, 1_700_000_000_000, 10**7, 10**9)
+            else:
+                yield Report(owner, self._reports[owner], tuple(joins))
             for client in group:
                 for topic in range(self._topics):
                     yield self.route(owner, f"com.example.client.{client:016}.{topic}", client)
@@ -126,7 +138,7 @@ class Cluster:
 
 
 def measure(cluster: Cluster, clients: int, deaths: int, *, meta: bool) -> float:
-    """Run all phases, and return the longest iteration in milliseconds after all clients have connected."""
+    """Run all phases, and return the longest iteration that counts for the goal, in milliseconds."""
     ledger = cluster.ledger
     cluster.run(until=ledger.serving)
     cluster.commit(Up(owner, (), "", "0", VERSION) for owner in cluster.alive)
@@ -139,6 +151,12 @@ def measure(cluster: Cluster, clients: int, deaths: int, *, meta: bool) -> float
     gc.collect()
     cluster.iterations_ms.append((time.thread_time() - began) * 1000)
     longest = [cluster.report("a full collection")]
+
+    began = time.thread_time()
+    snapshot = ledger.machine.begin_snapshot()
+    cluster.iterations_ms.append((time.thread_time() - began) * 1000)
+    snapshot.stop()
+    cluster.report("a snapshot starts")
 
     dead, cluster.alive = cluster.alive[:deaths], cluster.alive[deaths:]
     homeless = [session for owner in dead for session in ledger.tables.session_table.owned(owner)]
@@ -156,16 +174,17 @@ def main() -> None:
     parser.add_argument("--deaths", type=int, default=16)
     parser.add_argument("--topics", type=int, default=5, help="of each client")
     parser.add_argument("--meta", action="store_true", help="a client subscribes to wamp.subscription.on_delete")
+    parser.add_argument("--wills", action="store_true", help="each client has a key and a retained testament")
     options = parser.parse_args()
     if not 0 < options.deaths < options.nodes - 1:
         parser.error("--deaths must be at least 1, and at least 2 less than --nodes.")
 
     def run() -> None:
         with tempfile.TemporaryDirectory() as directory:
-            cluster = Cluster(start(Path(directory)), options.nodes, options.topics)
+            cluster = Cluster(start(Path(directory)), options.nodes, options.topics, wills=options.wills)
             longest_ms = measure(cluster, options.clients, options.deaths, meta=options.meta)
         print(
-            f"With full tables, the longest iteration took {longest_ms:.0f} ms; the goal is {GOAL_MS} ms.", flush=True
+            f"Around the deaths, the longest iteration took {longest_ms:.0f} ms; the goal is {GOAL_MS} ms.", flush=True
         )
         if longest_ms > GOAL_MS:
             os._exit(1)

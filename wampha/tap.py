@@ -265,7 +265,7 @@ class NodeService(Service):
             self._node.new_connections.watch(reactor)
             self._node.reactor_lag.watch(reactor)
             self._node.client_listeners.reserve_memory()
-            Exemptions(self._node.router.sessions, ReactorClock(reactor).call_later).check()
+            Exemptions(self._node.session_equivalents, ReactorClock(reactor).call_later).check()
             limit_lookups(reactor, self._node.counters)
             if self._worker is not None:
                 self._worker.join(self._node, reactor, reload=self._reload_with_result, logs=self._logs)

@@ -259,6 +259,10 @@ class Node:
         exchange = partial(DecoyExchange, ledger=self.ledger, log_waits=log_waits, queries=queries, clock=self._clock)
         return self._decoy_key.prepare(self._compared(settings), exchange)  # a worker's settings have another secret
 
+    def session_equivalents(self) -> int:
+        """Return the garbage collector's work, in sessions. Six testaments of any node have the objects of one."""
+        return self.router.sessions() + len(self.ledger.tables.session_table.all_testaments()) // 6
+
     def on_links_changed(self) -> None:
         """Make all parts use the new links to other nodes, or none.
 

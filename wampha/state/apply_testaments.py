@@ -71,7 +71,7 @@ def after_snapshot(change: Change) -> Change:
 
 
 def _takes_log(change: SessionLeft | TestamentsDue) -> bool:
-    return not is_silent(change) and any(change.member.key or each.is_retained for each in change.testaments)
+    return not is_silent(change) and (bool(change.member.key) or any(each.is_retained for each in change.testaments))
 
 
 def _post(table: InboxTable, stored: StoredEvent, news: News, effects: list[Entrusted | Clear]) -> None:

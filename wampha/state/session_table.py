@@ -7,9 +7,9 @@ may keep references.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from itertools import groupby
+from itertools import chain, groupby
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final
@@ -23,6 +23,7 @@ _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
 _NO_DETAILS: Final[dict[str, Any]] = {}
 # Returns an equal value that other rows have. `sys.intern` would keep each name forever in Python 3.12.
 _shared: Final[Any] = lru_cache(maxsize=4096)(lambda value: value)
+_WEIGHT: Final = attrgetter("weight")
 _ANONYMOUS: Final = "anonymous"
 NAME_KIND: Final = "wampha.name_kind"  # a hidden entry of `SessionRow.more` (protocol rule 166)
 
@@ -98,11 +99,6 @@ class Testaments(msgspec.Struct, frozen=True):
 class Load(msgspec.Struct, frozen=True, gc=False):
     count: int = 0
     bytes: int = 0  # approximate
-
-    @staticmethod
-    def of(testaments: Testaments) -> Load:
-        items = testaments.all()
-        return Load(len(items), sum(testament.weight for testament in items))
 
 
 class LastReport(msgspec.Struct, frozen=True, gc=False):
@@ -246,13 +242,15 @@ class SessionTable:
         former = self._testaments.pop(session, NOTHING)
         if testaments is not NOTHING:
             self._testaments[session] = testaments
-        total, removed, added = self.load(realm), Load.of(former), Load.of(testaments)
-        load = Load(total.count - removed.count + added.count, total.bytes - removed.bytes + added.bytes)
-        if load.count:
-            self._loads[realm] = load
+        self._count(realm, former.all(), testaments.all())
+        return former
+
+    def _count(self, realm: str, removed: Sequence[Testament], added: Sequence[Testament]) -> None:
+        total, growth = self.load(realm), sum(map(_WEIGHT, added)) - sum(map(_WEIGHT, removed))
+        if count := total.count + len(added) - len(removed):
+            self._loads[realm] = Load(count, total.bytes + growth)
         else:
             self._loads.pop(realm, None)
-        return former
 
     def move(self, row: SessionRow) -> None:
         """Replace a session's details with `row`, which names its new node. It then comes last in log order."""
@@ -295,8 +293,10 @@ class SessionTable:
             del self._keys[row.realm, row.key]
         self._killed.pop(owner, None)
         self._reported.pop(owner, None)
-        testators = filter(self._testaments.__contains__, rows)
-        return {each: self.set_testaments(rows[each].realm, each, NOTHING).all() for each in testators}
+        due = {each: self._testaments.pop(each).all() for each in filter(self._testaments.__contains__, rows)}
+        for realm, sessions in groupby(due, lambda each: rows[each].realm):
+            self._count(realm, list(chain.from_iterable(map(due.__getitem__, sessions))), ())
+        return due
 
 
 def _drop(rows: dict[Any, dict[int, Any]], key: Any, session: int) -> None:

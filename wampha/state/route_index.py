@@ -74,21 +74,8 @@ class _Shards:
         return chain.from_iterable(map(dict.values, self.parts()))
 
 
-class RouteCopy:
-    """A realm's routes at one moment, by match policy and then in log order. That order is the same on all nodes."""
-
-    def __init__(self, by_match: list[list[list[Route]]]) -> None:
-        self._by_match: Final = by_match
-
-    def __len__(self) -> int:
-        return sum(map(len, chain.from_iterable(self._by_match)))
-
-    def __iter__(self) -> Iterator[Route]:
-        return chain.from_iterable(merge(*parts, key=attrgetter("id")) for parts in self._by_match)
-
-
 class RouteIndex(PatternIndex[Route]):
-    """A realm's routes. Its readers never see a route without owners. Only `copy` has a fixed order."""
+    """A realm's routes. Its readers never see a route without owners. Only `in_order` has a fixed order."""
 
     __slots__ = ()
 
@@ -101,9 +88,11 @@ class RouteIndex(PatternIndex[Route]):
     def __iter__(self) -> Iterator[Route]:
         return iter(self._visible(super().__iter__()))
 
-    def copy(self) -> RouteCopy:
+    def in_order(self) -> Iterator[Route]:
+        """Iterate over a copy of the routes, by match policy and then in log order."""
         tables = (table.parts() if isinstance(table, _Shards) else [table] for table in self._tables.values())
-        return RouteCopy([[list(self._visible(part.values())) for part in parts] for parts in tables])
+        copies = [[list(self._visible(part.values())) for part in parts] for parts in tables]
+        return chain.from_iterable(merge(*parts, key=attrgetter("id")) for parts in copies)
 
     def _visible(self, routes: Iterable[Route]) -> Iterable[Route]:
         return routes if self.size == sum(map(len, self._tables.values())) else filter(_OWNERS, routes)

@@ -161,9 +161,9 @@ class SessionTable:
         session = self._keys.get((realm, key))
         return None if session is None else self._rows[session]
 
-    def keyed(self) -> list[SessionRow]:
-        """Return the sessions that have a key, in the order in which they took it."""
-        return list(map(self._rows.__getitem__, self._keys.values()))
+    def keyed(self) -> list[int]:
+        """Return the ids of the sessions that have a key, in the order in which they took it."""
+        return list(self._keys.values())
 
     def realms(self) -> Iterable[str]:
         return self._realms
@@ -196,8 +196,8 @@ class SessionTable:
     def reported(self, owner: Owner) -> LastReport:
         return self._reported.get(owner, _NO_REPORT)
 
-    def realm_of(self, session: int) -> str:
-        return self._rows[session].realm
+    def copy(self) -> dict[int, SessionRow]:
+        return self._rows.copy()
 
     def reports(self) -> Mapping[Owner, LastReport]:
         """Return the number and log index of each incarnation's last applied batch of session updates."""

@@ -46,6 +46,20 @@ class Rows(Protocol):
     def __iter__(self) -> Iterator[Any]: ...
 
 
+class _Lazy:
+    """Rows that are built from copies of the tables when the snapshot reaches them. They can be read once."""
+
+    def __init__(self, count: int, rows: Iterator[Any]) -> None:
+        self._count: Final = count
+        self._rows: Final = rows
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._rows
+
+
 class Section(Protocol):
     """The part of a snapshot that holds one table."""
 
@@ -87,7 +101,7 @@ class RouteSection(Section):
     piece = RoutesPiece
 
     def rows(self, tables: Tables) -> list[tuple[str, Rows]]:
-        return [(realm, routes.copy()) for realm, routes in tables.routes.items()]
+        return [(realm, _Lazy(len(routes), routes.in_order())) for realm, routes in tables.routes.items()]
 
     def pack(self, realm: str, route: Route, start: SnapshotStart) -> tuple[object, ...]:
         return (realm, route.match, route.topic, route.id, start.owners_of(route), route.created)
@@ -188,15 +202,17 @@ class TestamentSection(Section):
     piece = TestamentsPiece
     rows_max = 16  # each can be as large as `testament_bytes_max`
 
-    def rows(self, tables: Tables) -> list[tuple[str, list[tuple[str, int, str, Testament]]]]:
+    def rows(self, tables: Tables) -> list[tuple[str, Rows]]:
         table = tables.session_table
-        rows = [
-            (table.realm_of(session), session, scope, testament)
-            for session, testaments in table.all_testaments().items()
+        count = sum(table.load(realm).count for realm in table.realms())
+        sessions = table.copy() if count else {}
+        rows = (
+            (sessions[session].realm, session, scope, testament)
+            for session, testaments in dict(table.all_testaments()).items()
             for scope in SCOPES
             for testament in testaments.of(scope)
-        ]
-        return [("", rows)]
+        )
+        return [("", _Lazy(count, rows))]
 
     def pack(self, _: str, row: tuple[str, int, str, Testament], start: SnapshotStart) -> tuple[object, ...]:
         return row
@@ -501,8 +517,10 @@ class KeysPiece(msgspec.Struct, frozen=True, array_like=True, tag=18):
 class KeySection(Section):
     piece = KeysPiece
 
-    def rows(self, tables: Tables) -> list[tuple[str, list[SessionRow]]]:
-        return [("", tables.session_table.keyed())]
+    def rows(self, tables: Tables) -> list[tuple[str, Rows]]:
+        keyed = tables.session_table.keyed()
+        sessions = tables.session_table.copy() if keyed else {}
+        return [("", _Lazy(len(keyed), map(sessions.__getitem__, keyed)))]
 
     def pack(self, _: str, row: SessionRow, start: SnapshotStart) -> tuple[object, ...]:
         return (row.realm, row.id, row.key)

@@ -2,7 +2,7 @@
 
 In a running cluster, only the command handlers that `machine.py` calls may write to them. Dictionaries keep log order,
 so nodes that applied the same log have equal tables in the same order, even if they used a snapshot. Only a very large
-`RouteIndex` restores that order when it is copied.
+`RouteIndex` must restore that order for a snapshot.
 """
 
 from __future__ import annotations

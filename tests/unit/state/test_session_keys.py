@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import random
+from types import SimpleNamespace
 
 import pytest
 
 from tests.unit.state.test_apply_sessions import join, kill
 from wampha.messages.payload import Payload
 from wampha.metrics import Counters
+from wampha.node.node import Node
 from wampha.state.changes import EventsStored
 from wampha.state.commands import (
     VERSION,
@@ -24,6 +26,7 @@ from wampha.state.commands import (
     encode,
 )
 from wampha.state.machine import Machine
+from wampha.state.session_table import Load
 from wampha.state.session_updates import DESTROYED, SESSION, AnyFact, Bequeath, Claim, Come, Detach, End, Modify
 from wampha.state.session_updates import Testament as Will
 
@@ -64,10 +67,11 @@ def test_a_snapshot_anywhere_changes_nothing_and_no_testament_comes_twice(seed: 
         entries = [change for change in changes if isinstance(change, EventsStored)]
         published += (stored.event.publication for entry in entries for _, stored in entry.events)
         table = straight.tables.session_table
-        assert len(entries) <= 1 and sorted(row.id for row in table if row.key) == sorted(
-            row.id for row in table.keyed()
-        )
-        assert all(table.holder(row.realm, row.key) == row for row in table.keyed())
+        assert len(entries) <= 1 and sorted(row.id for row in table if row.key) == sorted(table.keyed())
+        assert all(table.holder(row.realm, row.key) == row for row in table if row.key)
+        for realm in "rs":
+            weights = [each.weight for session in table.within(realm) for each in table.testaments(session).all()]
+            assert table.load(realm) == Load(len(weights), sum(weights))
         if draw.random() < 0.3:
             restored.restore(straight.snapshot())
     assert len(set(published)) == len(published) > 10
@@ -82,3 +86,11 @@ def test_an_older_release_reads_the_snapshot_and_joins_only_until_the_first_clai
     with pytest.raises(UnsupportedError):
         old.restore(machine.snapshot())
     assert machine.execute(4, Up(Owner("old", 2), (), "", "", 3)) is Outcome.REFUSED
+
+
+def test_the_wills_of_other_nodes_count_towards_exempting_objects_from_collections() -> None:
+    machine, will = Machine(Counters()), Will(1, "t", Payload.of([]), {}, {})
+    machine.execute(1, Up(A, (), "", ""))
+    facts = (fact for session in range(1, 61) for fact in (join(session), Bequeath(session, DESTROYED, will)))
+    machine.execute(2, Report(A, 1, tuple(facts)))
+    assert Node.session_equivalents(SimpleNamespace(ledger=machine, router=SimpleNamespace(sessions=lambda: 2))) == 12

@@ -19,6 +19,7 @@ from typing import Any, Final, cast
 from OpenSSL import SSL
 from twisted.internet import defer, endpoints, tcp, unix
 from twisted.internet.abstract import FileDescriptor
+from twisted.internet.protocol import connectionDone
 from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOProtocol
 from twisted.python import log, reflect
 from twisted.python.failure import Failure
@@ -357,6 +358,10 @@ class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
         _BASE.dataReceived(self, data)
         if self._has_grown or len(data) > _KEPT_BYTES:
             self._renew_buffers()
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
+        super().connectionLost(reason)
+        self._producer = None  # an HTTP channel, which refers to this transport
 
     def write_direct(self, data: bytes) -> None:
         """Encrypt and send at once. `write` would set a timer, and then wait for a poll of the socket."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -19,6 +20,7 @@ from wampha.plugins import lane
 from wampha.plugins.extension import PluginsExtension
 from wampha.routing.rules.named_permissions import static_permissions
 from wampha.routing.rules.permissions import Permission
+from wampha.system.memory import uncollected
 
 YES = ProcedureResult(True)
 
@@ -145,6 +147,18 @@ def test_two_permissions_that_decide_together_both_check() -> None:
     answer(ProcedureResult(False))
     late.sender.receive(message)
     assert type(late.sender.one()) is Error and not late.receiver.take()
+
+
+def test_a_refused_check_leaves_no_cyclic_garbage() -> None:
+    late, message = Late(), publish()
+    late.waits(message)
+    gc.collect()
+    with uncollected():
+        late.asked.pop()[1](ProcedureResult(False))
+        late.sender.receive(message)
+        assert type(late.sender.one()) is Error
+        late.node.outbox.reliefs.clear()
+        assert gc.collect() == 0
 
 
 def test_a_missing_check_refuses() -> None:

@@ -77,7 +77,10 @@ class PayloadChecks:
             self._sweep_later()
             raise AwaitingAuthorization(check)
         if check.error is not None:
-            raise check.error
+            try:
+                raise check.error
+            finally:
+                del check  # the error's traceback has this frame, which would complete a reference cycle
         return check.payload
 
     def _ask(self, check: _Check, index: int, session: Session, request: tuple[str, str, Options]) -> None:

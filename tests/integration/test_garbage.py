@@ -10,7 +10,7 @@ import struct
 from collections.abc import Callable, Iterator
 from functools import partial
 from http import HTTPStatus
-from itertools import chain, repeat
+from itertools import chain, product, repeat
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +29,7 @@ from tests.support.nodes import (
     free_ports,
 )
 from tests.support.rawclients import RawClient, WebSocketClient, ws_frame
+from tests.support.transports import websocket_request
 from tests.support.uncollected import Uncollected
 from tests.support.wampclient import (
     ABORT,
@@ -63,7 +64,7 @@ class Collected:
     """A node and its cyclic garbage."""
 
     def __init__(self, folder: Path) -> None:
-        port, self.encrypted, self.asking = free_ports(3)
+        port, self.encrypted, self.asking, self.backend = free_ports(4)
         authority = Authority.new(30)
         write(folder, CA, authority.key, authority.certificate)
         write(folder, "server", *authority.sign("localhost", ["127.0.0.1"], 30))
@@ -78,6 +79,7 @@ class Collected:
         settings["listeners"][0]["auth"]["ticket"] = {"principals": {"asked": {"ticket": "secret", "role": "asked"}}}
         publisher = {"path": "/publish", "type": "publisher", "realm": REALM, "role": ALL_RIGHTS["name"]}
         proxy = {"path": "/backend", "type": "proxy", "url": f"http://127.0.0.1:{port}"}
+        scripted = {"path": "/scripted", "type": "proxy", "url": f"http://127.0.0.1:{self.backend}", "timeout_s": 2}
         settings["listeners"] += [
             {
                 "endpoint": f"tcp:{self.encrypted}:interface=127.0.0.1",
@@ -86,11 +88,12 @@ class Collected:
                 "compression": True,
                 "protocols": ["websocket", "rawsocket", "mqtt"],
                 "mqtt": {"realm": REALM},
+                "paths": [scripted],
             },
             {
                 "endpoint": f"tcp:{self.asking}:interface=127.0.0.1",
                 "auth": {"ticket": {"type": "dynamic", "authenticator": AUTHENTICATOR}},
-                "paths": [publisher, LONGPOLL, proxy],
+                "paths": [publisher, LONGPOLL, proxy, scripted],
             },
         ]
         self.node: Final = NodeProcess(folder, "garbage", port, settings)
@@ -303,10 +306,56 @@ def test_an_http_request_leaves_no_cyclic_garbage(collected: Collected) -> None:
     collected.check(live)
 
 
-def test_the_end_of_a_proxied_websocket_leaves_no_cyclic_garbage(collected: Collected) -> None:
-    with WebSocketClient(collected.asking) as client:
-        assert client.shake_hands(path="/backend/ws").startswith(b"HTTP/1.1 101")
-        collected.uncollected.garbage(staying=1)  # from Twisted's HTTP client, which lives only for the handshake
+GET: Final = b"GET /scripted HTTP/1.1\r\nHost: localhost\r\n\r\n"
+POST: Final = b"POST /scripted HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n\r\nbody"
+CHUNKS: Final = POST.replace(b"Content-Length: 4", b"Transfer-Encoding: chunked").replace(b"body", b"1\r\nb\r\n")
+UPGRADE: Final = websocket_request().replace(b"/ws", b"/scripted")
+OK: Final = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nbody"
+SWITCH: Final = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n"
+EXCHANGES: Final = {  # name -> (request, response)
+    "get": (GET, OK),
+    "post": (POST, OK),
+    "chunks": (CHUNKS + b"0\r\n\r\n", OK),
+    "half a request": (POST[:-1], b""),
+    "early response": (POST[:-1], OK),
+    "half the chunks": (CHUNKS, b""),
+    "no response": (GET, b""),
+    "half a response": (GET, OK[:-1]),
+    "chunked response": (GET, b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nb\r\n0\r\n\r\n"),
+    "invalid response": (GET, b"?\r\n\r\n"),
+    "websocket": (UPGRADE, SWITCH),
+    "refused websocket": (UPGRADE, OK),
+    "unanswered websocket": (UPGRADE, b""),
+}
+
+
+@pytest.mark.parametrize(
+    ("exchange", "scheme", "first_to_close"),
+    [*product(EXCHANGES, ["http", "https"], ["client", "backend"]), ("no response", "http", "node")],
+)
+def test_a_proxied_request_leaves_no_cyclic_garbage(
+    collected: Collected, exchange: str, scheme: str, first_to_close: str
+) -> None:
+    request, response = EXCHANGES[exchange]
+    client = socket.create_connection(("127.0.0.1", collected.asking if scheme == "http" else collected.encrypted))
+    client.settimeout(WAIT_S)
+    if scheme == "https":
+        client = collected.trust.wrap_socket(client, server_hostname="localhost")
+    with client, socket.create_server(("127.0.0.1", collected.backend)) as server:
+        server.settimeout(WAIT_S)
+        client.sendall(request)
+        with server.accept()[0] as backend:
+            backend.settimeout(WAIT_S)
+            backend.recv(1000)
+            collected.uncollected.garbage()  # from Twisted's name lookup, which has ended by now
+            backend.sendall(response)
+            if response or first_to_close == "node":  # after its timeout
+                client.recv(1000)
+            first, second = (client, backend) if first_to_close == "client" else (backend, client)
+            first.close()
+            with contextlib.suppress(OSError):
+                second.settimeout(0.05)
+                second.recv(1000)
     assert collected.uncollected.garbage() == {}
 
 

@@ -42,6 +42,11 @@ class IncomingBody:
         """Drop the buffered data. Twisted calls this when the request ends."""
         self._buffer = []
 
+    def release(self, _: object) -> None:
+        """Break the reference cycles with Twisted's HTTP client. Call this after the request has ended."""
+        self._consumer = None
+        self._done._callbacks.clear()
+
     def startProducing(self, consumer: Any) -> defer.Deferred[None]:  # noqa: N802 - Twisted's name
         """Start writing to `consumer`. The Deferred fires when the whole body is written."""
         self._consumer = consumer

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -22,7 +23,7 @@ from wampha.system.logger import Logger, reason_of
 from wampha.web.bodies import IncomingBody
 from wampha.web.context import WebContext
 from wampha.web.origin import origin_of
-from wampha.web.tunnel import HandshakePool, ServerEnd
+from wampha.web.tunnel import BackendClient, HandshakePool, ServerEnd, quiet_factory
 
 _CONNECT_S: Final = 10.0
 _POOL_IDLE_S: Final = 30  # how long an idle backend connection is kept; many servers close it after 60 s
@@ -161,6 +162,8 @@ class ProxiedRequest(Protocol):
         proxy, request = self._proxy, self._request
         request.notifyFinish().addErrback(self._on_client_lost)
         body = request.content if isinstance(request.content, IncomingBody) else None
+        if body is not None:
+            request.notifyFinish().addBoth(body.release)
         self._start_timer()
         try:
             self._pending = proxy.forward(request, body)
@@ -180,6 +183,7 @@ class ProxiedRequest(Protocol):
             self._refuse(HTTPStatus.SERVICE_UNAVAILABLE, refusal)
         else:
             self._end()
+            self._request = None  # it never finishes, so it keeps its callbacks to this object
             server.open_tunnel(request.channel, proxy)
 
     def _on_response(self, response: Any) -> None:
@@ -227,11 +231,13 @@ class ProxiedRequest(Protocol):
         self._ended = True
         if self._timer is not None and self._timer.active():
             self._timer.cancel()
+        self._timer = None  # a timer that has fired still refers to this object
 
     def _on_client_lost(self, _: Failure) -> None:
         if not self._ended:
             self._end()
             self.stopProducing()
+        self._request = None  # it may still have this object as its producer
 
     # ---- the response body
 
@@ -307,7 +313,7 @@ def _content_length(response: Any, method: bytes) -> bytes:
 def connection_pool(reactor: Any, persistent: bool) -> Any:
     """Create a pool of backend connections. Only a `persistent` pool reuses them."""
     pool: Any = HTTPConnectionPool(reactor, persistent=persistent)
-    pool._factory.noisy = False  # Twisted would log two lines per connection
+    pool._factory = lambda on_idle, _: quiet_factory(partial(BackendClient, on_idle))
     pool.maxPersistentPerHost = _POOL_SIZE
     pool.cachedConnectionTimeout = _POOL_IDLE_S
     return pool

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import typing
+from collections.abc import Callable
 from typing import Any, Final, cast
 
 import attrs
@@ -102,6 +103,26 @@ class _ClientEndFactory:
         return _ClientEnd(self._proxy)
 
 
+class BackendClient(client.HTTP11ClientProtocol):  # type: ignore[name-defined,misc]  # Twisted does not export it
+    """Twisted's HTTP client, except that its parser ends in no reference cycle."""
+
+    def _disconnectParser(self, reason: Failure) -> None:  # noqa: N802 - Twisted's name
+        parser = self._parser
+        super()._disconnectParser(reason)
+        if parser is not None:
+            parser.bodyDecoder = None
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
+        super().connectionLost(reason)
+        self._parser: Any = None
+
+
+def quiet_factory(protocol: Callable[[], Protocol]) -> Any:
+    factory = cast(Any, Factory).forProtocol(protocol)
+    factory.noisy = False  # Twisted would log two lines per connection
+    return factory
+
+
 class ServerEnd(_End):
     """The backend's end of a tunnel. It parses 1xx responses itself, because Twisted's HTTP client skips them."""
 
@@ -111,7 +132,7 @@ class ServerEnd(_End):
 
     def request(self, request: Any) -> Any:
         """Send the handshake. The Deferred gives this object if the backend accepts it, or else the HTTP response."""
-        self._http = cast(Any, client).HTTP11ClientProtocol(lambda _: self.transport.loseConnection())
+        self._http = BackendClient(lambda http: http.transport.loseConnection())
         self._http.makeConnection(self.transport)
         self._response = self._http.request(request)
         return self._response
@@ -134,7 +155,7 @@ class ServerEnd(_End):
                 self._received = None
                 self._http.dataReceived(data)
         elif end is not None and _TO_WEBSOCKET.search(data, 0, end.end()):
-            self._http = None
+            self._http._parser = self._http = None  # the two form a reference cycle
             self._response.callback(self)
         elif end is not None or len(data) > _INTERIM_BYTES_MAX:
             self._http.connectionLost(Failure(ConnectionError("its 1xx response does not switch to WebSocket")))
@@ -163,6 +184,4 @@ class HandshakePool:
 
     def getConnection(self, key: object, endpoint: Any) -> Any:  # noqa: N802 - Twisted's name
         """Open a new backend connection. The Deferred gives its `ServerEnd`."""
-        factory = cast(Any, Factory).forProtocol(ServerEnd)
-        factory.noisy = False
-        return endpoint.connect(factory)
+        return endpoint.connect(quiet_factory(ServerEnd))

@@ -404,6 +404,10 @@ class RecorderOutbox:
         for session in receivers:
             session.client.send(event)
 
+    def deliver_all(self, receivers: Iterable[Any], events: Iterable[Any]) -> None:
+        for event in events:
+            self.deliver(receivers, event)
+
     def before_forward(self, notify: Callable[[Owner, Any], None] | None) -> None:
         self._notify = notify
 

@@ -132,6 +132,9 @@ class Outbox(Protocol):
     def deliver(self, receivers: Sequence[Receiver], event: Any) -> None:
         """Queue an EVENT for each receiver. It is encoded once for all that share a serializer and framing."""
 
+    def deliver_all(self, receivers: Sequence[Receiver], events: Sequence[Any]) -> None:
+        """Call `deliver` for each event, or get the same result faster. No event may be ordered."""
+
     def unblock(self, awaited: Any) -> None:
         """Read again from the clients whose message raised `RetryLater(awaited)`, and retry that message first.
 

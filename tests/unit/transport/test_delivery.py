@@ -53,6 +53,27 @@ def test_a_payload_that_one_serializer_cannot_write_reaches_the_others() -> None
     assert bench.counted["events_undeliverable"] == 1
 
 
+@pytest.mark.parametrize("formats", [(0xF1, 0xF1), (0xF1, 0xF2), (0x11, 0x11), (0x11, 0xF1), (0xF1, None)])
+def test_events_that_are_delivered_together_arrive_like_single_ones(formats: tuple[int | None, ...]) -> None:
+    def outcome(*, together: bool) -> object:
+        bench = Bench()
+        transports = [bench.open_rawsocket(each or 0xF1) for each in formats]
+        receivers = subscribers(bench)
+        if formats[-1] is None:
+            transports[-1].protocol.force_close()
+        events = [event(), event(b"[" + b" " * 2000 + b"]", publication=8), event(publication=9)]
+        if together:
+            bench.delivery.deliver_all(receivers, events)
+        else:
+            for each in events:
+                bench.delivery.deliver(receivers, each)
+        bench.delivery.flush()
+        assert transports[0].writes
+        return [transport.taken() for transport in transports], bench.counted
+
+    assert outcome(together=True) == outcome(together=False)
+
+
 @pytest.fixture
 def lines() -> Iterator[list[str]]:
     """Collect the log lines of a test."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from operator import attrgetter
 from typing import Final, Protocol
 
 from wampha.routing.order.pace import Pace
@@ -27,7 +26,6 @@ _BACKLOG_ENTRIES_MAX: Final = 500  # of up to 256 KiB each; above this, delivery
 _DELAYED_EVENTS_MAX: Final = 2000  # behind an event that waits for its turn; above this, the publishers must pause
 
 _NO_EVENTS: Final[Iterator[StoredEvent]] = iter(())
-_audience_of: Final = attrgetter("index", "event.topic", "event.publisher", "event.to_publisher", "event.lists")
 
 
 class Subscribers(Protocol):
@@ -192,8 +190,13 @@ class LogDelivery(Part):
 
     def _take_alike(self, realm: str, first: StoredEvent, count_max: int) -> Iterator[StoredEvent]:
         """Remove and yield the next events, as long as they have the same log entry and receivers as `first`."""
-        backlog, audience = self._backlog, _audience_of(first)
+        backlog, model = self._backlog, first.event
+        audience = (realm, first.index, model.topic, model.publisher, model.to_publisher, model.lists)
         for _ in range(count_max):
-            if not backlog or backlog[0][0] != realm or _audience_of(backlog[0][1]) != audience:
+            if not backlog:
+                return
+            its_realm, stored = backlog[0]
+            event = stored.event
+            if (its_realm, stored.index, event.topic, event.publisher, event.to_publisher, event.lists) != audience:
                 return
             yield backlog.popleft()[1]

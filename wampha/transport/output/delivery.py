@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from wampha.errors import WamphaError
@@ -99,6 +100,21 @@ class Delivery:
                 skipped.append(session)
         if skipped:
             self._undeliverable(skipped, event)
+
+    def deliver_all(self, receivers: Sequence[Any], events: Sequence[Any]) -> None:
+        """Queue unordered events like `deliver`. That is faster if all receivers have the same wire format."""
+        frames, group = None, receivers[0].client.group
+        if type(group) is FrameGroup and all(session.client.group is group for session in receivers):
+            with suppress(Exception):  # `deliver` then reports it
+                frames = [group.frame(event) for event in events]
+        if frames is None:
+            for event in events:
+                self.deliver(receivers, event)
+            return
+        if len(receivers) > _MANY:
+            self.write_batcher.reached(len(receivers) * len(frames))
+        for session in receivers:
+            session.client.send_frames(frames)
 
     def _undeliverable(self, skipped: Sequence[Receiver], event: Any) -> None:
         if event.is_ordered:

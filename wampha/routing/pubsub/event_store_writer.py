@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
+from itertools import count, repeat
 from operator import attrgetter
 from typing import Any, Final, get_args
 
@@ -51,7 +52,7 @@ from wampha.state.commands import (
     Posted,
 )
 from wampha.state.inbox_requests import AnyInboxRequest, InboxRequest, Listen
-from wampha.state.stored_event import PLACES, StoredEvent, position_at, weight
+from wampha.state.stored_event import OVERHEAD_BYTES, PLACES, StoredEvent, position_at
 
 _KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
 _PATTERN_BYTES: Final = 40  # size of a deletion, or of each history that an event enters, without the URIs
@@ -64,6 +65,8 @@ _OF_INBOXES: Final = frozenset((Posted, *get_args(AnyInboxRequest)))  # and thos
 
 _condition_of: Final = attrgetter("condition")
 _request_of: Final = attrgetter("request")
+_callback_of: Final = attrgetter("callback")
+_size_of: Final = attrgetter("size")
 _has_turn_of: Final = attrgetter("has_turn")
 
 _Result = tuple[int, OnStored, Kept | None]  # (place in the entry, callback, its argument)
@@ -135,7 +138,7 @@ class EventStoreWriter(LogWriter[Write]):
         if deletions:
             writes[:0] = (Write(each, ignore, _weight(each)) for each in deletions)
             writes[-2].joins_next, writes[-2].condition = True, Condition.NEW_KEY
-            size = sum(write.size for write in writes)
+            size = sum(map(_size_of, writes))
         self._waiting_bytes += size
         self._queue(writes)
 
@@ -164,7 +167,7 @@ class EventStoreWriter(LogWriter[Write]):
             done()
             return
         writes[-1].callback = lambda _: done()
-        self._waiting_bytes += sum(write.size for write in writes)
+        self._waiting_bytes += sum(map(_size_of, writes))
         self._queue(writes)
 
     def check_room(self) -> None:
@@ -278,7 +281,11 @@ class EventStoreWriter(LogWriter[Write]):
         return fact.size
 
     def _next(self) -> list[Write]:
-        batch = super()._next()
+        if self._waiting_bytes <= _KEEP_BATCH_BYTES_MAX and len(self._waiting) < PLACES:  # all of them fit
+            batch = list(self._waiting)
+            self._waiting.clear()
+        else:
+            batch = super()._next()
         if batch[-1].joins_next and len(batch) > 1:
             self._waiting.appendleft(batch.pop())
         elif batch[-1].joins_next:
@@ -311,7 +318,7 @@ class EventStoreWriter(LogWriter[Write]):
         return msgspec.structs.replace(command, wishes=wishes)
 
     def _command_of(self, batch: Sequence[Write]) -> Command:
-        self._waiting_bytes -= (size := sum(map(attrgetter("size"), batch)))
+        self._waiting_bytes -= (size := sum(map(_size_of, batch)))
         limits, requests = self._limits, tuple(map(_request_of, batch))
         if _is_fitted(batch):  # the log must refuse nothing, even if another node has just taken the room
             topics_max = bytes_max = _NO_LIMIT
@@ -364,8 +371,10 @@ class EventStoreWriter(LogWriter[Write]):
         repeated = len(self._ledger.tables.kept.handled_of(entry.owner).repeated)
         self._counters.add("events_kept", len(batch) - len(refused) - repeated)
         self._counters.add("events_repeated", repeated)
-        ids = {stored.place: stored.event.publication for _, stored in entry.events} | dict(entry.repeated)
         deleted, stored = Kept(index, 0, False), Kept(index, 0, True)
+        if not refused and {*map(type, map(_request_of, batch))} == {Entrusted}:  # the usual case, without a loop
+            return index, deque(zip(count(), map(_callback_of, batch), repeat(stored)))
+        ids = {stored.place: stored.event.publication for _, stored in entry.events} | dict(entry.repeated)
         results: deque[_Result] = deque()
         safe = 0
         for place, write in enumerate(batch):
@@ -420,7 +429,8 @@ def _weight(request: StoreRequest) -> int:
             return len(msgspec.msgpack.encode(request))
         return _PATTERN_BYTES + len((request.realm + request.topic).encode())
     event = request.event
-    size, names = weight(event) - len(event.topic), request.realm + event.topic
+    size = OVERHEAD_BYTES + len(event.lists) + len(event.details) + len(event.data)
+    names = request.realm + event.topic
     for ring in request.rings:
         size += _PATTERN_BYTES
         names += ring.topic

@@ -89,10 +89,10 @@ class LatePublications:
             return
         if queue is not None:
             if requests and not publisher.sent_to and queue.is_storing():  # the usual case in a burst
-                queue.append(publication, started=True)
+                queue.append(publication, True)
                 self._store(publication)
                 return
-            queue.append(publication)
+            queue.append(publication, started=False)
         else:
             starts = not (requests and publisher.sent_to)
             if starts and self._start_first(publication):
@@ -127,7 +127,7 @@ class LatePublications:
 
     def _has_turn(self, publication: Publication) -> bool:
         queue = self.queues.get(publication.publisher)
-        return not publication.publisher.open if queue is None else queue.first is publication
+        return not publication.publisher.open if queue is None else publication is next(iter(queue.started), None)
 
     def acknowledge_early(self, publisher: Session, publication_id: int) -> None:
         """On a standalone node, send PUBLISHED before the publisher gets its own event, so that it knows the id."""
@@ -178,12 +178,12 @@ class LatePublications:
         """Finish and start, in order, the publisher's queued publications that no longer have to wait."""
         if queue.is_advancing:
             return
-        queue.is_advancing = True
+        queue.is_advancing, started = True, queue.started
         try:
             while True:
-                while (ready := queue.take_ready()) is not None:
-                    self._finish(ready)
-                if (first := queue.first) is not None and first.is_early:
+                while started and started[0].outcome is not None:
+                    self._finish(queue.take_first())
+                if started and (first := started[0]).is_early:
                     self._event_store_writer.turn_came()
                     if first.outcome is not None:
                         continue
@@ -191,7 +191,7 @@ class LatePublications:
                     break
         finally:
             queue.is_advancing = False
-        if not queue:
+        if not (started or queue.unstarted):
             self.queues.pop(publisher, None)
             if queue.step is not None:
                 queue.step.finish()
@@ -199,21 +199,21 @@ class LatePublications:
                 self._ports.clock.call_later(0, watcher)
         elif queue.step is None:
             queue.step = self._pipelines.hold(publisher, STORE)
-        if queue.has_drained():
+        if queue.was_full and queue.has_drained():
             self._outbox.unblock(self._ledger.owner)
 
     def _start_next(self, publisher: Session, queue: PublisherQueue) -> bool:
         """Start the next publication. Return False if the log could overtake an earlier event (rule 102)."""
-        publication, first = queue.unstarted[0], queue.first
+        publication = queue.unstarted[0]
         if not publication.requests:
             queue.start_next()
         elif queue.is_confirming:
             return False
-        elif first is not None and (queue.blockers or publisher.sent_to):
+        elif queue.started and (queue.blockers or publisher.sent_to):
             if not self._link_order.all_links_work():
                 return False
             publication.is_early = not publication.blocks
-            publication.blocks = publication.blocks or bool(publisher.sent_to) or not queue.last.is_early
+            publication.blocks = publication.blocks or bool(publisher.sent_to) or not queue.started[-1].is_early
             self._store(queue.start_next())
         elif publisher.sent_to:
             owners = [owner for owner in self._ledger.tables.up if owner.name in publisher.sent_to]
@@ -236,8 +236,7 @@ class LatePublications:
         elif publication.is_early and not getattr(publication.requests[-1], "key", None):  # a repeat has no turn
             publication.publisher.sent_to.clear()  # all nodes have got those events before this one
 
-    @staticmethod
-    def _acknowledge(publication: Publication) -> None:
+    def _acknowledge(self, publication: Publication) -> None:
         publish = publication.publish
         if publish.options.get("acknowledge") is True and not publication.acknowledged:
             publication.acknowledged = True

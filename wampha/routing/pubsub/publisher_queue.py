@@ -43,22 +43,19 @@ class PublisherQueue:
     """A queue of a session's unfinished publications. The started ones come before those that wait to start."""
 
     def __init__(self) -> None:
-        self._started: Final[deque[Publication]] = deque()  # their requests, if any, were passed to the log's writer
+        self.started: Final[deque[Publication]] = deque()  # their requests, if any, were passed to the log's writer
         self.unstarted: Final[deque[Publication]] = deque()
         self._bytes = 0
-        self._full = False
+        self.was_full = False  # since it has last drained
         self.blockers = 0  # the started publications with `blocks`
         self.is_advancing = False
         self.is_confirming = False  # other nodes have yet to confirm that the session's earlier events arrived
         self.step: Step | None = None  # makes the publisher's other messages wait
         self.watchers: tuple[Callable[[], None], ...] = ()  # they wait until the queue is empty
 
-    def __bool__(self) -> bool:
-        return bool(self._started or self.unstarted)
-
-    def append(self, publication: Publication, *, started: bool = False) -> None:
+    def append(self, publication: Publication, started: bool) -> None:
         """Queue a publication. One without an outcome blocks all later ones."""
-        (self._started if started else self.unstarted).append(publication)
+        (self.started if started else self.unstarted).append(publication)
         if started and publication.blocks:
             self.blockers += 1
         publish = publication.publish
@@ -67,31 +64,20 @@ class PublisherQueue:
 
     def is_storing(self) -> bool:
         """Return True if all publications have started, their step is open, and the log may follow them at once."""
-        has_open_step = self.step is not None and self.step.pipeline is not None
-        return has_open_step and not (self.unstarted or self.is_confirming or self.blockers)
+        if self.unstarted or self.is_confirming or self.blockers:
+            return False
+        return self.step is not None and self.step.pipeline is not None
 
     def start_next(self) -> Publication:
         """Mark the first unstarted publication as started, and return it."""
         publication = self.unstarted.popleft()
-        self._started.append(publication)
+        self.started.append(publication)
         self.blockers += publication.blocks
         return publication
 
-    @property
-    def first(self) -> Publication | None:
-        """The oldest publication, if it has started."""
-        return self._started[0] if self._started else None
-
-    @property
-    def last(self) -> Publication:
-        """The newest started publication. There must be one."""
-        return self._started[-1]
-
-    def take_ready(self) -> Publication | None:
-        """Remove and return the first publication if it has started and has an outcome."""
-        if not self._started or self._started[0].outcome is None:
-            return None
-        first = self._started.popleft()
+    def take_first(self) -> Publication:
+        """Remove and return the oldest publication, which must have started."""
+        first = self.started.popleft()
         self._bytes -= first.size
         self.blockers -= first.blocks
         return first
@@ -101,12 +87,10 @@ class PublisherQueue:
 
         The result then stays True until `has_drained` has returned True.
         """
-        self._full = self._full or self._bytes > _WAITING_BYTES_MAX
-        return self._full
+        self.was_full = self.was_full or self._bytes > _WAITING_BYTES_MAX
+        return self.was_full
 
     def has_drained(self) -> bool:
-        """Return True, and clear the full state, if the queue was full and has shrunk to half its byte limit."""
-        if self._full and self._bytes <= _WAITING_BYTES_MAX // 2:
-            self._full = False
-            return True
-        return False
+        """Return True, and clear `was_full`, if the queue has shrunk to half its byte limit. It must have been full."""
+        self.was_full = self._bytes > _WAITING_BYTES_MAX // 2
+        return not self.was_full

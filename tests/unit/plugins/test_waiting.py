@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import gc
+import weakref
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -152,13 +152,12 @@ def test_two_permissions_that_decide_together_both_check() -> None:
 def test_a_refused_check_leaves_no_cyclic_garbage() -> None:
     late, message = Late(), publish()
     late.waits(message)
-    gc.collect()
     with uncollected():
         late.asked.pop()[1](ProcedureResult(False))
+        refusal = weakref.ref(late.node.outbox.reliefs.pop().error)
         late.sender.receive(message)
         assert type(late.sender.one()) is Error
-        late.node.outbox.reliefs.clear()
-        assert gc.collect() == 0
+        assert refusal() is None
 
 
 def test_a_missing_check_refuses() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,6 +13,8 @@ from twisted.logger import formatEvent, globalLogPublisher
 from tests.support.fakerouter import JsonStandIn, MsgpackStandIn, UnwritableError
 from tests.support.transports import Bench
 from tests.unit.transport.test_outbox import event, messages, subscribers
+from wampha.routing.resume.session_outbox import SessionOutbox
+from wampha.routing.rules.slow_policy import SlowPolicy
 
 
 def test_an_event_is_encoded_once_for_all_receivers_of_a_kind() -> None:
@@ -72,6 +75,17 @@ def test_events_that_are_delivered_together_arrive_like_single_ones(formats: tup
         return [transport.taken() for transport in transports], bench.counted
 
     assert outcome(together=True) == outcome(together=False)
+
+
+def test_events_that_are_delivered_together_reach_a_resumable_session_and_are_counted() -> None:
+    bench = Bench()
+    transports = [bench.open_rawsocket() for _ in range(2)]
+    plain, other = subscribers(bench)
+    outbox = SessionOutbox(client=other.client, policy=SlowPolicy.DISCONNECT, owner=None, clock=None, work=None)
+    bench.delivery.deliver_all([plain, SimpleNamespace(client=outbox)], [event(), event(publication=8)])
+    bench.delivery.flush()
+    assert [[message[2] for message in messages(each)] for each in transports] == [[7, 8]] * 2
+    assert outbox.sent == 2
 
 
 @pytest.fixture

@@ -13,12 +13,12 @@ from wampha.state.commands import Owner
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import Backpressure, Reactor
 from wampha.transport.output.frames import FrameGroup
+from wampha.transport.output.outbox import ClientOutbox
 from wampha.transport.output.slow_clients import RequiredFrame
 from wampha.transport.output.write_batching import Flushable, WriteBatcher
 
 if TYPE_CHECKING:
     from wampha.routing.ports import Receiver
-    from wampha.transport.output.outbox import ClientOutbox
 
 _MANY: Final = 16  # smaller fan-outs are not worth counting
 
@@ -102,9 +102,10 @@ class Delivery:
             self._undeliverable(skipped, event)
 
     def deliver_all(self, receivers: Sequence[Any], events: Sequence[Any]) -> None:
-        """Queue unordered events like `deliver`. That is faster if all receivers have the same wire format."""
-        frames, group = None, receivers[0].client.group
-        if type(group) is FrameGroup and all(session.client.group is group for session in receivers):
+        """Queue unordered events like `deliver`. That is faster if all are plain connections with one wire format."""
+        clients = [session.client for session in receivers]
+        frames, group = None, clients[0].group
+        if group is not None and all(type(client) is ClientOutbox and client.group is group for client in clients):
             with suppress(Exception):  # `deliver` then reports it
                 frames = [group.frame(event) for event in events]
         if frames is None:
@@ -113,8 +114,8 @@ class Delivery:
             return
         if len(receivers) > _MANY:
             self.write_batcher.reached(len(receivers) * len(frames))
-        for session in receivers:
-            session.client.send_frames(frames)
+        for client in clients:
+            client.send_frames(frames)
 
     def _undeliverable(self, skipped: Sequence[Receiver], event: Any) -> None:
         if event.is_ordered:

@@ -29,6 +29,7 @@ from wampha.routing.replies import PUBLISH
 from wampha.routing.resume.handing_over import Flushed, LinkFlush
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.rules.slow_policy import SlowPolicy
+from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, Ending, Notify
 from wampha.routing.sessions.session import NULL_CONNECTION, Session, audit_fields
@@ -296,6 +297,7 @@ class _Handler(ClientHandler):
     def welcome(self, session: Session, details: model.Options) -> None:
         self._first_auth = None
         session.listener_auth = self.listener_auth  # reloads check a handed-over session too
+        session.calls = session.invocations = NO_ITEMS  # a guest only publishes and subscribes
         self._guest.session, self._guest.realm = session, GuestRealm(self._session_manager.realm_of(session))
         super().welcome(session, details)
 

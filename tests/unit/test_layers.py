@@ -66,7 +66,7 @@ CORE_IMPORTS = {
     "dashboard": "routing.access.auth_calls routing.access.login_limits routing.clients.login routing.meta.events "
     "routing.ports routing.replies routing.router routing.sessions.session",
     "mqtt": "guests routing.access.auth_calls routing.cluster_queries routing.inboxes.owned routing.inboxes.inboxes "
-    "routing.ports routing.rules.slow_policy state.inbox_requests "
+    "routing.ports routing.rules.slow_policy routing.runtime.empty state.inbox_requests "
     "routing.runtime.work routing.sessions.end_reasons state.commands state.session_table state.stored_event "
     "state.tables",
     "plugins": "routing.access.local_procedures routing.ports",

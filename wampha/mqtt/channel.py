@@ -11,6 +11,7 @@ from wampha.mqtt.wire.packets import PUBLISH, V5, Properties
 from wampha.mqtt.wire.properties import write_property
 from wampha.mqtt.wire.strings import binary, integer
 from wampha.mqtt.wire.writing import PONG, packet
+from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.transport.output.outbox import ClientOutbox
 
 _PACKET_BYTES_MAX: Final = 2**28  # the most that a packet's length field can state
@@ -25,7 +26,7 @@ class Channel:
 
     def __init__(self, outbox: ClientOutbox, framing: Callable[[bytes], bytes] | None, version: int) -> None:
         """`framing` wraps a packet for WebSocket."""
-        self._aliases: Final[dict[bytes, int]] = {}  # topic -> its alias
+        self._aliases: dict[bytes, int] = NO_ITEMS  # topic -> its alias
         self.outbox: Final = outbox
         self.version: Final = version
         self.format: Final = (version == V5) + 2 * (framing is not None)  # equal for channels that can share frames
@@ -98,6 +99,7 @@ class Channel:
         body = b"".join((_NO_TOPIC if known else topic, middle, _with_length(properties), message.payload))
         is_written = self.write(packet(head, body))
         if alias and is_written:
+            self._aliases = self._aliases or {}
             self._aliases[topic] = alias
         return is_written
 

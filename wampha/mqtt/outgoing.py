@@ -29,6 +29,7 @@ from wampha.mqtt.wire.packets import (
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.rules.slow_policy import SlowPolicy
+from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.routing.runtime.work import Job
 from wampha.state.stored_event import StoredEvent
 from wampha.system.memory import NO_DEQUE
@@ -78,10 +79,10 @@ class Outgoing:
     )
 
     def __init__(self, owner: Owner, host: Host, budget: QueueBudget) -> None:
-        self._in_flight: dict[int, Copy] = {}  # by packet identifier: sent, and not acknowledged yet
-        self.released: dict[int, None] = {}  # the packet identifiers that await PUBCOMP, oldest first
+        self._in_flight: dict[int, Copy] = NO_ITEMS  # by packet identifier: sent, and not acknowledged yet
+        self.released: dict[int, None] = NO_ITEMS  # the packet identifiers that await PUBCOMP, oldest first
         self._queue: deque[_Entry] = NO_DEQUE
-        self._unsaved: list[Copy] = []  # the first one has QoS 2, and waits until the inbox has its identifier
+        self._unsaved: tuple[Copy, ...] = ()  # the first has QoS 2, and waits until the inbox has its identifier
         self.owner: Final = owner
         self._host: Final = host
         self._budget: Final = budget
@@ -133,14 +134,14 @@ class Outgoing:
         self._channel = None
         if self._in_flight:
             self._own_queue().extendleft(reversed(self._in_flight.values()))
-        self._in_flight, self._unsaved = {}, []
+        self._in_flight, self._unsaved = NO_ITEMS, ()
         self._remove(lambda entry: not entry.qos)
 
     def clear(self) -> int:
         """Detach, and drop all messages. Return their number."""
         count = self._remove(lambda _: True)
         self.detach()
-        self.released = {}
+        self.released = NO_ITEMS
         return count + self._remove(lambda _: True)
 
     # ---- queueing
@@ -161,7 +162,7 @@ class Outgoing:
 
     def _sends_at_once(self, copy: Copy) -> bool:
         """Do the work of `append` and `send` for QoS 1 or 2, if nothing makes the message wait. Return True if so."""
-        channel, in_flight, message = self._channel, self._in_flight, copy.message
+        channel, in_flight, message = self._channel, self._in_flight or {}, copy.message
         if channel is None or self._queue or self.pauses or len(in_flight) + len(self.released) >= self.window:
             return False
         if message.payload is None or message.expires_at is not None or self.size > _AT_ONCE_BYTES or channel.is_slow:
@@ -170,7 +171,7 @@ class Outgoing:
         if not channel.write_copy(copy, 0.0, is_repeat=False):
             copy.id = 0
             return False
-        in_flight[copy.id] = copy
+        in_flight[copy.id], self._in_flight = copy, in_flight
         self._budget.add(self, copy)
         self._budget.enforce()
         self._host.outbox.reached(_RECEIVERS)
@@ -260,7 +261,7 @@ class Outgoing:
         self._own_queue().extendleft(reversed(copies))
         for copy in copies:
             self._budget.add(self, copy)
-        self.released = dict.fromkeys(released)
+        self.released = dict.fromkeys(released) or NO_ITEMS
         # A client may acknowledge a repeated message twice, so its identifier must not be the next one.
         self._last_id = max((*self.released, *(copy.id for copy in copies)), default=0)
 
@@ -335,11 +336,12 @@ class Outgoing:
         saver = self.inbox if copy.qos == EXACTLY_ONCE and not is_repeat else None
         if copy.qos:
             copy.id = copy.id or self._free_id(WINDOW_MAX if saver else PACKET_ID_MAX)
+            self._in_flight = self._in_flight or {}
             self._in_flight[copy.id] = copy
         else:
             self._budget.remove(self, copy)
         if saver or self._unsaved:
-            self._unsaved.append(copy)
+            self._unsaved += (copy,)
             if saver:
                 saver.save(self._on_saved)
         else:
@@ -355,7 +357,8 @@ class Outgoing:
     def _on_saved(self) -> None:
         """Send the message whose identifier is now saved, and those that waited only for it (protocol rule 233)."""
         while self._unsaved and self._channel is not None:
-            self._transmit(self._channel, self._unsaved.pop(0), is_repeat=False)
+            copy, self._unsaved = self._unsaved[0], self._unsaved[1:]
+            self._transmit(self._channel, copy, is_repeat=False)
             if self._unsaved and self._unsaved[0].qos == EXACTLY_ONCE:
                 return
         self.send()
@@ -404,6 +407,7 @@ class Outgoing:
             del self._in_flight[packet.id]
             self._budget.remove(self, copy)
             if packet.kind != PUBACK and packet.reason < FAILURE:
+                self.released = self.released or {}
                 self.released[packet.id] = None
                 self._release(channel, packet.id)
         elif packet.kind != PUBACK and packet.reason < FAILURE and not (self._queue and self._queue[0].id):

@@ -33,6 +33,7 @@ from wampha.mqtt.wire.packets import (
 )
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.ports import Cancellable
+from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.system.memory import NO_DEQUE
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
@@ -59,10 +60,10 @@ class Publisher:
 
     def __init__(self, wamp: WampSide, repeats: Repeats, close: Callable[[Refused], None]) -> None:
         """`close` ends the connection."""
-        self._pending: Final[dict[int, _Receipt]] = {}  # by WAMP request id
-        self._aliases: Final[dict[int, bytes]] = {}  # topic alias -> topic
-        self.received: dict[int, None] = {}  # the packet identifiers of QoS 2 messages that await PUBREL
-        self._confirmed: Final[dict[int, None]] = {}  # those that have got PUBREC on this connection
+        self._pending: dict[int, _Receipt] = NO_ITEMS  # by WAMP request id
+        self._aliases: dict[int, bytes] = NO_ITEMS  # topic alias -> topic
+        self.received: dict[int, None] = NO_ITEMS  # the packet identifiers of QoS 2 messages that await PUBREL
+        self._confirmed: dict[int, None] = NO_ITEMS  # those that have got PUBREC on this connection
         self._receipts: deque[_Receipt] = NO_DEQUE  # in the order of the packets
         self._wamp: Final = wamp
         self._topics: Final = wamp.translator.published
@@ -75,7 +76,7 @@ class Publisher:
         self.origin = 0  # the mark for its messages, once it has asked for No Local
 
     def restore(self, received: Iterable[int]) -> None:
-        self.received = dict.fromkeys(received)
+        self.received = dict.fromkeys(received) or NO_ITEMS
 
     def detach(self) -> None:
         self.channel = self.inbox = None
@@ -193,8 +194,10 @@ class Publisher:
     def _request(self, request: model.Publish, receipt: _Receipt | None) -> None:
         self._retried = None
         if receipt is not None:
+            self._pending = self._pending or {}
             self._pending[request.request], receipt.uri = receipt, request.topic
             if receipt.kind == PUBREC:
+                self.received = self.received or {}
                 self.received[receipt.id] = None
         try:
             self._wamp.request(request)
@@ -210,6 +213,7 @@ class Publisher:
         if not 0 < alias <= self._wamp.settings.topic_aliases_max:
             raise Violation(f"the topic alias {alias} is outside the announced range", Reason.TOPIC_ALIAS_INVALID)
         if packet.topic:  # one that is too long stays so, but takes no more memory
+            self._aliases = self._aliases or {}
             self._aliases[alias] = packet.topic[: self._wamp.host.limits.uri_bytes_max + 1]
         elif alias not in self._aliases:
             raise Violation(f"the topic alias {alias} has no topic", Reason.PROTOCOL_ERROR)
@@ -281,6 +285,7 @@ class Publisher:
                 if channel.version == V5 and len(self._confirmed) >= self._wamp.settings.in_flight_max:
                     self._await_release()
                     return
+                self._confirmed = self._confirmed or {}
                 self._confirmed[receipt.id] = None
             receipts.popleft()
             channel.write(ack(channel.version, receipt.kind, receipt.id, reason))

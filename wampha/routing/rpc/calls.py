@@ -185,7 +185,7 @@ class Calls:
 
         The caller may send more parts until it gets the answer (advanced profile, "Continuations on Completed Calls").
         """
-        unfinished = caller.unfinished
+        unfinished = caller.unfinished = caller.unfinished or {}
         if len(unfinished) >= caller.bounds.calls:
             del unfinished[next(iter(unfinished))]
         unfinished[request] = None

@@ -36,7 +36,7 @@ class Adoption(PendingRequest):
     def begin(self, withdraw: Callable[[PendingRequest], None]) -> None:
         """Add this request to its session's pending ones. `withdraw` is called to undo it if it is abandoned."""
         self._withdraw = withdraw
-        self.session.pending_requests[self] = None
+        self.add_to_session()
 
     def answer(self, message: Any) -> None:
         if self.open:
@@ -70,7 +70,7 @@ class PendingRequests(Part):
             if pending_request.step is None:
                 pending_request.step = self._order.pipelines.hold(pending_request.session, kind)
             pending_request.deadline = self._clock.now() + self._limits.decide_timeout_s
-            pending_request.session.pending_requests[pending_request] = None
+            pending_request.add_to_session()
             self._queue.append(pending_request)
 
     def await_work(self, pending_request: PendingRequest, kind: str) -> None:
@@ -82,7 +82,7 @@ class PendingRequests(Part):
             pending_request.step = self._order.pipelines.hold(pending_request.session, kind)
         pending_request.step.insist()
         pending_request.expires = False
-        pending_request.session.pending_requests[pending_request] = None
+        pending_request.add_to_session()
 
     def await_removal(self, session: Session) -> None:
         """Make the session's later messages wait until all serving nodes have applied what this node has."""

@@ -1,0 +1,11 @@
+"""Share one empty dictionary, because each takes 64 bytes and most of a client's stay empty."""
+
+from typing import Any, Final
+
+
+class _NoItems(dict[Any, Any]):
+    def __setitem__(self, key: Any, value: Any) -> None:
+        raise AssertionError("replace NO_ITEMS before adding an item")
+
+
+NO_ITEMS: Final[dict[Any, Any]] = _NoItems()  # before adding an item, write `items = items or {}`

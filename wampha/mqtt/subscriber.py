@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 import attrs
+import msgspec
 
 from wampha.errors import InvalidUri, RetryLater
 from wampha.messages.model import NO_OPTIONS, Error, Subscribe, Subscribed, Unsubscribe
@@ -19,6 +20,7 @@ from wampha.mqtt.waiting import POLL_S
 from wampha.mqtt.wamp_side import WampSide, refusal_of
 from wampha.mqtt.wire.packets import FAILURE, Filter, Reason, Refused
 from wampha.names.uri import EXACT, MATCHES, WILDCARD, is_reserved
+from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.state.stored_event import StoredEvent
 from wampha.state.tables import Route
 
@@ -27,6 +29,7 @@ _NARROWED_MAX: Final = 8  # filters of a subscription, and levels of each, that 
 _SHARING_MAX: Final = 256  # a session's filters on one WAMP subscription; each event is compared with all of them
 _STORING_MAX: Final = 8  # requests that wait for the inbox; then the client's input waits too
 _SELECTIVE: Final = 3  # in place of a QoS: a filter has options, or matches less than its subscription
+_WHOLE: Final = Patterns(())  # for a filter that accepts all events of its subscriptions
 _ALWAYS, _IF_NEW = 0, 1  # Retain Handling
 # (match, send retained messages) -> SUBSCRIBE.Options
 _OPTIONS: Final = {
@@ -49,18 +52,20 @@ class Owner(Protocol):
         """Pass the changes of these filters to the session's inbox, if it needs one."""
 
 
-class _Active(NamedTuple):
-    filter: Filter
-    patterns: Patterns
+class _Active(msgspec.Struct, eq=False, gc=False):
+    """A filter that is granted or requested."""
 
-    @property
-    def plan(self) -> int:
-        """Return the filter's QoS if that is all that a message of its subscriptions needs, or else `_SELECTIVE`."""
-        each = self.filter
-        is_selective = (
-            each.no_local or each.retain_as_published or each.identifier or self.patterns.is_literal is not None
-        )
-        return _SELECTIVE if is_selective or each.text.startswith(SHARE) else each.qos
+    filter: Filter
+    patterns: Patterns  # without its parts
+    plan: int  # the filter's QoS if that is all that a message of its subscriptions needs, or else `_SELECTIVE`
+    routes: tuple[int, ...] = ()  # the ids of its WAMP subscriptions
+
+    @staticmethod
+    def of(each: Filter, patterns: Patterns) -> _Active:
+        if patterns.is_literal is not None:
+            return _Active(each, patterns._replace(parts=()), _SELECTIVE)
+        is_selective = each.no_local or each.retain_as_published or each.identifier or each.text.startswith(SHARE)
+        return _Active(each, _WHOLE, _SELECTIVE if is_selective else each.qos)
 
 
 @attrs.define(eq=False, repr=False)
@@ -83,27 +88,25 @@ class _Part(NamedTuple):
     is_decisive: bool
 
 
-def _can_narrow(actives: dict[str, _Active]) -> bool:
-    return 0 < len(actives) <= _NARROWED_MAX and all(each.patterns.literals for each in actives.values())
+def _can_narrow(actives: tuple[_Active, ...]) -> bool:
+    return 0 < len(actives) <= _NARROWED_MAX and all(each.patterns.literals for each in actives)
 
 
 class Subscriber:
     """A session's subscriptions. It is also the session's `queue` for `Delivery`, which calls `append`."""
 
     __slots__ = (
-        *("_asked", "_by_route", "_granted", "_last_publication", "_origin", "_outgoing", "_pending", "_plans"),
-        *("_direct", "_direct_routes", "_routes", "_uncounted", "_unsent", "_unused", "_wamp"),
-        *("_owner", "_storing"),
+        *("_asked", "_by_route", "_direct", "_direct_routes", "_filters", "_granted", "_last_publication", "_origin"),
+        *("_outgoing", "_owner", "_pending", "_storing", "_uncounted", "_unsent", "_unused", "_wamp"),
     )
 
     def __init__(self, owner: Owner, wamp: WampSide, outgoing: Outgoing, origin: int) -> None:
         """`origin` is the mark of the client's own messages."""
-        self._routes: Final[dict[str, list[int]]] = {}  # filter -> the ids of its WAMP subscriptions
-        self._by_route: Final[dict[int, dict[str, _Active]]] = {}  # id -> its filters; empty until it is unsubscribed
-        self._plans: Final[dict[int, int]] = {}  # id -> the `plan` of its only filter, or `_SELECTIVE` for several
-        self._pending: Final[dict[int, _Part]] = {}  # by request id
-        self._asked: Final[dict[str, None]] = {}  # the filters of the requests since none was pending
-        self._unused: Final[dict[int, None]] = {}  # the ids that may have no filters
+        self._filters: Final[dict[str, _Active]] = {}  # by their text
+        self._by_route: Final[dict[int, tuple[_Active, ...]]] = {}  # id -> its filters; empty until it is unsubscribed
+        self._pending: dict[int, _Part] = NO_ITEMS  # by request id
+        self._asked: dict[str, None] = NO_ITEMS  # the filters of the requests since none was pending
+        self._unused: dict[int, None] = NO_ITEMS  # the ids that may have no filters
         self._unsent: Final[list[Subscribe | Unsubscribe]] = []  # not a deque, which takes 760 bytes even if empty
         self._owner: Final = owner
         self._storing = 0  # requests that wait for the inbox
@@ -118,11 +121,10 @@ class Subscriber:
         self._direct_routes: tuple[Route, ...] = ()
 
     def filters(self) -> list[Filter]:
-        return [self._by_route[routes[0]][text].filter for text, routes in self._routes.items()]
+        return [each.filter for each in self._filters.values()]
 
     def filter(self, text: str) -> Filter | None:
-        routes = self._routes.get(text)
-        return self._by_route[routes[0]][text].filter if routes else None
+        return self._filters[text].filter if text in self._filters else None
 
     @property
     def is_waiting(self) -> bool:
@@ -142,7 +144,8 @@ class Subscriber:
         if (inbox := self._outgoing.inbox) is not None and inbox.has_queued(message):
             return
         for route in message.routes:
-            if (plan := self._plans.get(route.id, -1)) > qos:
+            actives = self._by_route.get(route.id)
+            if actives and (plan := actives[0].plan if len(actives) == 1 else _SELECTIVE) > qos:
                 qos = plan
         if qos == _SELECTIVE:
             self._add_selected(message)
@@ -167,8 +170,9 @@ class Subscriber:
             if not (actives := self._by_route.get(route.id)):
                 continue
             self._wamp.host.outbox.reached(len(actives))
-            for each, patterns in actives.values():
-                if (each.no_local and message.origin == self._origin) or not patterns.accepts(message.uri):
+            for active in actives:
+                each = active.filter
+                if (each.no_local and message.origin == self._origin) or not active.patterns.accepts(message.uri):
                     continue
                 if not (is_chosen and is_chosen(each.text)) if each.text.startswith(SHARE) else is_chosen:
                     continue
@@ -208,7 +212,7 @@ class Subscriber:
                 self._uncounted += 1
                 self._refuse(request, place, each, refused)
             else:
-                self._prepare(request, place, _Active(each, patterns))
+                self._prepare(request, place, each, patterns)
         if not request.unanswered:
             done(request.reasons)
 
@@ -217,7 +221,7 @@ class Subscriber:
         if group:
             self._owner.check_sharing()
         filters_max = self._wamp.session.bounds.subscriptions
-        if len(self._routes) + len(self._pending) >= filters_max and wanted.text not in self._routes:
+        if len(self._filters) + len(self._pending) >= filters_max and wanted.text not in self._filters:
             message = f"the session has {filters_max} subscriptions; raise limits.session_subscriptions_max"
             raise Refused(message, Reason.QUOTA_EXCEEDED)
         translator = self._wamp.translator
@@ -230,12 +234,12 @@ class Subscriber:
             raise Refused("a member of a group needs the permission for its whole filter", Reason.NOT_AUTHORIZED)
         return patterns
 
-    def _prepare(self, request: _Request, place: int, active: _Active) -> None:
-        wanted = active.filter
-        is_new = wanted.text not in self._routes and wanted.text not in self._asked
+    def _prepare(self, request: _Request, place: int, wanted: Filter, patterns: Patterns) -> None:
+        active, self._asked, self._pending = _Active.of(wanted, patterns), self._asked or {}, self._pending or {}
+        is_new = wanted.text not in self._filters and wanted.text not in self._asked
         retained = wanted.retain_handling == _ALWAYS or (wanted.retain_handling == _IF_NEW and is_new)
         self._asked[wanted.text] = None
-        decisive, *parents = active.patterns.parts
+        decisive, *parents = patterns.parts
         # Asking for the forbidden parent of `a/#` would log a denial, although the filter is granted.
         for part in (decisive, *(self._as_pattern(uri) for _, uri in parents if self._wamp.may_receive(uri))):
             request_id = self._wamp.request_id()
@@ -262,27 +266,29 @@ class Subscriber:
                 self._unsent.append(Unsubscribe(self._wamp.request_id(), route))
 
     def _remove(self, text: str) -> bool:
-        routes = self._routes.pop(text, ())
-        for route in routes:
-            del self._by_route[route][text]
-            self._plan(route)
-            self._unused[route] = None
-        return bool(routes)
+        active = self._filters.pop(text, None)
+        for route in () if active is None else active.routes:
+            self._replace(route, active)
+            self._mark_unused(route)
+        return active is not None
 
-    def _plan(self, route: int) -> None:
-        self._direct = None
-        if actives := self._by_route[route]:
-            self._plans[route] = _SELECTIVE if len(actives) > 1 else next(iter(actives.values())).plan
-            if _can_narrow(actives):
-                self._wamp.host.clock.call_soon(partial(self._narrow, route))  # SUBSCRIBED precedes the membership
-        else:
-            del self._plans[route]
+    def _mark_unused(self, route: int) -> None:
+        self._unused = self._unused or {}
+        self._unused[route] = None
+
+    def _replace(self, route: int, old: _Active | None, *new: _Active) -> None:
+        """Replace a filter of a subscription. If it lacks `old`, add `new` at the end."""
+        actives, self._direct = self._by_route[route], None
+        at = actives.index(old) if old in actives else len(actives)
+        self._by_route[route] = actives = actives[:at] + new + actives[at + 1 :]
+        if _can_narrow(actives):
+            self._wamp.host.clock.call_soon(partial(self._narrow, route))  # SUBSCRIBED precedes the membership
 
     def _narrow(self, route: int) -> None:
         """Let the broker skip this session for the events that its filters with `+` and `#` don't match."""
-        actives, uri_of = self._by_route.get(route, {}), self._wamp.translator.naming.uri_of
+        actives, uri_of = self._by_route.get(route, ()), self._wamp.translator.naming.uri_of
         if _can_narrow(actives):
-            levels = (uri_of(split_group(text)[1]).replace("+", "").split(".")[:-1] for text in actives)
+            levels = (uri_of(split_group(each.filter.text)[1]).replace("+", "").split(".")[:-1] for each in actives)
             self._wamp.guest.narrow(route, [".".join([*each[:_NARROWED_MAX], "#"]) for each in levels])
 
     def send_requests(self) -> None:
@@ -328,19 +334,22 @@ class Subscriber:
             self._owner.store_filters([each.text for each in request.filters], partial(self._finish, request))
 
     def _activate(self, part: _Part, route: int) -> None:
-        actives, text = self._by_route.setdefault(route, {}), part.active.filter.text
+        actives, active = self._by_route.setdefault(route, ()), part.active
         if part.request.reasons[part.place] >= FAILURE:  # its other part has failed
-            self._unused[route] = None
+            self._mark_unused(route)
             return
-        if text not in actives:
+        old = self._filters.get(active.filter.text)
+        active.routes = () if old is None else old.routes
+        if route not in active.routes:
             if len(actives) >= _SHARING_MAX:
                 message = (
                     f"more than {_SHARING_MAX} filters with + and # have the same beginning; use fewer, wider ones"
                 )
                 raise Refused(message, Reason.QUOTA_EXCEEDED)
-            self._routes.setdefault(text, []).append(route)
-        actives[text] = self._granted = part.active
-        self._plan(route)
+            active.routes += (route,)
+        self._filters[active.filter.text] = self._granted = active
+        for each in active.routes:
+            self._replace(each, old, active)
         if not part.request.pauses:
             part.request.pauses = True
             self._outgoing.pauses += 1
@@ -360,8 +369,7 @@ class Subscriber:
             self._outgoing.pauses -= 1
             self._outgoing.send()
         if not self._pending:
-            self._pending.clear()  # frees its table
-            self._asked.clear()
+            self._pending = self._asked = NO_ITEMS
             self._wamp.host.outbox.unblock(self)
             if self._unused:  # left by refused filters
                 self._drop_unused()

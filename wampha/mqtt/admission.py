@@ -178,7 +178,7 @@ class HandOvers:
             realm=wamp.realm,
             client_id=session.client_id,
             endpoint=session.gateway.endpoint,
-            grant=msgspec.structs.replace(wamp.grant.portable(), proved=None),
+            grant=msgspec.structs.replace(wamp.grant.portable(), proved=None, authextra=dict(wamp.grant.authextra)),
             proved=proved,
             is_verified=wamp.grant.verified,
             expiry_s=session.expires_at - now,

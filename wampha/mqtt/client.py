@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+import msgspec
 from autobahn.wamp import message, role
 
 from wampha.auth.listener_methods import ListenerAuth
@@ -68,6 +69,24 @@ def answer_to_challenge(password: bytes) -> Any:
         raise Refused("the password is not valid UTF-8", Reason.BAD_CREDENTIALS) from None
 
 
+class _Packed(Mapping[str, Any]):
+    """A mapping that is rarely read, and takes less memory as bytes."""
+
+    __slots__ = ("_data",)
+
+    def __init__(self, items: Mapping[str, Any]) -> None:
+        self._data: Final = msgspec.msgpack.encode(items)
+
+    def __getitem__(self, key: str) -> Any:
+        return msgspec.msgpack.decode(self._data)[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(msgspec.msgpack.decode(self._data))
+
+    def __len__(self) -> int:
+        return len(msgspec.msgpack.decode(self._data))
+
+
 class RouterClient(Guest):
     """Implements `routing.ports.Client` on top of the current connection, if there is one."""
 
@@ -83,6 +102,11 @@ class RouterClient(Guest):
     def close(self, refused: Refused) -> None:
         """Like `end`, but a kept session stays."""
         raise NotImplementedError
+
+    def pack_echo(self, authextra: Mapping[str, Any]) -> None:
+        """Save 300 bytes if the login has only echoed HELLO's `authextra`, which an authorizer may need later."""
+        if (grant := self.session.grant).authextra == authextra:
+            self.session.grant = msgspec.structs.replace(grant, authextra=_Packed(authextra))
 
     def on_expelled(self, ending: Ending) -> None:
         if ending is LOGIN_EXPIRED:

@@ -36,9 +36,9 @@ from wampha.transport.output.frames import WEBSOCKET_BINARY, Serializer, whole_b
 from wampha.transport.output.write_batching import PORTION
 from wampha.transport.websocket.protocol import WebSocketConnection
 
-# A frequent packet's first byte -> a function that handles its body without parsing it, or returns False and does
-# nothing. After RetryLater, the packet comes again through `Receiver.receive`.
-Shortcuts = Mapping[int, Callable[[bytes], bool]]
+# A frequent packet's first byte -> the getter of a session's method that handles its body without parsing it, or
+# returns False and does nothing. After RetryLater, the packet comes again through `Receiver.receive`.
+Shortcuts = Mapping[int, Callable[[Any], Callable[[bytes], bool]]]
 
 _CONNECT_BYTES_MAX: Final = 384 * KIB  # room for its five longest fields
 _KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
@@ -74,6 +74,9 @@ class _Version(NamedTuple):
     """The protocol's version, which lists and logs show in place of a serializer."""
 
     SERIALIZER_ID: str
+
+
+_SERIALIZERS: Final = {version: cast(Serializer, _Version(name)) for version, name in VERSIONS.items()}
 
 
 class MqttConnection(ClientConnection):
@@ -151,7 +154,7 @@ class MqttConnection(ClientConnection):
                 self._lacking = after - end
                 return at
             try:
-                if (shortcut := self.shortcuts.get(data[at])) and shortcut(data[body:after]):
+                if (shortcut := self.shortcuts.get(data[at])) and shortcut(self.session)(data[body:after]):
                     pass
                 elif self._version:
                     self._deliver(read_packet(data[at], data[body:after], self._version))
@@ -192,7 +195,7 @@ class MqttConnection(ClientConnection):
 
     def _connect(self, head: int, body: bytes) -> None:
         self._version = version = version_of(body)
-        self._serializer = cast(Serializer, _Version(VERSIONS[version]))
+        self._serializer = _SERIALIZERS[version]
         self._bytes_max = self.packet_bytes_max
         self.channel = Channel(self.outbox, type(self).FRAMING, version)
         self.outbox.peer = client_address(self.transport.getPeer(), self.TRANSPORT, VERSIONS[version])

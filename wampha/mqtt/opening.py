@@ -132,6 +132,7 @@ class Opening:
         answer = await self._wait(self._answer(partial(send, hello)))
         if isinstance(answer, Challenge):
             await self._wait(self._answer(partial(send, answer_to_challenge(password))))
+        self._session.pack_echo(hello.authextra)
 
     async def _accept_will(self, will: Publish) -> bool:
         """Convert the will. Before MQTT 5.0, a client connects without a will that it could never publish."""

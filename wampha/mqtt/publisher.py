@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
@@ -12,6 +12,7 @@ import msgspec
 from wampha.errors import RetryLater, WampError
 from wampha.messages import model
 from wampha.mqtt.channel import Channel
+from wampha.mqtt.connection import Receiver
 from wampha.mqtt.durable import Durable
 from wampha.mqtt.payloads import Value
 from wampha.mqtt.repeats import Repeats
@@ -54,12 +55,11 @@ class Publisher:
     """The publishing side of a session. Of all its state, only `received` outlives the connection."""
 
     __slots__ = (
-        *("_aliases", "_close", "_confirmed", "_excess_timer", "_pending", "_receipts", "_retried", "_topics", "_wamp"),
+        *("_aliases", "_owner", "_confirmed", "_excess_timer", "_pending", "_receipts", "_retried", "_topics", "_wamp"),
         *("_repeats", "channel", "inbox", "origin", "received"),
     )
 
-    def __init__(self, wamp: WampSide, repeats: Repeats, close: Callable[[Refused], None]) -> None:
-        """`close` ends the connection."""
+    def __init__(self, owner: Receiver, wamp: WampSide, repeats: Repeats) -> None:
         self._pending: dict[int, _Receipt] = NO_ITEMS  # by WAMP request id
         self._aliases: dict[int, bytes] = NO_ITEMS  # topic alias -> topic
         self.received: dict[int, None] = NO_ITEMS  # the packet identifiers of QoS 2 messages that await PUBREL
@@ -69,7 +69,7 @@ class Publisher:
         self._topics: Final = wamp.translator.published
         self._retried: model.Publish | None = None  # for the packet that comes again; a payload check knows the object
         self._repeats: Final = repeats
-        self._close: Final = close
+        self._owner: Final = owner
         self._excess_timer: Cancellable | None = None
         self.channel: Channel | None = None
         self.inbox: Durable | None = None  # of a durable session
@@ -253,7 +253,7 @@ class Publisher:
         if receipt.kind == PUBREC:
             self.received.pop(receipt.id, None)
         if closes:
-            self._close(refused)
+            self._owner.close(refused)
         else:
             receipt.reason = refused.reason
 
@@ -304,7 +304,7 @@ class Publisher:
             self._await_release()
         else:
             message = "the client has more unreleased messages with QoS 2 than mqtt.in_flight_max"
-            self._close(Violation(message, Reason.RECEIVE_MAXIMUM_EXCEEDED))
+            self._owner.close(Violation(message, Reason.RECEIVE_MAXIMUM_EXCEEDED))
 
     def _stop_timer(self) -> None:
         if self._excess_timer is not None:

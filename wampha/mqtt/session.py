@@ -14,6 +14,7 @@ import enum
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
+from operator import attrgetter
 from typing import Any, Final
 
 from wampha.auth.listener_methods import ListenerAuth
@@ -68,6 +69,12 @@ _IN_CONNACK: Final = dict.fromkeys(
 )
 _IN_DISCONNECT: Final = {Reason.BAD_CREDENTIALS: Reason.NOT_AUTHORIZED}
 _DELETING: Final = (Reason.NOT_AUTHORIZED, Reason.ADMINISTRATIVE_ACTION, Reason.BAD_CREDENTIALS)  # an inbox
+_SHORTCUTS: Final = {
+    wire.PUBLISH << 4: attrgetter("publisher.publish_plain"),
+    wire.PUBLISH << 4 | 1 << 1: attrgetter("publisher.publish_acknowledged"),
+    wire.PUBACK << 4: attrgetter("outgoing.acknowledge_plain"),
+    wire.PINGREQ << 4: attrgetter("connection.channel.answer_ping"),
+}
 
 
 class State(enum.Enum):
@@ -85,7 +92,7 @@ class MqttSession(RouterClient):
 
     # With more than 30 attributes, its dictionary would take 1.6 kB. These leave it few enough.
     __slots__ = (
-        *("_awaiting", "_begun", "_clock", "_closing", "_drops_logged_at", "_timers", "_unstored", "client_id"),
+        *("_awaiting", "_begun", "_clock", "_closing", "_next_drop_log_at", "_timers", "_unstored", "client_id"),
         *("expires_at", "expiry_s", "export", "gateway", "has_gap", "inbox", "is_bridge", "is_durable", "is_taking"),
         *("on_ended", "on_login", "on_settled", "outgoing", "publisher", "state", "subscriber", "wamp", "will"),
         *("will_delay_s", "will_due_at", "window"),
@@ -122,7 +129,7 @@ class MqttSession(RouterClient):
         self._clock: Final = gateway.host.clock
         self._timers: tuple[Cancellable, ...] = ()
         self._begun: Packet | None = None  # a SUBSCRIBE or UNSUBSCRIBE whose WAMP requests are partly sent
-        self._drops_logged_at = -_DROPS_LOGGED_S
+        self._next_drop_log_at = 0.0
 
     def __repr__(self) -> str:
         return f"<MqttSession {self.client_id!r} {self.state.name}>"
@@ -150,10 +157,11 @@ class MqttSession(RouterClient):
         gateway = self.gateway
         self.name_library(f"MQTT {self.peer.serializer}".strip())  # a session that was handed over has no version
         self.group = translator = gateway.translator(self.realm)
+        self.realm = translator.realm  # an equal one, which all sessions share
         self.wamp = WampSide(self, gateway.host, gateway.settings, translator, self.client_id)
         self.outgoing = Outgoing(self, gateway.host, gateway.budget)
         self.outgoing.window = self.window
-        self.publisher = Publisher(self.wamp, gateway.repeats, self.close)
+        self.publisher = Publisher(self, self.wamp, gateway.repeats)
         self.queue = self.subscriber = Subscriber(self, self.wamp, self.outgoing, self._origin())
         self.on_challenge(welcome)
 
@@ -179,12 +187,7 @@ class MqttSession(RouterClient):
         self.has_gap = False
         self.publisher.channel = channel = self.connection.channel
         if channel.write(writing.connack(channel.version, Reason.SUCCESS, present=present, properties=properties)):
-            self.connection.shortcuts = {
-                wire.PUBLISH << 4: self.publisher.publish_plain,
-                wire.PUBLISH << 4 | 1 << 1: self.publisher.publish_acknowledged,
-                wire.PUBACK << 4: self.outgoing.acknowledge_plain,
-                wire.PINGREQ << 4: channel.answer_ping,
-            }
+            self.connection.shortcuts = _SHORTCUTS
             self.outgoing.attach(channel, () if self.inbox is None else self.inbox.doubtful_ids())
             self.gateway.host.outbox.unblock(self)
             self.set_online(is_online=True)
@@ -392,8 +395,8 @@ class MqttSession(RouterClient):
 
     def report_dropped(self, count: int, cause: str) -> None:
         self.gateway.host.counters.add("mqtt_messages_dropped", count)
-        if count and self._clock.now() >= self._drops_logged_at + _DROPS_LOGGED_S:
-            self._drops_logged_at = self._clock.now()
+        if count and self._clock.now() >= self._next_drop_log_at:
+            self._next_drop_log_at = self._clock.now() + _DROPS_LOGGED_S
             self.gateway.host.audit.record("mqtt_undelivered", {**self.wamp.fields(), "count": count, "cause": cause})
 
     def relies_on_delivery(self) -> bool:

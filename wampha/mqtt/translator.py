@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import count
 from types import SimpleNamespace
 from typing import Any, Final, TypeVar
 
@@ -58,6 +59,7 @@ class Translator:
         self.published: Final[dict[bytes, Topic]] = {}  # by the bytes in a client's PUBLISH
         self._delivered: Final[dict[str, Topic | None]] = {}  # by URI; None if it has no MQTT name
         self.realm: Final = realm
+        self.request_id: Final = count(1).__next__  # for all its sessions, since no client sees these ids
         self._name: Final = realm.name
         self.naming: Final = Naming(settings.dots == "separator")
         self._host: Final = host

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from itertools import count
 from typing import Any, Final
 
 from wampha.config.mqtt import MqttSettings
@@ -71,7 +70,7 @@ class WampSide:
         self.translator: Final = translator
         self.session: Final = guest.session
         self.request: Final = guest.request
-        self.request_id: Final = count(1).__next__
+        self.request_id: Final = translator.request_id
         self._client_id: Final = client_id
         self._decoding: tuple[Publish, list[Decoded | Refused]] | None = None  # a packet, and its outcome once known
 

@@ -142,6 +142,8 @@ class ClientConnection:
         self.service = service
         if service.proxies is not None and forwarded_client(self.transport) is not None:
             self.proxied = True
+        if is_direct(self.transport):  # Twisted's own labels take 160 bytes, and `describe` replaces them
+            self.transport.logstr = self.transport.repstr = self.TRANSPORT
         self._age = age
         self.outbox = ClientOutbox(
             connection=self, transport=self.transport, write_batcher=service.write_batcher, slow=service.slow

@@ -20,6 +20,7 @@ from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, REPLACED, SYSTEM_
 
 _messages: Any = message  # Autobahn's constructors are untyped
 _roles: Any = role
+_unpack: Final = msgspec.msgpack.Decoder(dict[str, Any]).decode
 _ROLES: Final = {"publisher": _roles.RolePublisherFeatures(), "subscriber": _roles.RoleSubscriberFeatures()}
 _REASONS: Final = {
     REPLACED: Reason.SESSION_TAKEN_OVER,
@@ -78,13 +79,13 @@ class _Packed(Mapping[str, Any]):
         self._data: Final = msgspec.msgpack.encode(items)
 
     def __getitem__(self, key: str) -> Any:
-        return msgspec.msgpack.decode(self._data)[key]
+        return _unpack(self._data)[key]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(msgspec.msgpack.decode(self._data))
+        return iter(_unpack(self._data))
 
     def __len__(self) -> int:
-        return len(msgspec.msgpack.decode(self._data))
+        return len(_unpack(self._data))
 
 
 class RouterClient(Guest):

@@ -162,7 +162,7 @@ class Outgoing:
 
     def _sends_at_once(self, copy: Copy) -> bool:
         """Do the work of `append` and `send` for QoS 1 or 2, if nothing makes the message wait. Return True if so."""
-        channel, in_flight, message = self._channel, self._in_flight or {}, copy.message
+        channel, in_flight, message = self._channel, self._in_flight, copy.message
         if channel is None or self._queue or self.pauses or len(in_flight) + len(self.released) >= self.window:
             return False
         if message.payload is None or message.expires_at is not None or self.size > _AT_ONCE_BYTES or channel.is_slow:
@@ -171,7 +171,9 @@ class Outgoing:
         if not channel.write_copy(copy, 0.0, is_repeat=False):
             copy.id = 0
             return False
-        in_flight[copy.id], self._in_flight = copy, in_flight
+        if in_flight is NO_ITEMS:
+            in_flight = self._in_flight = {}
+        in_flight[copy.id] = copy
         self._budget.add(self, copy)
         self._budget.enforce()
         self._host.outbox.reached(_RECEIVERS)

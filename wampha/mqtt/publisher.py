@@ -194,7 +194,8 @@ class Publisher:
     def _request(self, request: model.Publish, receipt: _Receipt | None) -> None:
         self._retried = None
         if receipt is not None:
-            self._pending = self._pending or {}
+            if self._pending is NO_ITEMS:
+                self._pending = {}
             self._pending[request.request], receipt.uri = receipt, request.topic
             if receipt.kind == PUBREC:
                 self.received = self.received or {}
@@ -226,7 +227,7 @@ class Publisher:
         if isinstance(answer, model.Error):
             topic = self._wamp.translator.naming.topic_of(receipt.uri) or receipt.uri
             self._refuse(topic, receipt, refusal_of(answer, invalid_uri=Reason.TOPIC_INVALID))
-        elif receipt.kind == PUBACK and self._is_unheard(receipt.uri):
+        elif receipt.kind == PUBACK and self.channel and self.channel.version == V5 and self._is_unheard(receipt.uri):
             receipt.reason = Reason.NO_SUBSCRIBERS
         else:
             receipt.reason = _SUCCESS
@@ -235,9 +236,7 @@ class Publisher:
             self._send_receipts()
 
     def _is_unheard(self, uri: str) -> bool:
-        """Return True if the client's PUBACK can say that no node has a subscription for this topic, and none has."""
-        if self.channel is None or self.channel.version != V5:
-            return False
+        """Return True if no node has a subscription for this topic."""
         host, realm = self._wamp.host, self._wamp.session.realm
         routes = host.ledger.tables.routes.get(realm)
         return (routes is None or not routes.match(uri)) and not host.router.inboxes.wants(realm, uri)

@@ -42,24 +42,22 @@ class QueueBudget:
     def add(self, queue: Queue, entry: Copy | RetainedBatch) -> None:
         if not queue.size:
             self._queues[queue] = None
-        if isinstance(entry, RetainedBatch):
-            queue.size += entry.size
-            self.size += entry.size
-            return
-        message, size = entry.message, size_of(entry)
-        queue.size += size
-        self.size += size - _MESSAGE_BYTES - message.size if message.holders else size
-        message.holders += 1
+        if isinstance(entry, Copy):
+            message, entry.size = entry.message, size_of(entry)
+            if message.holders:
+                self.size -= _MESSAGE_BYTES + message.size
+            message.holders += 1
+        queue.size += entry.size
+        self.size += entry.size
 
     def remove(self, queue: Queue, entry: Copy | RetainedBatch) -> None:
-        if isinstance(entry, RetainedBatch):
-            queue.size -= entry.size
-            self.size -= entry.size
-        else:
-            message, size = entry.message, size_of(entry)
+        if isinstance(entry, Copy):
+            message = entry.message
             message.holders -= 1
-            queue.size -= size
-            self.size -= size - _MESSAGE_BYTES - message.size if message.holders else size
+            if message.holders:
+                self.size += _MESSAGE_BYTES + message.size
+        queue.size -= entry.size
+        self.size -= entry.size
         if not queue.size:
             del self._queues[queue]
 

@@ -28,7 +28,7 @@ _PORTION: Final = 200  # WAMP requests per event-loop iteration, and unanswered 
 _NARROWED_MAX: Final = 8  # filters of a subscription, and levels of each, that the broker indexes; a level takes 300 B
 _SHARING_MAX: Final = 256  # a session's filters on one WAMP subscription; each event is compared with all of them
 _STORING_MAX: Final = 8  # requests that wait for the inbox; then the client's input waits too
-_SELECTIVE: Final = 3  # in place of a QoS: a filter has options, or matches less than its subscription
+_SELECTIVE: Final = 3  # in place of a QoS: a filter has options, or shares its subscription with others
 _WHOLE: Final = Patterns(())  # for a filter that accepts all events of its subscriptions
 _ALWAYS, _IF_NEW = 0, 1  # Retain Handling
 # (match, send retained messages) -> SUBSCRIBE.Options
@@ -57,15 +57,14 @@ class _Active(msgspec.Struct, eq=False, gc=False):
 
     filter: Filter
     patterns: Patterns  # without its parts
-    plan: int  # the filter's QoS if that is all that a message of its subscriptions needs, or else `_SELECTIVE`
+    plan: int  # the filter's QoS if that is all that a matching message needs, or else `_SELECTIVE`
     routes: tuple[int, ...] = ()  # the ids of its WAMP subscriptions
 
     @staticmethod
     def of(each: Filter, patterns: Patterns) -> _Active:
-        if patterns.is_literal is not None:
-            return _Active(each, patterns._replace(parts=()), _SELECTIVE)
+        patterns = _WHOLE if patterns.is_literal is None else patterns._replace(parts=())
         is_selective = each.no_local or each.retain_as_published or each.identifier or each.text.startswith(SHARE)
-        return _Active(each, _WHOLE, _SELECTIVE if is_selective else each.qos)
+        return _Active(each, patterns, _SELECTIVE if is_selective else each.qos)
 
 
 @attrs.define(eq=False, repr=False)
@@ -96,8 +95,8 @@ class Subscriber:
     """A session's subscriptions. It is also the session's `queue` for `Delivery`, which calls `append`."""
 
     __slots__ = (
-        *("_asked", "_by_route", "_direct", "_direct_routes", "_filters", "_granted", "_last_publication", "_origin"),
-        *("_outgoing", "_owner", "_pending", "_storing", "_uncounted", "_unsent", "_unused", "_wamp"),
+        *("_asked", "_by_route", "_direct", "_filters", "_granted", "_last_publication", "_origin", "_outgoing"),
+        *("_owner", "_pending", "_plan", "_plan_routes", "_storing", "_uncounted", "_unsent", "_unused", "_wamp"),
     )
 
     def __init__(self, owner: Owner, wamp: WampSide, outgoing: Outgoing, origin: int) -> None:
@@ -116,9 +115,9 @@ class Subscriber:
         self._granted: _Active | None = None  # by the last SUBSCRIBED, which its retained events follow
         self._uncounted = 0  # filters that need no WAMP request, and that the rate limit has not counted yet
         self._last_publication = 0
-        # The last message went straight to this channel. So can the next one with the same routes and QoS 0.
-        self._direct: Channel | None = None
-        self._direct_routes: tuple[Route, ...] = ()
+        self._plan = -1  # the highest `plan` among the filters for the last message; -1 if none matched
+        self._plan_routes: tuple[Route, ...] | None = None  # a message with these routes has the same plan
+        self._direct: Channel | None = None  # the last message went straight there; with the same plan, so can the next
 
     def filters(self) -> list[Filter]:
         return [each.filter for each in self._filters.values()]
@@ -137,20 +136,26 @@ class Subscriber:
         if message.publication == self._last_publication:  # through another subscription
             return
         self._last_publication = message.publication
-        direct = self._direct
-        if direct and message.routes == self._direct_routes and not message.qos and direct.write_plain(message):
+        if message.routes != self._plan_routes:
+            self._make_plan(message)
+        elif self._direct and not message.qos and self._direct.write_plain(message):
             return
-        qos, self._direct, self._direct_routes = -1, None, message.routes
+        qos, self._direct = self._plan, None
         if (inbox := self._outgoing.inbox) is not None and inbox.has_queued(message):
             return
-        for route in message.routes:
-            actives = self._by_route.get(route.id)
-            if actives and (plan := actives[0].plan if len(actives) == 1 else _SELECTIVE) > qos:
-                qos = plan
         if qos == _SELECTIVE:
             self._add_selected(message)
         elif qos >= 0:
             self._direct = self._outgoing.add(message, message.qos and min(qos, message.qos), False, ())
+
+    def _make_plan(self, message: Message) -> None:
+        self._plan, self._plan_routes = -1, message.routes
+        for route in message.routes:
+            if actives := self._by_route.get(route.id):
+                plan = actives[0].plan if len(actives) == 1 else _SELECTIVE
+                if plan != _SELECTIVE and (patterns := actives[0].patterns) is not _WHOLE:
+                    plan, self._plan_routes = plan if patterns.accepts(message.uri) else -1, None
+                self._plan = max(self._plan, plan)
 
     def detach(self) -> None:
         self._direct = None
@@ -278,7 +283,7 @@ class Subscriber:
 
     def _replace(self, route: int, old: _Active | None, *new: _Active) -> None:
         """Replace a filter of a subscription. If it lacks `old`, add `new` at the end."""
-        actives, self._direct = self._by_route[route], None
+        actives, self._plan_routes = self._by_route[route], None
         at = actives.index(old) if old in actives else len(actives)
         self._by_route[route] = actives = actives[:at] + new + actives[at + 1 :]
         if _can_narrow(actives):

@@ -60,3 +60,15 @@ def test_the_events_of_the_router_visit_no_session_whose_filter_starts_with_a_wi
         node.connect("other").close()
         node.pass_time(0.2)
         assert visits == ["wamp.session.on_join", "wamp.session.on_leave"]
+
+
+@pytest.mark.parametrize("text", ["fleet/+/d1/#", "+/x/d1"])
+def test_a_single_filter_without_options_needs_no_selection_and_checks_each_topic(text, monkeypatch):
+    node = MqttNode()
+    monkeypatch.delattr(Subscriber, "select")
+    monkeypatch.setattr(Subscriber, "_narrow", lambda *_: None)
+    with node.connect("one") as one, node.connect("sender") as sender:
+        one.subscribe(text)
+        for topic in ("fleet/x/d1", "fleet/x/d2", "fleet/x/d1", "$fleet/x/d1", "fleet/x/d1"):
+            sender.publish(topic, b"")
+        assert [each.topic for each in one.pending()] == 3 * ["fleet/x/d1"]

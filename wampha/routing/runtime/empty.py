@@ -4,8 +4,10 @@ from typing import Any, Final
 
 
 class _NoItems(dict[Any, Any]):
-    def __setitem__(self, key: Any, value: Any) -> None:
+    def _refuse(self, *args: Any, **kwargs: Any) -> Any:
         raise AssertionError("replace NO_ITEMS before adding an item")
+
+    __setitem__ = setdefault = update = _refuse
 
 
 NO_ITEMS: Final[dict[Any, Any]] = _NoItems()  # before adding an item, write `items = items or {}`

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
@@ -12,6 +12,7 @@ import msgspec
 from wampha.errors import RetryLater, WampError
 from wampha.messages import model
 from wampha.mqtt.channel import Channel
+from wampha.mqtt.connection import Receiver
 from wampha.mqtt.durable import Durable
 from wampha.mqtt.payloads import Value
 from wampha.mqtt.repeats import Repeats
@@ -33,6 +34,7 @@ from wampha.mqtt.wire.packets import (
 )
 from wampha.mqtt.wire.writing import ack
 from wampha.routing.ports import Cancellable
+from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.system.memory import NO_DEQUE
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
@@ -53,29 +55,28 @@ class Publisher:
     """The publishing side of a session. Of all its state, only `received` outlives the connection."""
 
     __slots__ = (
-        *("_aliases", "_close", "_confirmed", "_excess_timer", "_pending", "_receipts", "_retried", "_topics", "_wamp"),
+        *("_aliases", "_owner", "_confirmed", "_excess_timer", "_pending", "_receipts", "_retried", "_topics", "_wamp"),
         *("_repeats", "channel", "inbox", "origin", "received"),
     )
 
-    def __init__(self, wamp: WampSide, repeats: Repeats, close: Callable[[Refused], None]) -> None:
-        """`close` ends the connection."""
-        self._pending: Final[dict[int, _Receipt]] = {}  # by WAMP request id
-        self._aliases: Final[dict[int, bytes]] = {}  # topic alias -> topic
-        self.received: dict[int, None] = {}  # the packet identifiers of QoS 2 messages that await PUBREL
-        self._confirmed: Final[dict[int, None]] = {}  # those that have got PUBREC on this connection
+    def __init__(self, owner: Receiver, wamp: WampSide, repeats: Repeats) -> None:
+        self._pending: dict[int, _Receipt] = NO_ITEMS  # by WAMP request id
+        self._aliases: dict[int, bytes] = NO_ITEMS  # topic alias -> topic
+        self.received: dict[int, None] = NO_ITEMS  # the packet identifiers of QoS 2 messages that await PUBREL
+        self._confirmed: dict[int, None] = NO_ITEMS  # those that have got PUBREC on this connection
         self._receipts: deque[_Receipt] = NO_DEQUE  # in the order of the packets
         self._wamp: Final = wamp
         self._topics: Final = wamp.translator.published
         self._retried: model.Publish | None = None  # for the packet that comes again; a payload check knows the object
         self._repeats: Final = repeats
-        self._close: Final = close
+        self._owner: Final = owner
         self._excess_timer: Cancellable | None = None
         self.channel: Channel | None = None
         self.inbox: Durable | None = None  # of a durable session
         self.origin = 0  # the mark for its messages, once it has asked for No Local
 
     def restore(self, received: Iterable[int]) -> None:
-        self.received = dict.fromkeys(received)
+        self.received = dict.fromkeys(received) or NO_ITEMS
 
     def detach(self) -> None:
         self.channel = self.inbox = None
@@ -193,8 +194,11 @@ class Publisher:
     def _request(self, request: model.Publish, receipt: _Receipt | None) -> None:
         self._retried = None
         if receipt is not None:
+            if self._pending is NO_ITEMS:
+                self._pending = {}
             self._pending[request.request], receipt.uri = receipt, request.topic
             if receipt.kind == PUBREC:
+                self.received = self.received or {}
                 self.received[receipt.id] = None
         try:
             self._wamp.request(request)
@@ -210,6 +214,7 @@ class Publisher:
         if not 0 < alias <= self._wamp.settings.topic_aliases_max:
             raise Violation(f"the topic alias {alias} is outside the announced range", Reason.TOPIC_ALIAS_INVALID)
         if packet.topic:  # one that is too long stays so, but takes no more memory
+            self._aliases = self._aliases or {}
             self._aliases[alias] = packet.topic[: self._wamp.host.limits.uri_bytes_max + 1]
         elif alias not in self._aliases:
             raise Violation(f"the topic alias {alias} has no topic", Reason.PROTOCOL_ERROR)
@@ -222,7 +227,7 @@ class Publisher:
         if isinstance(answer, model.Error):
             topic = self._wamp.translator.naming.topic_of(receipt.uri) or receipt.uri
             self._refuse(topic, receipt, refusal_of(answer, invalid_uri=Reason.TOPIC_INVALID))
-        elif receipt.kind == PUBACK and self._is_unheard(receipt.uri):
+        elif receipt.kind == PUBACK and self.channel and self.channel.version == V5 and self._is_unheard(receipt.uri):
             receipt.reason = Reason.NO_SUBSCRIBERS
         else:
             receipt.reason = _SUCCESS
@@ -231,9 +236,7 @@ class Publisher:
             self._send_receipts()
 
     def _is_unheard(self, uri: str) -> bool:
-        """Return True if the client's PUBACK can say that no node has a subscription for this topic, and none has."""
-        if self.channel is None or self.channel.version != V5:
-            return False
+        """Return True if no node has a subscription for this topic."""
         host, realm = self._wamp.host, self._wamp.session.realm
         routes = host.ledger.tables.routes.get(realm)
         return (routes is None or not routes.match(uri)) and not host.router.inboxes.wants(realm, uri)
@@ -249,7 +252,7 @@ class Publisher:
         if receipt.kind == PUBREC:
             self.received.pop(receipt.id, None)
         if closes:
-            self._close(refused)
+            self._owner.close(refused)
         else:
             receipt.reason = refused.reason
 
@@ -281,6 +284,7 @@ class Publisher:
                 if channel.version == V5 and len(self._confirmed) >= self._wamp.settings.in_flight_max:
                     self._await_release()
                     return
+                self._confirmed = self._confirmed or {}
                 self._confirmed[receipt.id] = None
             receipts.popleft()
             channel.write(ack(channel.version, receipt.kind, receipt.id, reason))
@@ -299,7 +303,7 @@ class Publisher:
             self._await_release()
         else:
             message = "the client has more unreleased messages with QoS 2 than mqtt.in_flight_max"
-            self._close(Violation(message, Reason.RECEIVE_MAXIMUM_EXCEEDED))
+            self._owner.close(Violation(message, Reason.RECEIVE_MAXIMUM_EXCEEDED))
 
     def _stop_timer(self) -> None:
         if self._excess_timer is not None:

@@ -146,12 +146,13 @@ class LedgerEventDispatcher(LedgerEvents):
     def ticked(self) -> None:
         """Run the periodic work of the router and the links. Called on each tick of the ledger's timer.
 
-        An idle node runs the router's work only on every sixth tick, because only slow timeouts are left. A cluster
-        member is idle once it has had no input for a second, and no log entry or change of its lease for ten seconds.
-        The links run on every tick, because they send the ledger's heartbeats.
+        An idle cluster member runs the router's work only on every sixth tick, because only slow timeouts are left. It
+        is idle once it has had no input for a second, and no log entry or change of its lease for ten seconds. The
+        links run on every tick, because they send the ledger's heartbeats.
         """
-        if self._links is None:  # a standalone node awaits no other node after a log entry
-            self._awake_ticks = min(self._awake_ticks, _AWAKE_AFTER_INPUT_TICKS)
+        if self._links is None:
+            self._parts.router.ticked()
+            return
         write_batcher = self._parts.delivery.write_batcher
         if write_batcher.had_input:
             write_batcher.had_input = False
@@ -161,8 +162,7 @@ class LedgerEventDispatcher(LedgerEvents):
             if self._awake_ticks >= 0 or not self._awake_ticks % _IDLE_STEP_TICKS:
                 self._parts.router.ticked()
         finally:  # send the ledger's heartbeats even if the router failed
-            if self._links is not None:
-                self._links.on_ledger_tick()
+            self._links.on_ledger_tick()
 
     def is_quiet(self) -> bool:
         return self._awake_ticks < 0 and not self._parts.delivery.write_batcher.had_input

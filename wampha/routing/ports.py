@@ -281,7 +281,7 @@ class LedgerEvents(Protocol):
         """
 
     def ticked(self) -> None:
-        """Do periodic work (protocol rule 33). Called every 50-100 ms, or every 0.3-0.9 s on an idle node."""
+        """Do periodic work (protocol rule 33). Called every 50-100 ms, or every 0.6-0.9 s on an idle node."""
 
     def is_quiet(self) -> bool:
         """Return True if this node has had no traffic lately, so that heartbeats may slow down (protocol rule 19)."""

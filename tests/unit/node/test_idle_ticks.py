@@ -1,4 +1,4 @@
-"""An idle node runs the router's periodic work less often, but never that of its links."""
+"""An idle cluster member runs the router's periodic work less often, but never that of its links."""
 
 from __future__ import annotations
 
@@ -43,15 +43,3 @@ def test_the_router_ticks_less_often_until_input_or_the_ledger_wakes_it(
     assert router_ticks(awake_ticks + 5) == awake_ticks
     assert events.is_quiet()
     assert links.on_ledger_tick.call_count == 165 + awake_ticks
-
-
-def test_a_standalone_node_is_idle_ten_ticks_after_input_or_a_log_entry() -> None:
-    parts = Mock()
-    parts.delivery.write_batcher = write_batcher = WriteBatcher(Clock())
-    events = LedgerEventDispatcher("a", parts, None)
-    for wake in (write_batcher.begin, lambda: events.applied([])):
-        wake()
-        parts.router.ticked.reset_mock()
-        for _ in range(10 + 60):
-            events.ticked()
-        assert parts.router.ticked.call_count == 10 + 10

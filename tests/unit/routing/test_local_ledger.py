@@ -44,7 +44,6 @@ class Alone:
     def __init__(self, *histories: Ring, **limits: int) -> None:
         self.counters, self.clock = Counters(), FakeClock()
         self.lifecycle, self.is_reading = Mock(Lifecycle), False
-        self.delivery = Mock(**{"write_batcher.had_input": False})
         ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
         self.ledger = LocalLedger(
             machine=Machine(self.counters),

@@ -293,6 +293,16 @@ def test_subscription_events_are_published_once_and_in_order_on_every_node(place
     assert len({event.publication for event in events[0]}) == 6
 
 
+@pytest.mark.parametrize(("match", "topic"), [("prefix", ""), ("wildcard", "..on_subscribe")])
+def test_the_first_meta_subscriber_gets_its_own_on_subscribe(place: Place, match: str, topic: str) -> None:
+    watcher = place.join()
+    place.rest()
+    watcher.subscribe(topic, match=match)
+    place.rest()
+    subscribed, *events = watcher.take()
+    assert [each.payload.args() for each in events] == [[watcher.session, subscribed.subscription]]
+
+
 def test_a_kill_or_revocation_publishes_on_unsubscribe(place: Place) -> None:
     for end in ("lost", "removed", "killed"):
         peer = place.join()

@@ -15,6 +15,7 @@ from wampha.state.commands import Owner
 
 _STEP_ROUTES: Final = 300  # removed per step, in about 0.5 ms
 WHOLE_MAX: Final = 600_000  # routes in one dictionary; Python takes about 40 ms to resize it
+_IDS: Final = 1 << 53  # the range of WAMP ids
 _OWNERS: Final = attrgetter("owners")
 
 
@@ -44,11 +45,12 @@ class SoleRoutes(msgspec.Struct, eq=False, gc=False):
 class _Shards:
     """A dictionary of routes that has become too large to resize. New topics go into 32 others, by their hash."""
 
-    __slots__ = ("_first", "_parts")
+    __slots__ = ("_first", "_newest", "_parts")
 
     def __init__(self, first: dict[str, Route]) -> None:
         self._first: Final = first
         self._parts: Final[list[dict[str, Route]]] = [{} for _ in range(32)]
+        self._newest = next(reversed(first.values())).id  # of the route that was added last
 
     def __len__(self) -> int:
         return sum(map(len, self._parts), len(self._first))
@@ -58,7 +60,7 @@ class _Shards:
 
     def __setitem__(self, topic: str, route: Route) -> None:
         """Add the route of a new topic."""
-        self._parts[hash(topic) & 31][topic] = route
+        self._parts[hash(topic) & 31][topic], self._newest = route, route.id
 
     def __delitem__(self, topic: str) -> None:
         if self._parts[hash(topic) & 31].pop(topic, None) is None:
@@ -69,6 +71,11 @@ class _Shards:
 
     def parts(self) -> list[dict[str, Route]]:
         return [self._first, *self._parts]
+
+    def merged(self, copies: Iterable[list[Route]]) -> Iterator[Route]:
+        """Merge copies of the parts in log order. Ids above the newest one date from before a hand-over."""
+        oldest = self._newest + 1
+        return iter(merge(*copies, key=lambda route: (route.id - oldest) % _IDS))
 
     def values(self) -> Iterator[Route]:
         return chain.from_iterable(map(dict.values, self.parts()))
@@ -90,9 +97,12 @@ class RouteIndex(PatternIndex[Route]):
 
     def in_order(self) -> Iterator[Route]:
         """Iterate over a copy of the routes, by match policy and then in log order."""
-        tables = (table.parts() if isinstance(table, _Shards) else [table] for table in self._tables.values())
-        copies = [[list(self._visible(part.values())) for part in parts] for parts in tables]
-        return chain.from_iterable(merge(*parts, key=attrgetter("id")) for parts in copies)
+        return chain(*map(self._copy, self._tables.values()))
+
+    def _copy(self, table: dict[str, Route] | _Shards) -> Iterable[Route]:
+        if isinstance(table, _Shards):
+            return table.merged([list(self._visible(part.values())) for part in table.parts()])
+        return list(self._visible(table.values()))
 
     def _visible(self, routes: Iterable[Route]) -> Iterable[Route]:
         return routes if self.size == sum(map(len, self._tables.values())) else filter(_OWNERS, routes)

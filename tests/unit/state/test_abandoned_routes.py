@@ -131,3 +131,16 @@ def test_a_death_beside_a_meta_subscriber_creates_the_changes_later(disposal: Di
     assert len(lazy.tables.routes["r"]._tables["exact"]) == 10
     list(disposal.steps())
     assert [each.topic for each in many.changes] == [f"a.{n}" for n in range(1, 11)]
+
+
+@pytest.mark.parametrize("size", [5, 30])
+def test_a_divided_index_keeps_log_order_when_ids_restart_after_a_hand_over(size: int, monkeypatch) -> None:
+    limit_dictionaries(monkeypatch, size)
+    standalone, member, owner = machine(), machine(), Owner("a", 1)
+    member.set_id_offset(0)
+    standalone.execute(1, Up(owner, (), "", ""))
+    for number in range(2, 50):
+        if number == 20:
+            member.restore(standalone.snapshot())
+        (standalone if number < 20 else member).execute(number, AddRoute(owner, number, "r", "exact", f"a.{number}"))
+    assert [each.topic for each in member.tables.routes["r"].in_order()] == [f"a.{number}" for number in range(2, 50)]

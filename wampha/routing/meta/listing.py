@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
 
 from wampha.errors import NoSuchSession, PayloadSizeExceeded, Unavailable
 from wampha.names.patterns import PatternIndex
@@ -11,6 +11,7 @@ from wampha.names.uri import EXACT, MATCHES, check_match
 from wampha.names.workers import nodes_in
 from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.state.route_index import RouteIndex
 from wampha.state.tables import Registration, Route
 
 _Kind = TypeVar("_Kind", Route, Registration)
@@ -29,7 +30,8 @@ def ids_by_match(
             raise PayloadSizeExceeded(
                 f"The list is too long to return: {len(rows)} entries; `limits.meta_list_max` allows {ids_max}."
             )
-        for row in rows if listed is None else filter(listed, rows):
+        ordered: Iterable[Any] = rows.in_order() if isinstance(rows, RouteIndex) else rows  # the same on all nodes (P9)
+        for row in ordered if listed is None else filter(listed, ordered):
             lists[row.match].append(row.id)
     return lists
 

@@ -32,6 +32,14 @@ def test_list_has_the_ids_by_match_policy(place: Place) -> None:
     assert place.result("wamp.subscription.list") == lists
 
 
+def test_the_list_of_a_divided_index_is_in_log_order(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in ("tables", "route_index"):
+        monkeypatch.setattr(f"wampha.state.{module}.WHOLE_MAX", 2)
+    peer = place.join()
+    ids = [place.subscribed(peer, f"t.{number}") for number in range(20)]
+    assert place.result("wamp.subscription.list")["exact"] == ids
+
+
 @pytest.mark.parametrize("like_crossbar", [False, True])
 def test_the_list_can_omit_subscriptions_without_meta_events(like_crossbar: bool) -> None:
     rules = RealmRules("r", {"user": Permissions(MEANT)}, sessions_like_crossbar=like_crossbar)

@@ -221,6 +221,38 @@ def test_calls_pass_those_of_a_procedure_that_does_not_return_soon(scene: Scene)
     assert invoked(backend) == [1]
 
 
+def test_a_passed_call_reaches_a_callee_that_registered_in_the_outage_before_the_call(scene: Scene) -> None:
+    scene.backend("b", "shared", invoke="roundrobin")
+    scene.call("shared", 0)  # the next callee counts only when this call has ended
+    scene.link("b", is_up=False)
+    backend = scene.backend("c", "shared", invoke="roundrobin")
+    backend.register("p")
+    scene.settle()
+    scene.call("shared", 1)
+    scene.call("p", 2)
+    scene.run(Limits().order_wait_s + 0.1)
+    assert invoked(backend) == [2]
+    scene.die("b")
+    scene.run(0.2)
+    assert (scene.errors(), invoked(backend)) == ([CANCELED], [1])
+
+
+def test_a_passed_call_reaches_a_callee_that_not_all_nodes_knew_at_the_call(scene: Scene) -> None:
+    scene.backend("b", "p", "q")
+    scene.kill("b")
+    backend = scene.backend("c", "p")
+    scene.call("q", 0)
+    with patch.object(scene["a"].ledger, "claim"):
+        backend.register("q")
+        scene.settle()
+        scene.call("q", 1)
+        scene.call("p", 2)
+        scene.run(Limits().order_wait_s + 0.1)
+    assert invoked(backend) == [2]
+    scene.run(0.2)
+    assert (scene.errors(), invoked(backend)) == ([], [0, 1])
+
+
 @pytest.mark.parametrize("mode", ["skip", "kill", "killnowait"])
 def test_a_waiting_call_is_canceled_at_once(scene: Scene, mode: str) -> None:
     scene.backend("b", "p")

@@ -116,7 +116,10 @@ class WaitPolicy:
         attempts = pending.failed_attempts()
         if not attempts.has_waited:
             self._counters.add("calls_waited")
-        attempts.start_waiting(self._ledger.applied)
+        index = self._ledger.applied
+        if not pending.attempts:  # no later call exists yet, so it also waits for the callees that don't count yet
+            index = min([self._ledger.safe, *(outage.index for outage in self._failovers.outages.values())])
+        attempts.start_waiting(index)
         pending.attempts = min(pending.attempts, 1)
 
     def repeats(self, pending: PendingCall) -> bool:

@@ -46,7 +46,7 @@ class FailedAttempts:
         self.has_waited = False  # the call has waited for a failover
         self.losses = 0  # callees that were lost during a call that the configuration declares repeatable
         self.returned: Returned | None = None
-        self._waited_at: float = math.inf  # the log index when it began to wait, until its next attempt fails
+        self._waited_at: float = math.inf  # it waits for callees above this log index, until its next attempt fails
         self.parts: Final[list[tuple[bool, Payload]]] = []  # later parts that arrived while the call was delayed
 
     def add(self, callee: Callee, reason: NotTaken) -> None:
@@ -74,9 +74,9 @@ class FailedAttempts:
         return [callee for callee in callees if self._reasons.get(callee.index, NotTaken.FULL) is NotTaken.FULL]
 
     def start_waiting(self, index: int) -> None:
-        """Allow another attempt at the callees that never got the call. `index` is the log's current index."""
+        """Allow another attempt at the callees that never got the call. It waits for those above the log `index`."""
         self.has_waited = True
-        self._waited_at = index
+        self._waited_at = min(self._waited_at, index)
         for callee in [callee for callee, reason in self._reasons.items() if reason < NotTaken.UNAVAILABLE]:
             del self._reasons[callee]
 

@@ -237,6 +237,18 @@ def test_a_passed_call_reaches_a_callee_that_registered_in_the_outage_before_the
     assert (scene.errors(), invoked(backend)) == ([CANCELED], [1])
 
 
+def test_the_outage_of_another_node_lets_no_call_follow_later_ones(scene: Scene) -> None:
+    scene.backend("b", "p.x")
+    scene.link("c", is_up=False)
+    pattern = scene.backend("a", "p.", match="prefix")
+    scene.link("b", is_up=False)
+    scene.call("p.x", 1)
+    scene.call("p.y", 2)
+    scene.die("b")
+    scene.run(0.5)
+    assert (invoked(pattern), scene.errors()) == ([2], [UNAVAILABLE])
+
+
 def test_a_passed_call_reaches_a_callee_that_not_all_nodes_knew_at_the_call(scene: Scene) -> None:
     scene.backend("b", "p", "q")
     scene.kill("b")

@@ -185,7 +185,7 @@ class Dealer:
         if self.delays.is_full and not pending.attempts:  # other calls are already in memory
             self._calls.refuse(pending, self.waits.overflow(pending))
         else:
-            self.waits.begin(pending)
+            self.waits.begin(pending, registration)
             self._add_delayed(pending, registration)
         return True
 

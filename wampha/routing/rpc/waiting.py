@@ -111,14 +111,15 @@ class WaitPolicy:
         since = max(returned.since, self._failovers.drained_at(returned.callee.session) or returned.since)
         return self._clock.now() < since + self._rules.wait_s(pending.call.procedure)
 
-    def begin(self, pending: PendingCall) -> None:
+    def begin(self, pending: PendingCall, registration: Registration | None = None) -> None:
         """Count a call that begins to wait, and let it try all callees again afterwards."""
         attempts = pending.failed_attempts()
         if not attempts.has_waited:
             self._counters.add("calls_waited")
         index = self._ledger.applied
         if not pending.attempts:  # no later call exists yet, so it also waits for the callees that don't count yet
-            index = min([self._ledger.safe, *(outage.index for outage in self._failovers.outages.values())])
+            outages, callees = self._failovers.outages, registration.callees if registration else ()
+            index = min([self._ledger.safe, *(outages[each.owner].index for each in callees if each.owner in outages)])
         attempts.start_waiting(index)
         pending.attempts = min(pending.attempts, 1)
 

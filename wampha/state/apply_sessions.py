@@ -8,8 +8,9 @@ leave.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from itertools import repeat
+from itertools import filterfalse
 from typing import Any, Final
 
 import msgspec
@@ -21,6 +22,7 @@ from wampha.state.changes import (
     SessionIdTaken,
     SessionJoined,
     SessionLeft,
+    SessionsLeft,
     SessionsMatched,
     SubscriberChanged,
     TestamentsDue,
@@ -49,7 +51,7 @@ from wampha.state.session_updates import (
     Subscribing,
 )
 
-SESSION_EVENTS: Final = (SessionJoined, SessionLeft, TestamentsDue)  # the changes that cause events for clients
+SESSION_EVENTS: Final = (SessionJoined, SessionLeft, SessionsLeft, TestamentsDue)  # they cause events for clients
 _SELECTORS: Final[Mapping[str, Callable[[SessionRow | LostSession], int | str]]] = {
     SESSION: lambda row: row.id,
     AUTHID: lambda row: row.authid,
@@ -92,8 +94,11 @@ class SessionRules:
         for session in filter(locks.__contains__, rows):
             table.locks.add_lost(_lost(rows[session], locks[session]))
             table.locks.unlock(session)
-        due = table.remove_node(owner)
-        self._apply_context.changes += map(SessionLeft, rows.values(), map(due.get, rows, repeat(())))
+        context, due = self._apply_context, table.remove_node(owner)
+        context.changes += map(SessionLeft, map(rows.__getitem__, due), due.values())
+        if others := deque(map(rows.__getitem__, filterfalse(due.__contains__, rows))):
+            context.changes.append(SessionsLeft(others))
+            context.unreported += len(others)
 
     def _report(self, index: int, report: Report) -> Outcome:
         context = self._apply_context

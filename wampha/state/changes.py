@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -105,6 +106,12 @@ class SessionLeft(Change, frozen=True, gc=False):
     report: int = 0  # the number of the home node's report; 0 after a kill, a node's death or a snapshot
     killed: Kill | None = None
     from_log: bool = False  # an `EventsStored` has the testaments, and they are delivered with it
+
+
+class SessionsLeft(Change, frozen=True, gc=False):
+    """Another node died with these sessions, which had no testaments. Its one reader removes them as it goes."""
+
+    members: deque[SessionRow]  # in log order
 
 
 class SessionIdTaken(Change, frozen=True, gc=False):

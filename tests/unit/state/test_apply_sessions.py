@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import time
+from collections import deque
 
 import pytest
 
 from tests.unit.state.test_machine import A, B, Log, up
 from wampha.messages.payload import Payload
-from wampha.state.changes import NodeGone, NodeUp, SessionIdTaken, SessionJoined, SessionLeft, SessionsMatched
+from wampha.state.changes import (
+    NodeGone,
+    NodeUp,
+    SessionIdTaken,
+    SessionJoined,
+    SessionLeft,
+    SessionsLeft,
+    SessionsMatched,
+)
 from wampha.state.changes import TestamentsDue as Due
 from wampha.state.commands import Down, Lead, Leave, Outcome, Owner, Report, decode, encode
 from wampha.state.machine import Machine
@@ -122,8 +131,8 @@ def test_rule_28_a_nodes_death_ends_its_sessions_in_one_entry(log: Reports) -> N
     log(Lead(1, "b"))
     log(Down(A, 1))
     assert log.machine.take_changes()[1:] == [
-        SessionLeft(one, ()),
         SessionLeft(two, (will("first"), will("last"))),
+        SessionsLeft(deque([one])),
         NodeGone(A, "down"),
     ]
     assert log.ids() == [3]
@@ -135,7 +144,7 @@ def test_a_restarted_node_reports_from_1_again(log: Reports) -> None:
     log.report(A, join(1))
     again = Owner("a", 10)
     log(up(again, A.incarnation))
-    assert [type(change) for change in log.machine.take_changes()] == [SessionJoined, SessionLeft, NodeGone, NodeUp]
+    assert [type(change) for change in log.machine.take_changes()] == [SessionJoined, SessionsLeft, NodeGone, NodeUp]
     assert log(Report(again, 1, (join(2),))) is Outcome.OK
     assert log.ids() == [2]
 
@@ -274,6 +283,15 @@ def test_installing_a_snapshot_reports_skipped_and_pending_session_changes(log: 
     assert behind.digest() == log.machine.digest()
 
 
+def test_installing_a_snapshot_keeps_the_unreported_sessions_of_a_dead_node(log: Reports) -> None:
+    log.report(A, join(1), join(2))
+    members = deque([log.member(1), log.member(2)])
+    log.machine.take_changes()
+    log(Leave(A))
+    log.machine.restore(log.machine.snapshot())
+    assert log.machine.take_changes() == [SessionsLeft(members)]
+
+
 def test_the_session_table_survives_a_snapshot(log: Reports) -> None:
     log.report(A, join(1), join(2, "realm2"), Bequeath(1, DETACHED, will("t")), Bequeath(1, DESTROYED, will("u")))
     log.report(B, join(3), join(4), Modify("realm1", 1, {"x": [1]}))
@@ -314,7 +332,9 @@ def test_the_death_of_a_node_removes_ten_thousand_sessions(log: Reports) -> None
     began = time.process_time()
     log(Leave(A))
     print(f"{(time.process_time() - began) * 1000:.1f} ms")
-    assert len(log.machine.take_changes()) == 10_001
+    assert log.machine.has_many_changes()
+    left, _ = log.machine.take_changes()
+    assert [row.id for row in left.members] == list(range(1, 10_001))
     assert not log.ids()
 
 

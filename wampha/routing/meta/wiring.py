@@ -48,6 +48,7 @@ from wampha.state.changes import (
     RoutesRemoved,
     SessionJoined,
     SessionLeft,
+    SessionsLeft,
     SubscriberChanged,
     TestamentsDue,
 )
@@ -128,6 +129,7 @@ class MetaApis(Part):
             NodeGone: self._gone,
             SessionJoined: self._sessions.joined,
             SessionLeft: self._left,
+            SessionsLeft: self._next_left,
             TestamentsDue: self._testaments.due,
             RouteAdded: self._subscriptions.route_added,
             RouteRemoved: self._subscriptions.route_removed,
@@ -299,6 +301,11 @@ class MetaApis(Part):
         if (change := next(many.changes, None)) is not None:
             self._queue.appendleft(many)
             self._subscriptions.route_removed(change)
+
+    def _next_left(self, many: SessionsLeft) -> None:
+        if many.members:
+            self._queue.appendleft(many)
+            self._sessions.left(SessionLeft(many.members.popleft(), ()))
 
     def _gone(self, change: NodeGone) -> None:
         self._last_events.on_node_gone(change.owner)

@@ -179,19 +179,22 @@ class Driver:
         print_violations(run, check(run).violations)
 
     def _final_verdict(self) -> Verdict:
-        """Wait until the last messages have arrived, and check all records."""
+        """Wait until the last messages have arrived, and check the records up to then.
+
+        Later records stay unread: a testament that became due a moment ago would count as lost.
+        """
         run, deadline = self.run, time.monotonic() + _ANSWER_S
         run.begin, run.end = time.monotonic() - _ANSWER_S, math.inf
         former: list[Violation] | None = None
         while time.monotonic() < deadline:
             time.sleep(_CALM_S if former is None else 5)
+            self._read_logs(None)
             violations = check(run.read(self._directory)).violations
             if not violations or (violations == former and not any("answer" in each.text for each in violations)):
                 break
             former = violations
-        self._read_logs(None)
         run.begin = -math.inf
-        return check(run.read(self._directory))
+        return check(run)
 
 
 def print_violations(run: Run, violations: list[Violation]) -> None:

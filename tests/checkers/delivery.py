@@ -134,8 +134,26 @@ def _may_be_late(late: Invocation, history: History) -> bool:
     if call is None or not took_over:
         return False
     # Calls of a procedure that this callee had already don't wait: nobody knew that it would take the other one too.
-    had = {each.uri for each in registers if each.returned <= call.invoke} - {late.procedure}
+    # Nor do those of a procedure that did not fail over.
+    had = {each.uri for each in registers if each.returned <= call.invoke or _was_given_up(each, history)}
+    had.discard(late.procedure)
     return all(each.procedure in had or each.time - call.invoke >= _ORDER_WAIT_S for each in passing)
+
+
+def _was_given_up(register: Operation, history: History) -> bool:
+    """Return True if the procedure's previous callee sent GOODBYE or UNREGISTER before this REGISTER was answered."""
+    earlier = [
+        each
+        for each in history.of("register", "unregister", "leave")
+        if each.invoke < register.returned and each.session != register.session
+    ]
+    callees = [each for each in earlier if (each.op, each.uri, each.outcome) == ("register", register.uri, OK)]
+    last = max(callees, key=lambda each: each.returned, default=None)
+    return last is not None and any(
+        each.session == last.session and each.invoke >= last.returned and (each.op == "leave" or each.id == last.id)
+        for each in earlier
+        if each.op != "register"
+    )
 
 
 def check_uninvited(history: History) -> Iterator[Violation]:

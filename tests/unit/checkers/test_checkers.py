@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.checkers.delivery import check_invocation_order
 from tests.checkers.every import check
 from tests.checkers.excuses import RECOVERY_S
 from tests.checkers.history import (
@@ -382,6 +383,21 @@ def test_p3_invocations_of_one_caller_out_of_order() -> None:
     story.invoked(ALICE, 2.3, first)
     assert second.number > first.number
     assert story.found() == ["P3"]
+
+
+@pytest.mark.parametrize(("former_callee", "found"), [("leave", 0), ("unregister", 0), ("dies", 1)])
+def test_p3_only_a_call_whose_procedure_did_not_fail_over_passes_a_waiting_call(former_callee: str, found: int) -> None:
+    story = Story()
+    story.op(CAROL, "register", 1.0, uri="q", id=5)
+    story.fault("kill", 1.5, 5.0, nodes=("n3",))
+    if former_callee != "dies":
+        story.op(CAROL, former_callee, 1.4, id=5)
+    waiting = story.call(BOB, 2.0)
+    story.op(ALICE, "register", 2.1, uri="q")
+    story.call(BOB, 2.3, ALICE).uri = story.history.invocations[-1].procedure = "q"
+    story.register(ALICE, 2.4)
+    story.invoked(ALICE, 2.6, waiting)
+    assert len(list(check_invocation_order(story.history))) == found
 
 
 def test_p4_an_event_twice() -> None:

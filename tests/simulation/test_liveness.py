@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
+from unittest.mock import patch
 
 import pytest
 
@@ -12,6 +14,7 @@ from tests.simulation.liveness.mutants import MUTANTS, Mutant
 from tests.simulation.liveness.run import Setting, run
 from tests.simulation.liveness.trial import Clients, Trial
 from tests.simulation.nodes.run import FoundViolationsError
+from wampha.system.clock import MonotonicClock
 
 SEEDS = range(30)  # another one may find a mutant after a change of the code
 
@@ -38,7 +41,9 @@ def test_a_seed_finds_the_wrong_variant_and_passes_without_it(name: str) -> None
 
 def test_a_seed_with_two_lasting_faults_passes_and_always_gives_the_same_run() -> None:
     setting = Setting(voters=3, observers=0, doubled=1, seconds=2.0, watch=1.0, lasting=("slow_disk", "one_way"))
-    assert run(1, setting).digest() == run(1, setting).digest()
+    first = run(1, setting).digest()
+    with patch.object(MonotonicClock, "now", itertools.count().__next__):  # as on a very busy machine
+        assert run(1, setting).digest() == first
 
 
 @pytest.mark.parametrize("between", ["voter", "observer"])

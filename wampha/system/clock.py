@@ -14,7 +14,7 @@ _MARGIN: Final = 1.5  # the next interval between calls of `PostponedTimer.set` 
 
 
 class MonotonicClock:
-    """A clock for measuring durations, without timers. It reads `time.monotonic`, even in a simulation."""
+    """A clock for measuring durations, without timers."""
 
     now: Final = staticmethod(time.monotonic)
 

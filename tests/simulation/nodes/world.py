@@ -37,7 +37,7 @@ from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk import incarnation_lock, voter_list_file
 from wampha.ledger.timing import RHO
 from wampha.node.node import Node
-from wampha.system.clock import ReactorClock
+from wampha.system.clock import MonotonicClock, ReactorClock
 from wampha.transport.output import outbox
 
 _Kind = TypeVar("_Kind", bound=Client)
@@ -166,6 +166,8 @@ class World:
         self._looking = True
         self._systems = ExitStack()
         self._systems.enter_context(patch.object(outbox, "has_been_closed", Socket.has_been_closed))  # else polled
+        # The measured time ends a batch of log entries, so a busy machine would change the run.
+        self._systems.enter_context(patch.object(MonotonicClock, "now", lambda _: self.timeline.time))
         for writer in (incarnation_lock, voter_list_file):
             self._systems.enter_context(patch.object(writer, "_CLOSE_S", WRITING_S))
         globalLogPublisher.addObserver(self._logged)

@@ -62,7 +62,7 @@ class RouteRemoved(Change, frozen=True, gc=False):
 
 
 class RoutesRemoved(Change, frozen=True, gc=False):
-    """Another node died with routes in this realm. There may be very many, so its one reader creates their changes."""
+    """A node died with routes in this realm. There may be very many, so its one reader creates their changes."""
 
     owner: Owner
     realm: str
@@ -109,7 +109,7 @@ class SessionLeft(Change, frozen=True, gc=False):
 
 
 class SessionsLeft(Change, frozen=True, gc=False):
-    """Another node died with these sessions, which had no testaments. Its one reader removes them as it goes."""
+    """A node died with these sessions, which had no testaments. Its one reader removes them as it goes."""
 
     members: deque[SessionRow]  # in log order
 

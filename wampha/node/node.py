@@ -119,7 +119,7 @@ class Node:
         self._started_ms: Final = self._clock.wall_ms()
         self._rng: Final = rng or random.SystemRandom()
         self._limits: Final = LiveLimits.of(settings.limits)
-        self.counters: Final = Counters(MonotonicClock())  # the clock only measures durations for metrics
+        self.counters: Final = Counters(MonotonicClock())  # times metrics, problems and batches of log entries
         self.reactor_lag: Final = ReactorLag(self.counters)
         self.new_connections: Final = NewConnections()
         self._recent_events: Final = RecentEvents(self._clock)

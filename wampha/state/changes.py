@@ -62,7 +62,7 @@ class RouteRemoved(Change, frozen=True, gc=False):
 
 
 class RoutesRemoved(Change, frozen=True, gc=False):
-    """A node died with routes in this realm. There may be very many, so its one reader creates their changes."""
+    """Another node died with routes in this realm. There may be very many, so its one reader creates their changes."""
 
     owner: Owner
     realm: str

@@ -177,17 +177,18 @@ def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
         check_library(AUTOBAHN_PYTHON, "clients/autobahn_python_kept.py", older.port, newer.port)
 
 
+@pytest.mark.parametrize("release", [V0_7, LAST])
 def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
-    fresh_cluster: Callable[[], Cluster], tmp_path: Path
+    release: str, fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
-    cluster, code = fresh_cluster(), unpacked(V0_7, tmp_path / "earlier")
+    cluster, code = fresh_cluster(), unpacked(release, tmp_path / "earlier")
     use_code(cluster, code)
     for node in cluster:
         node.settings["listeners"][0]["auth"].update(PRINCIPALS)
-    watch, stops = Watch(cluster.start(), V0_7), list[Stop]()
+    watch, stops = Watch(cluster.start(), release), list[Stop]()
     watch.look()
     with roaming(cluster) as crowd:
-        for version, folder in ((__version__, None), (V0_7, code)):
+        for version, folder in ((__version__, None), (release, code)):
             use_code(cluster, folder)  # takes effect at the next start
             for node in cluster:
                 time.sleep(SETTLE_S)
@@ -220,15 +221,14 @@ def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_releas
             if V0_2 not in watch.versions.values():
                 eventually(lambda: len(digests(cluster["a"])) == 1, START_S, "equal configurations", node.log)
 
-    last = unpacked(LAST, tmp_path / "last")
-    roll(LAST, last)
+    roll(V0_7, unpacked(V0_7, tmp_path / "between"))  # today's code does not link with the founder
     roll(__version__, None)
     for node in cluster:
         directory = tmp_path / f"data-{node.name}"
         node.settings["node"]["data_dir"] = str(directory)
         restart(node)
         eventually((directory / "journal").exists, START_S, f"the journal of {node.name}", node.log)
-    roll(LAST, last)
+    roll(LAST, unpacked(LAST, tmp_path / "last"))
     roll(__version__, None)
     for node in cluster:
         node.kill()

@@ -6,6 +6,7 @@ This script runs in its own process, because it imports that code. It must work 
 from __future__ import annotations
 
 import importlib
+import inspect
 import json
 import re
 import sys
@@ -207,6 +208,41 @@ def _modules() -> Entries:
             yield "python", f"-m {name.removesuffix('.__main__')}", ""
 
 
+def _testing() -> Entries:
+    """List the names that an application's tests use: classes, methods, parameters, attributes and fixtures."""
+    fixtures = _module("wampha.testing.fixtures")
+    if fixtures is None:  # before 0.9.0
+        return
+    heading, testing = "python wampha.testing", importlib.import_module("wampha.testing")
+    for name, kind in inspect.getmembers(testing, inspect.isclass):
+        if kind.__module__.startswith(testing.__name__) and not name.startswith("_"):
+            yield heading, f"class {name}", ""
+            for member, value in _class_members(kind):
+                yield heading, f"{name}.{member}", value
+    source = inspect.getsource(fixtures)
+    for name in re.findall(r"@pytest\.fixture.*\ndef ([a-z]\w*)", source):
+        yield heading, f"fixture {name}", ""
+    for name in re.findall(r'addini\(\s*"(\w+)"', source):
+        yield heading, f"pytest.ini {name}", ""
+    for name in re.findall(r'setenv\(\s*"(\w+)"', source):
+        yield heading, f"${name}", ""
+
+
+def _class_members(kind: type) -> Iterator[tuple[str, str]]:
+    for name in re.findall(r"self\.([a-z]\w*): ", inspect.getsource(kind)):
+        yield name, ""
+    for name, method in inspect.getmembers(kind, inspect.isfunction):
+        if re.match("_[a-z]", name):
+            continue
+        _, *parameters = inspect.signature(method).parameters.values()
+        named = [each for each in parameters if each.kind is not each.VAR_POSITIONAL]
+        needs = " ".join(each.name for each in named if each.default is each.empty)
+        yield name, f"method({needs})" if needs else "method"
+        for each in parameters:
+            default = "" if each.default is each.empty else f"any = {json.dumps(each.default)}"
+            yield f"{name}({each.name if each in named else '*'})", default
+
+
 def _digests() -> Entries:
     """List the digest of each kind of principal. Stored cookies and resume tokens depend on them."""
     methods = _module("wampha.auth.listener_methods")
@@ -229,7 +265,7 @@ def main(root: Path) -> None:
     sys.path[0] = str(root)
     txaio.use_twisted()
     found: dict[str, dict[str, str]] = defaultdict(dict)
-    for entries in (_settings(root), _commands(), _labels(), _uris(root), _modules(), _digests()):
+    for entries in (_settings(root), _commands(), _labels(), _uris(root), _modules(), _testing(), _digests()):
         for heading, name, value in entries:
             found[heading][name] = value
     print(json.dumps(found))

@@ -18,8 +18,10 @@ from typing import Any, Final
 from argon2.low_level import Type, hash_secret_raw
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from tests.released import devices
 from tests.released.checkout import Checkout
 from tests.released.observed import wait_for_problem
+from tests.support.mqtt import accept_mqtt
 from tests.support.nodes import ALL_RIGHTS, HISTORY, REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
 from tests.support.wampclient import (
@@ -40,6 +42,7 @@ from tests.support.web import ask
 
 SAMPLES: Final = Path(__file__).with_name("samples")
 STANDALONE, VOTER = "standalone", "voter"
+DURABLE: Final = "durable"  # a voter that also has durable MQTT sessions
 EXPECTED: Final = "expected.json"  # the browsers' cookies, and the answers of the nodes that wrote the sample
 HISTORY_FILE: Final = "status-history"
 
@@ -50,6 +53,7 @@ _METHODS: Final = ("ticket", "wampcra", "scram", "wamp-scram", "cryptosign")  # 
 _SECTIONS: Final = {method: method.removeprefix("wamp-") for method in _METHODS}  # their keys in the configuration
 _COOKIE_S: Final = 315_360_000  # ten years, the maximum
 _SERIALIZERS: Final = ("json", "msgpack", "cbor")
+_BATCHES: Final = ("first", "second")
 _CHALLENGE, _AUTHENTICATE = 4, 5
 _UNREADABLE: Final = re.compile(r".*(?:damaged|cannot read|cannot be read|Cannot store|incomplete write).*")
 
@@ -89,7 +93,7 @@ class Site:
     def __init__(self, kind: str, checkout: Checkout, folder: Path) -> None:
         folder.mkdir(exist_ok=True)
         self.data: Final = folder / "a"
-        self.cluster: Final = Cluster(folder, 3 if kind == VOTER else 1)
+        self.cluster: Final = Cluster(folder, 1 if kind == STANDALONE else 3)
         self.node: Final[NodeProcess] = self.cluster["a"]
         self.monitoring, dynamic = free_ports(2)
         self.ports: Final = {"static": self.node.port, "dynamic": dynamic}  # by the source of the principals
@@ -99,6 +103,8 @@ class Site:
             node.settings["node"]["data_dir"] = str(folder / node.name)
             node.settings["realms"] = [{"name": REALM, "roles": roles, "history": [HISTORY]}]
             node.settings["listeners"] = [_listener("static", node.port)]
+            if kind == DURABLE:
+                accept_mqtt(node, **devices.SETTINGS)
         self.node.settings["listeners"].append(_listener("dynamic", dynamic))
         self.node.settings["monitoring"] = {"endpoint": f"tcp:{self.monitoring}:interface=127.0.0.1"}
         if kind == STANDALONE:
@@ -187,8 +193,11 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
     `quick`, they run once and do not wait for chart values.
     """
     site, cookies = Site(kind, checkout, folder), {}
-    for batch in ("first",) if quick else ("first", "second"):
+    batches = _BATCHES[:1] if quick else _BATCHES
+    for batch in batches:
         with site.running():
+            if kind == DURABLE:
+                devices.leave_sessions(site.node.port, batch)
             cookies |= site.add_data(batch)
             answers = site.answers(cookies)
             if batch == "second" and any((checkout.root / "wampha" / "observe").rglob("history_file.py")):
@@ -196,6 +205,10 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
     refused = [login for login in cookies if answers[f"cookie of {login}"] is None]
     assert refused == [login for login in cookies if login.endswith("logged out")], refused
     shutil.copytree(site.data, sample, ignore=shutil.ignore_patterns("lock"))
+    if kind == DURABLE:  # reading changes the sessions, so it follows the copy
+        with site.running():
+            for batch in batches:
+                answers |= devices.continue_sessions(site.node.port, batch)
     parts = (f'"{name}": {{\n{_lines(part)}\n}}' for name, part in (("cookies", cookies), ("answers", answers)))
     (sample / EXPECTED).write_text("{\n" + ",\n".join(parts) + "\n}\n")
 
@@ -211,6 +224,9 @@ def check_sample(kind: str, checkout: Checkout, folder: Path, sample: Path) -> N
             voter.write_text(json.dumps({**json.loads(voter.read_text()), "node": name}))
     with site.running():
         answers = site.answers(expected["cookies"])
+        for batch in _BATCHES:
+            if f"messages of {batch}-new" in expected["answers"]:
+                answers |= devices.continue_sessions(site.node.port, batch)
     differences = {name: answers.get(name) for name, each in expected["answers"].items() if answers.get(name) != each}
     assert not differences, f"these answers differ from {sample / EXPECTED}: {differences}"
 

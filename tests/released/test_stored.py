@@ -10,7 +10,7 @@ import pytest
 
 from tests.released import record
 from tests.released.checkout import Checkout
-from tests.released.stored import HISTORY_FILE, SAMPLES, STANDALONE, VOTER, check_sample, write_sample
+from tests.released.stored import DURABLE, HISTORY_FILE, SAMPLES, STANDALONE, VOTER, check_sample, write_sample
 from tests.support.releases import ROOT, commits_of
 from wampha.ledger.disk.journal_file import HEADS
 from wampha.ledger.disk.voter_files import VoterRecord
@@ -31,7 +31,7 @@ def test_cookies_events_and_decoys_of_a_release_survive_an_upgrade(sample: str, 
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("kind", "file"), [(STANDALONE, "decoy.key"), (VOTER, "voter.json")])
+@pytest.mark.parametrize(("kind", "file"), [(STANDALONE, "decoy.key"), (DURABLE, "voter.json")])
 def test_todays_files_survive_a_rollback(kind: str, file: str, last_release: Checkout, tmp_path: Path) -> None:
     write_sample(kind, Checkout(), tmp_path / "today", tmp_path / "sample", quick=True)
     assert (tmp_path / "sample" / file).exists()
@@ -57,6 +57,7 @@ def test_the_samples_cover_both_journal_formats_and_the_last_release() -> None:
     assert {file.read_bytes()[: len(HEADS[1])] for file in SAMPLES.glob("*/journal")} >= {HEADS[1], HEADS[2]}
     assert (SAMPLES / f"{LAST}-{STANDALONE}" / "decoy.key").exists()
     assert (SAMPLES / f"{LAST}-{VOTER}" / "voter.json").exists()
+    assert b"second-publisher" in (SAMPLES / f"{LAST}-{DURABLE}" / "journal").read_bytes()
 
 
 def test_no_sample_was_changed_or_removed() -> None:

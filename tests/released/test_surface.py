@@ -48,6 +48,7 @@ def test_real_edits_are_noticed(tmp_path: Path) -> None:
         "wampha/cli/configure/keys.py": ('"--days"', '"--lifetime", "days"'),
         "wampha/config/authentication.py": ('"cbtid"', '"session"'),
         "wampha/auth/ticket.py": ("\n    shown_salt:", "\n    note: str = ''\n    shown_salt:"),
+        "wampha/testing/__init__.py": ("def pause(", "def freeze("),
         "helm/wampha/values.yaml": ("clusterDomain: cluster.local", "clusterDomain: example"),
     }
     for path, (old, new) in edits.items():
@@ -59,5 +60,6 @@ def test_real_edits_are_noticed(tmp_path: Path) -> None:
         ("command wampha certs", "--days"),
         ("config listeners[].auth.cookie", "name"),
         ("digests of static principals", "ticket plain"),
+        ("python wampha.testing", "Cluster.pause"),
         ("chart", "clusterDomain"),
     }

@@ -93,7 +93,7 @@ class MqttSettings(Section):
     durable_sessions: bool = Field(
         False,
         description="replicate kept sessions with their filters and queues, so that they survive their node, and "
-        "offer shared subscriptions; releases before 0.9.0 cannot read such data",
+        "offer shared subscriptions; releases without it cannot read such data",
     )
     session_expiry_max_s: int = Field(
         7 * 86_400,

@@ -34,7 +34,7 @@ class Callee:
         self.node, self.procedure, self._delivered = node, procedure, delivered
         self.peer = node.join(features=FEATURES if chance.random() < 0.7 else EVERYTHING)
         self.options: dict[str, Any] = {"invoke": POLICIES[procedure], "_repeatable": procedure in REPEATABLE}
-        if chance.random() < 0.5:
+        if chance.random() < 0.5 or procedure in ("p0", "p1"):  # only then do all calls share one queue
             self.options["concurrency"] = chance.randint(1, 3)
         if chance.random() < 0.1:
             self.options["force_reregister"] = True

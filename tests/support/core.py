@@ -330,6 +330,9 @@ class RecorderClient:
         self.examined: list[Callable[[bool], None]] | None = None  # pending probe callbacks, if a test collects them
         self.stopped_sending = False
         self.input_waits = False
+        self.heard: Callable[[], None] | None = None
+        self.trip_s: float | None = 0.0  # None: it cannot be pinged
+        self.is_frozen = False  # it answers no ping
         self.left = False  # the client has closed, but the router was not notified yet
 
     def send_frames(self, frames: list[bytes]) -> None:
@@ -379,6 +382,19 @@ class RecorderClient:
             callback(True)
         else:
             self.examined.append(callback)
+
+    def on_input(self, callback: Callable[[], None]) -> None:
+        self.heard = callback
+
+    def respond(self) -> None:
+        heard, self.heard = self.heard, None
+        if heard is not None:
+            heard()
+
+    def ping(self) -> float | None:
+        if self.trip_s is not None and not self.is_frozen:
+            self.respond()
+        return self.trip_s
 
     def has_left(self) -> bool:
         return self.left
@@ -461,6 +477,7 @@ class Peer:
         self.authid = self.opening[0].details["authid"] if self.client_handler.established else ""
 
     def receive(self, message: Any) -> None:
+        self.client.respond()
         self.client_handler.receive(message)
 
     def request(self) -> int:

@@ -53,6 +53,9 @@ class ListenerAuth:
         """True if any method calls an authenticator."""
         return bool(self.authenticators)
 
+    def on_silent(self) -> None:
+        """Let the owner of a private listener restart its client, which has exceeded a procedure's `silence_s`."""
+
     def admits_anybody_as(self, role: str) -> bool:
         """Return True if every client can get this role here, without credentials and without an authenticator."""
         method = self._methods.get(anonymous.METHOD)

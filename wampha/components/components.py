@@ -41,6 +41,15 @@ RETRY_S: Final = 30.0  # until this node competes for the component again
 RUN_CLASS: Final = python_command("wampha.components.run_class")
 
 
+class _ComponentLogin(FixedLogin):
+    def __init__(self, realm: str, grant: Grant, component: Component) -> None:
+        super().__init__(realm, grant)
+        self._component: Final = component
+
+    def on_silent(self) -> None:
+        self._component.restart_silent()
+
+
 class Component(ChildOwner):
     """A configured component and its process on this node."""
 
@@ -148,6 +157,14 @@ class Component(ChildOwner):
         self._child.stop()
         self._child.start()
 
+    def restart_silent(self) -> None:
+        """Kill the process and start another one, unless it is already being stopped or replaced."""
+        if self._may_run and not self._old_children:
+            self._log.warn("{component} restarts: it did not respond within silence_s", component=self.settings.name)
+            self._group.counters.add("component_ends")
+            self._child.stop(LOST_STOP_S)
+            self._child.start()
+
     def _stop_watching(self) -> None:
         if self._watch is not None:
             self._watch.stop()
@@ -231,7 +248,7 @@ class Component(ChildOwner):
             grant = Grant(authid, settings.role, auth_procedures.COMPONENT, "static", verified=True)
             self._socket, self._next_socket = self._next_socket, None
             assert self._socket is not None, "`prepare` has just created it"
-            self._socket.open(FixedLogin(settings.realm, grant))
+            self._socket.open(_ComponentLogin(settings.realm, grant, self))
             path = self._socket.path
             given |= {REALM: settings.realm, SOCKET: path, URL: f"rs://unix:{path}"}
         elif settings.router and settings.realm:

@@ -52,6 +52,10 @@ FAILED: Final = 1
 # Autobahn's messages for the exceptions that end the component. Match them exactly: messages about failed event
 # handlers and procedures are not fatal, but may contain `onJoin` or any text from a caller.
 _FATAL: Final = ("While calling 'onConnect'", "While firing onJoin", "While firing onWelcome")
+_HEADER_BYTES: Final = 4  # of a RawSocket frame, and of the handshake
+_PING: Final = b"\x01\0\0\0"
+_PONG: Final = b"\x02\0\0\0"
+_MAY_BLOCK: Final = b"\x02\0\0\x09may block"  # a PONG with `transport.rawsocket.MAY_BLOCK`
 _GOODBYE_S: Final = 2.0  # the time that a stopping component has to leave its realm
 
 
@@ -94,6 +98,32 @@ class Protocol(WampRawSocketClientProtocol):
             raise cast(Any, SerializationError)(f"{type(error).__name__}: {error}") from error
 
 
+class NodeProtocol(Protocol):
+    """A RawSocket client that answers the node's pings, so that a long call differs from a blocked process."""
+
+    _header = b""  # the incomplete header of the next frame
+    _missing = _HEADER_BYTES  # the rest of the handshake or of the current message
+
+    def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
+        """Answer and remove the pings, which Autobahn would take for the length of a message."""
+        data, at, kept = self._header + data, self._missing, 0
+        parts = []
+        while at + _HEADER_BYTES <= len(data):
+            header, at = data[at : at + _HEADER_BYTES], at + _HEADER_BYTES
+            if header == _PING:
+                self.transport.write(_PONG)
+                parts.append(data[kept : at - _HEADER_BYTES])
+                kept = at
+            else:
+                at += int.from_bytes(header)
+        self._header, self._missing = data[at:], max(0, at - len(data))
+        cast(Any, super()).dataReceived(b"".join((*parts, data[kept:at])))
+
+    def _on_handshake_complete(self) -> None:
+        self.transport.write(_MAY_BLOCK)
+        cast(Any, super())._on_handshake_complete()
+
+
 class Runner:
     """Runs the component's session, and stops the reactor when the session ends."""
 
@@ -123,7 +153,7 @@ class Runner:
                 _print(f"cannot connect to {name}: {type(error).__name__}: {shown_error(str(error), router['url'])}")
                 return self._stop()
         if isinstance(factory, WampRawSocketClientFactory):
-            factory.protocol = Protocol
+            factory.protocol = NodeProtocol if router is None else Protocol
         factory.noisy = False
         connected = endpoint.connect(factory)
         connected.addCallbacks(self._connected, self._connect_failed, callbackArgs=(name,), errbackArgs=(name,))

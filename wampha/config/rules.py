@@ -72,7 +72,10 @@ def realm_rules(realm: schema.Realm) -> RealmRules:
         sessions_like_crossbar=realm.session_details == "crossbar",
         undeclared=Undeclared(realm.undeclared_features),
         call_queue_max=realm.call_queue_max,
-        procedures=tuple(ProcedureRule(e.match, e.uri, e.repeatable, e.wait_s) for e in realm.procedures),
+        procedures=tuple(
+            ProcedureRule(e.match, e.uri, e.repeatable, e.wait_s, e.silence_s, e.timeout_s, e.balance == "least_busy")
+            for e in realm.procedures
+        ),
         timeout_unit_s=_TIMEOUT_UNITS_S[realm.call_timeout_unit],
         resumption=ResumptionRules(resume.grace_s, resume.buffer_bytes, resume.sessions) if resume else None,
         filtered=filtered,

@@ -312,7 +312,7 @@ class HistorySettings(UriEntry):
 
 
 class ProcedureSettings(UriEntry):
-    """The handling of calls when their callee fails over. For a called URI, the most specific entry wins."""
+    """The handling of a procedure's calls and callees. For a called URI, the most specific entry wins."""
 
     IF_RESERVED = "is reserved for the router's own procedures, which never fail over"
 
@@ -328,6 +328,21 @@ class ProcedureSettings(UriEntry):
         le=CALL_WAIT_LIMIT_S,
         description="seconds that calls wait for a failover or restart; 0: they don't wait. The default is "
         "`limits.call_wait_s`",
+    )
+    silence_s: Added[float | None] = Field(
+        None,
+        ge=1,
+        le=86_400,
+        description="seconds after which a callee that does not respond loses its session, so that another one takes "
+        "over; by default, it keeps its session",
+    )
+    timeout_s: Added[float | None] = Field(
+        None, gt=0, le=86_400, description="timeout in seconds for calls that state none; by default, they have none"
+    )
+    balance: Added[Literal["policy", "least_busy"]] = Field(
+        "policy",
+        description="`least_busy`: with `roundrobin` or `random`, prefer the callee with the fewest running calls, and "
+        "take out one whose calls all crash",
     )
 
 
@@ -421,8 +436,8 @@ class Realm(Section):
         0,
         ge=0,
         le=1_000_000,
-        description="maximum number of calls queued for a callee that has reached its `concurrency`; further calls "
-        "fail with crossbar.error.max_concurrency_reached",
+        description="maximum number of calls per callee that a node queues while all callees of a procedure have "
+        "reached their `concurrency`; further calls fail with crossbar.error.max_concurrency_reached",
     )
 
 

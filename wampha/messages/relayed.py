@@ -51,6 +51,7 @@ class Invoke(msgspec.Struct, frozen=True, array_like=True, tag=2):
     details: Options  # of the INVOCATION, as far as the caller's node knows them
     payload: Payload
     waits: bool = False  # the call may be queued until the callee has a free slot (`concurrency`)
+    has_queue: bool = False  # if the callee is full, the caller's node queues the call (rule 245)
 
 
 class CallEnd(enum.IntEnum):

@@ -93,6 +93,12 @@ class Client(Protocol):
         responds, the check is impossible, or the session is detached.
         """
 
+    def on_input(self, callback: Callable[[], None]) -> None:
+        """Call `callback` once, at the client's next sign of life or at once. It replaces an earlier callback."""
+
+    def ping(self) -> float | None:
+        """Ask the client's program for a sign of life. Return the round trip in seconds, or None if it has no pings."""
+
     def has_left(self) -> bool:
         """Return True if the client has closed its connection, even if the transport has not reported that yet."""
 

@@ -23,7 +23,7 @@ from wampha.system.sockets import client_address, close_system_socket, has_unrea
 from wampha.system.twisted_internals import is_direct, read_direct
 from wampha.transport.connection_details import connection_details
 from wampha.transport.listener_context import ClientHandler, Service
-from wampha.transport.liveness import KEEPALIVE_MIN_S, NO_TCP_RESPONSE, Silence, TcpProbe, enable_keepalive
+from wampha.transport.liveness import KEEPALIVE_MIN_S, NO_TCP_RESPONSE, Silence, TcpProbe, enable_keepalive, tcp_status
 from wampha.transport.output.delivery import log_undelivered
 from wampha.transport.output.frames import Serializer, TooLarge
 from wampha.transport.output.outbox import NO_OUTBOX, ClientOutbox
@@ -71,6 +71,8 @@ class ClientConnection:
     _silence: Silence | None = None  # the latest silence longer than `ping_interval_s`
     _pinged_at = -KEEPALIVE_MIN_S  # time of the last ping sent by `probe`
     _probe_callbacks: list[Callable[[bool], None]] | None = None  # callbacks of the running probe
+    _on_input: Callable[[], None] | None = None
+    may_block = False  # the client answers pings, but keeps its connection if it does not
     proxied = False  # the TCP peer is known to be a proxy
     flowing = False  # the next message may be handled now
     blocked = False  # paused by backpressure, until `Backpressure.unblock`
@@ -177,6 +179,8 @@ class ClientConnection:
         if self.phase is OPEN:
             self._age = 0
         try:
+            if self._on_input is not None:
+                self._note_input()
             if self._partial is not None:
                 self._continue_frame(data, read_ahead=self.READS_AHEAD and not was_buffered)
             elif self._kept is None or self._retry_pending():
@@ -187,6 +191,26 @@ class ClientConnection:
             self.failed()
         finally:
             write_batcher.flush()
+
+    def on_input(self, callback: Callable[[], None]) -> None:
+        """Call `callback` at the next sign of life. A slow client shows one by reading, since pings reach it late."""
+        if self.phase is OPEN:
+            self._on_input = callback
+            if self.outbox.made_progress():
+                self._age = 0
+                self._note_input()
+
+    def _note_input(self) -> None:
+        if self._on_input is not None:
+            callback, self._on_input = self._on_input, None
+            callback()
+
+    def timed_ping(self) -> float | None:
+        """Ping the client, and return the time that the network needs for that. Return None if it cannot be pinged."""
+        if self.outbox.group is None:  # it is closing, and no frame may follow
+            return 0.0
+        status = tcp_status(self.transport)
+        return (0.0 if status is None else status.answer_s) if self.ping() else None
 
     def failed(self) -> None:
         """Log the current exception and drop the connection, since the next message's start is no longer known."""
@@ -449,7 +473,8 @@ class ClientConnection:
         """Check a client that was silent for `ping_interval_s`: ping it, and disconnect it if it stays unresponsive."""
         silent_ticks = self._age - deadlines.ping
         if not silent_ticks or self._silence is None:
-            self._silence = Silence(self.transport, deadlines, pinged=self.ping(), proxied=self.proxied)
+            pinged = not self.may_block and self.ping()
+            self._silence = Silence(self.transport, deadlines, pinged=pinged, proxied=self.proxied)
             return
         reason = (
             None

@@ -395,6 +395,7 @@ class LongPollConnection(ClientConnection):
         """Answer a poll when messages arrive or it times out. Disconnect a client that retries one poll too often."""
         if self.phase is Phase.OPEN:  # polling must not extend the closing timeout
             self._age = 0
+            self._note_input()
         self.transport.fetch(fetch)
         if self.transport.repeated > _REPEATED_MAX and self.phase is not Phase.GONE:
             self.force_close(f"the client requested the same messages {self.transport.repeated} times")

@@ -28,6 +28,7 @@ from wampha.transport.output.frames import (
 from wampha.transport.output.write_batching import PORTION
 
 MAGIC: Final = 0x7F
+MAY_BLOCK: Final = b"may block"  # a hosted component's first PONG: an unanswered ping must not disconnect it
 _HANDSHAKE: Final = 4  # bytes
 _PREFIX: Final = 4  # bytes before each message
 _EXPONENT_MIN: Final = 9  # LENGTH 0 stands for 2**9
@@ -99,6 +100,8 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
                 self._knows_ping = True
                 if kind == RAWSOCKET_PING:
                     self._answer_ping(data[body:at])
+                elif data[body:at] == MAY_BLOCK:
+                    self.may_block = True
                 self.count_extra_frame()
             if not self.flowing:
                 break

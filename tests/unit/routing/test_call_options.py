@@ -395,7 +395,7 @@ def test_a_timeout_sends_no_interrupt_to_a_callee_without_the_feature(place: Pla
 def test_zero_means_no_timeout_and_a_huge_timeout_is_accepted(place: Place) -> None:
     place.register()
     place.call(timeout=0)
-    assert place.a.clock.pending() == 0
+    assert place.a.router._rpc.calls._timeouts._timer is None
     place.call(timeout=2**63)
     place.a.clock.advance(86400)
     assert place.caller.take() == []
@@ -445,7 +445,7 @@ def test_many_timeouts_share_one_timer_and_leave_the_heap_empty(place: Place) ->
     chance = random.Random(1)
     for _ in range(3000):
         place.call(timeout=chance.randint(10_000, 1_000_000))
-        assert place.a.clock.pending() == 1
+        assert place.a.clock.pending() == 1 + len(place.a.router._rpc.health.watched)
         if chance.random() < 0.9:
             place.callee.result(place.callee.take()[-1].request)
             place.cluster.settle()

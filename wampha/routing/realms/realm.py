@@ -204,7 +204,7 @@ class Realm:
         self.adapt_histories()
         self.dealer.timeout_unit_s = rules.timeout_unit_s
         self.dealer.waits.adapt(rules.procedures)
-        self.dealer.callees.queue_max = rules.call_queue_max
+        self.dealer.callees.adapt(rules.call_queue_max)
         return frozenset(name for name in {**before, **roles} if before.get(name) is not roles.get(name))
 
     def adapt_histories(self) -> None:

@@ -300,6 +300,13 @@ class SessionOutbox:
         else:
             self._client.probe(callback)
 
+    def on_input(self, callback: Callable[[], None]) -> None:
+        if self._client is not None:
+            self._client.on_input(callback)
+
+    def ping(self) -> float | None:
+        return 0.0 if self._client is None else self._client.ping()
+
     def has_left(self) -> bool:
         return self._client is not None and self._client.has_left()
 

@@ -2,18 +2,22 @@
 
 Such a callee stays registered, but gets a call only if no other callee can. The replicated tables do not show this, so
 each node sends its list to the others. An outdated list is harmless: it only changes which callee is tried first.
+The list also has the unresponsive callees and the long calls that `callee_health.py` finds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol
 
+import msgspec
+
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.apply_registrations import LAST
@@ -32,6 +36,10 @@ class CalleesAway(Question, frozen=True, tag="CalleesAway"):
 
     owner: Owner
     sessions: tuple[int, ...]
+    unresponsive: frozenset[int] = frozenset()  # session ids
+    long_calls: dict[int, dict[int, int]] = msgspec.field(
+        default_factory=dict
+    )  # session id -> registration id -> calls
 
 
 class CallReturner(Protocol):
@@ -44,6 +52,9 @@ class AwayCallees(Part):
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
         self._local: Final[dict[int, tuple[Session, CallReturner]]] = {}  # by session id
         self._remote: Final[dict[Owner, tuple[frozenset[int], float]]] = {}  # node -> session ids, end of validity
+        self._reports: Final[dict[Owner, CalleesAway]] = {}  # the same nodes -> their lists
+        self._unresponsive: Final[set[int]] = set()  # local session ids
+        self._long_calls: Final[dict[int, dict[int, int]]] = {}  # local session id -> registration id -> calls
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._cluster_queries: Final = cluster_queries
@@ -71,6 +82,33 @@ class AwayCallees(Part):
             return callee.session in self._local
         return callee.owner in self._remote and callee.session in self._remote[callee.owner][0]
 
+    def responsive(self, registration: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
+        """Return those of `callees` that respond. Return all if none does, or if the policy names one callee."""
+        if not (self._unresponsive or self._reports) or registration.policy not in SPREADING:
+            return callees
+        return [callee for callee in callees if not self._is_unresponsive(callee)] or callees
+
+    def _is_unresponsive(self, callee: Callee) -> bool:
+        report = self._reports.get(callee.owner)
+        return callee.session in (self._unresponsive if report is None else report.unresponsive)
+
+    def long_calls(self, registration: Registration, callee: Callee) -> int:
+        """Return how many calls from all nodes the callee has been running for a while, as its node last counted."""
+        report = self._reports.get(callee.owner)
+        counts = (self._long_calls if report is None else report.long_calls).get(callee.session)
+        return 0 if counts is None else counts.get(registration.id, 0)
+
+    def set_unresponsive(self, session: Session, is_unresponsive: bool) -> None:
+        if is_unresponsive != (session.id in self._unresponsive):
+            self._unresponsive.symmetric_difference_update((session.id,))
+            self._report_soon()
+
+    def set_long_calls(self, session: Session, counts: Mapping[int, int]) -> None:
+        if self._long_calls.pop(session.id, {}) != counts:
+            self._report_soon()
+        if counts:
+            self._long_calls[session.id] = dict(counts)
+
     def add(self, session: Session, returner: CallReturner) -> None:
         """Mark a local callee as disconnected or being drained, so that all nodes prefer other callees.
 
@@ -86,10 +124,10 @@ class AwayCallees(Part):
     def ticked(self) -> None:
         """Resend the list of disconnected or drained callees every `_REPEAT_S`, and drop other nodes' expired lists."""
         now = self._clock.now()
-        if self._local and now >= self._repeat_at:
+        if (self._local or self._unresponsive or self._long_calls) and now >= self._repeat_at:
             self._report_soon()
         for owner in [owner for owner, (_, valid_until) in self._remote.items() if now >= valid_until]:
-            del self._remote[owner]
+            del self._remote[owner], self._reports[owner]
 
     def _report_soon(self) -> None:
         if not self._scheduled:
@@ -101,8 +139,9 @@ class AwayCallees(Part):
         self._repeat_at = self._clock.now() + _REPEAT_S
         owner, sessions = self._ledger.owner, tuple(self._local)
         others = [each for each in self._ledger.tables.up if each != owner]
+        report = CalleesAway(owner, sessions, frozenset(self._unresponsive), self._long_calls)
         with suppress(Unavailable):  # the list is repeated
-            self._cluster_queries.ask(CalleesAway(owner, sessions), partial(self._known, sessions), nodes=others)
+            self._cluster_queries.ask(report, partial(self._known, sessions), nodes=others)
 
     def _known(self, sessions: tuple[int, ...], _: QueryResult) -> None:
         for session_id in sessions:
@@ -111,8 +150,10 @@ class AwayCallees(Part):
                 returner.return_shared_calls(session)
 
     def _reported(self, report: CalleesAway) -> bool:
-        if report.sessions:
+        if report.sessions or report.unresponsive or report.long_calls:
+            self._reports[report.owner] = report
             self._remote[report.owner] = (frozenset(report.sessions), self._clock.now() + _VALID_S)
         else:
             self._remote.pop(report.owner, None)
+            self._reports.pop(report.owner, None)
         return True

@@ -180,6 +180,14 @@ class CallDelays(Part):
             or (bool(delay.tried) and registration.callees[-1].index > delay.newest)  # it may take them soon
         )
 
+    def has_earlier_calls(self, pending: PendingCall) -> bool:
+        """Return True if earlier calls of this caller and URI are delayed, or its calls may come back undelivered."""
+        delay, procedure = self.by_caller.get(pending.caller), pending.call.procedure
+        if delay is None or delay.wait is not None:
+            return delay is not None or self._replacing
+        self._revive(delay)
+        return procedure in delay.calls.by_procedure and next(iter(delay.calls.of(procedure))).order < pending.order
+
     def has_calls(self, caller: Session, procedure: str) -> bool:
         return caller in self.by_caller and procedure in self.by_caller[caller].calls.by_procedure
 

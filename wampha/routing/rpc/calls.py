@@ -8,7 +8,7 @@ call's timeout.
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, TypeVar
@@ -20,14 +20,14 @@ from wampha.messages.relayed import CallEnd, CancelInvoke, Reply
 from wampha.metrics import MEASURES
 from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import CALL, error_payload, refusal
-from wampha.routing.rpc.delayed_calls import DelayedCalls
 from wampha.routing.rpc.held_calls import HeldCalls
 from wampha.routing.rpc.outcomes import CallOutcomes, CallWatcher
+from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.call_timeouts import Timeouts
 from wampha.routing.sessions.session import BaseCall, IncomingCall, LastCalls, PendingCall, Session
 from wampha.state.commands import Owner
-from wampha.state.tables import Callee
+from wampha.state.tables import Callee, Registration
 
 # CANCEL.Options.mode (advanced profile, "Call Canceling")
 SKIP: Final = "skip"
@@ -35,6 +35,7 @@ KILL: Final = "kill"
 KILLNOWAIT: Final = "killnowait"
 _ANY_CALLEE: Final = 0  # not a valid session id; its entry in `Session.last_calls` applies to all callees
 _DURATIONS_S: Final = MEASURES["call_duration_seconds"].bounds
+_SENT_LISTS_MAX: Final = 10_000  # of a caller that is never idle; those of former callees go first
 _NEVER: Final = (0, None)  # sorts before every call
 _Call = TypeVar("_Call", bound=BaseCall)
 _UNKNOWN: Final = {"outcome": "unknown"}  # the callee may have done all, some or none of the work
@@ -49,6 +50,7 @@ class Calls:
         self._counts: Final = ports.counters.values
         self._durations: Final = ports.counters.distributions["call_duration_seconds"]
         self._outbox: Final = ports.outbox
+        self._clock: Final = ports.clock
         self._outgoing: Final[dict[Owner, dict[int, PendingCall]]] = {}  # callee's node -> number -> call
         self._loads: Final[dict[int, int]] = {}  # index of a remote callee -> pending calls from this node
         self._incoming: Final[dict[Owner, dict[int, IncomingCall]]] = {}  # caller's node -> number -> call
@@ -81,7 +83,7 @@ class Calls:
             pending.began = None
             self._counts["calls"] -= 1
 
-    def record_attempt(self, pending: PendingCall, callee: Callee) -> bool:
+    def record_attempt(self, pending: PendingCall, callee: Callee, row: Registration) -> bool:
         """Record that the call goes to `callee`, and return True, unless that would break the order of calls (P3).
 
         Return False if a later call of the same caller may already have reached that callee. A call that is
@@ -90,13 +92,19 @@ class Calls:
         A call can be overtaken only when it is rerouted. That may happen if it goes to another node, or to a callee
         that may decline it. `Session.last_calls` stays None until the caller makes such a call.
         """
+        if pending.attempts and is_overtaken(pending, row, (callee,)):
+            pending.preceded_by = (pending.order, callee.owner)  # there is nothing for `forget_attempt` to undo
+            pending.failed_attempts().sent_in = None
+            return False
+        if callee.concurrency:
+            _record_sent(pending, callee, row)
         last_calls = pending.caller.last_calls
         if last_calls is None:
             last_calls = pending.caller.last_calls = {}
         # A call on its first attempt is the caller's latest, so no other call can have overtaken it.
         elif pending.attempts and _overtaken(pending, callee, last_calls):
-            pending.preceded_by = (pending.order, callee.owner)  # there is nothing for `forget_attempt` to undo
-            return pending.failed_attempts().may_follow_later_calls(callee)
+            pending.preceded_by = (pending.order, callee.owner)
+            return True
         elif len(last_calls) > pending.caller.bounds.calls:
             last_calls.clear()
             last_calls[_ANY_CALLEE] = (self._opened - 1, None)
@@ -129,7 +137,7 @@ class Calls:
 
     def result(self, pending: PendingCall, details: Options, payload: Payload) -> None:
         """End the call and send the final RESULT to the caller."""
-        self._end(pending)
+        self._end(pending, "")
         pending.caller.client.send(Result(pending.call.request, details, payload))
 
     def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
@@ -147,27 +155,37 @@ class Calls:
         if pending.interrupted and uri == Canceled.uri:
             self._end_canceled(pending)
             return
-        self._end(pending)
+        self._end(pending, uri if error is None else None)
         if self.outcomes.add_failed(pending, uri, error) and self.watcher is not None:
             self.watcher.call_failed(pending)
 
     def _end_canceled(self, pending: PendingCall, error: WampError | None = None) -> None:
         """End a call that its caller has canceled or left. Send `error` to the caller, if there is one."""
-        self._end(pending)
+        self._end(pending, None)
         self.outcomes.add_canceled(pending)
         if error is not None:
             pending.caller.client.send(refusal(CALL, pending.call.request, error))
 
-    def _end(self, pending: PendingCall) -> None:
+    def end_attempt(self, pending: PendingCall, answer: str | None = None) -> None:
+        """Stop counting a call as running at its callee, for `least_busy`. `CalleeRecord.end` explains `answer`."""
+        attempts = pending.refusals
+        if attempts is not None and attempts.running is not None:
+            (record, sent_at), attempts.running = attempts.running, None
+            record.end(answer, pending.caller.authid, sent_at, self._clock.now())
+
+    def _end(self, pending: PendingCall, answer: str | None) -> None:
         assert not pending.ended, "a CALL ends exactly once"
         pending.ended = True
         caller = pending.caller
         del caller.calls[pending.call.request]
         if caller.last_calls is not None and not caller.calls:
             caller.last_calls = None  # no call is left that could be overtaken
+            caller.sent_calls = NO_ITEMS
         if pending.timeout is not None:
             self._timeouts.end(pending.timeout)
             pending.timeout = None
+        if pending.refusals is not None:
+            self.end_attempt(pending, answer)
         if pending.step is not None:
             pending.step.finish()
         if pending.more:
@@ -282,7 +300,7 @@ class Calls:
         Call this before the router closes the session, or moves it to another node.
         """
         for pending in _latest_first(session.calls):
-            is_unsent = isinstance(pending.queued_in, DelayedCalls) and not pending.failed_attempts().invoked
+            is_unsent = pending.queued_in and pending.target is None and not pending.failed_attempts().invoked
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
             self._end_canceled(pending, _dismissed_unsent() if is_unsent else _dismissed())
 
@@ -291,6 +309,12 @@ class Calls:
         for pending in _latest_first(session.calls):
             self.abandon(pending, KILLNOWAIT, Canceled.uri)
             self._end_canceled(pending)
+
+    def time_out_at_caller(self, pending: PendingCall) -> None:
+        """Handle a CANCEL with which a client package reports that the call's own timeout has expired."""
+        self._counters.add("calls_timed_out")
+        self.abandon(pending, KILLNOWAIT, TimedOut.uri)
+        self.refuse(pending, TimedOut("The call timed out: no result within the caller's timeout.", _UNKNOWN))
 
     def _timed_out(self, pending: PendingCall) -> None:
         assert pending.timeout is not None, "only a call with a timeout can time out"
@@ -456,17 +480,47 @@ class Calls:
         return answers
 
 
+def _record_sent(pending: PendingCall, callee: Callee, row: Registration) -> None:
+    """Add a call to `Session.sent_calls`. A list keeps as many calls as the callee can refuse, and one earlier call."""
+    lists = pending.caller.sent_calls = pending.caller.sent_calls or {}
+    sent = lists[callee.session, row.procedure] = lists.pop((callee.session, row.procedure), [0])
+    insort(sent, pending.order)
+    del sent[: -2 * min(callee.concurrency, pending.caller.bounds.calls) - 1]
+    pending.failed_attempts().sent_in = sent
+    if len(lists) > _SENT_LISTS_MAX:
+        del lists[next(iter(lists))]
+
+
 def forget_attempt(pending: PendingCall, callee: Callee) -> None:
     """Undo `Calls.record_attempt` for a call that `callee` never got, so that it blocks no earlier call.
 
     If later calls to that callee are still undecided, leave a note under (callee, call), in case they return too.
     """
+    if pending.refusals is not None and (sent := pending.refusals.sent_in):
+        pending.refusals.sent_in = None
+        if callee.concurrency and pending.order > sent[0]:
+            del sent[bisect_left(sent, pending.order)]
     last_calls, before = pending.caller.last_calls, pending.preceded_by or _NEVER
     if last_calls is None or not before[0] < pending.order <= (latest := last_calls.get(callee.session, _NEVER)[0]):
         return
     while (callee.session, before[0]) in last_calls:
         before = last_calls.pop((callee.session, before[0]))
     last_calls[callee.session if latest == pending.order else (callee.session, pending.order)] = before
+
+
+def is_overtaken(pending: PendingCall, row: Registration, callees: Iterable[Callee]) -> bool:
+    """Return True if any of `callees` must not get the call, because it may have later calls of the same caller.
+
+    Calls of a callee's other registrations may pass a call that is queued for a slot.
+    """
+    caller, attempts = pending.caller, pending.failed_attempts()
+    for callee in callees if pending.attempts else ():
+        is_late = caller.sent_calls.get((callee.session, row.procedure), (0,))[-1] > pending.order
+        if attempts.queued_at is None or not callee.concurrency:
+            is_late = _overtaken(pending, callee, caller.last_calls or {})
+        if is_late and not attempts.may_follow_later_calls(callee):
+            return True
+    return False
 
 
 def _overtaken(pending: PendingCall, callee: Callee, last_calls: LastCalls) -> bool:
@@ -481,7 +535,9 @@ def _overtaken(pending: PendingCall, callee: Callee, last_calls: LastCalls) -> b
 
 def _timeout_message(call: Call, seconds: float) -> str:
     """Build the timeout message. It names the unit, because the caller may have meant another one."""
-    count = call.options["timeout"]
+    count = call.options.get("timeout")
+    if not count:
+        return f"The call timed out: no result within {seconds:g} s, the `timeout_s` in the realm's `procedures`."
     short, long = ("s", "seconds") if seconds == count else ("ms", "milliseconds")
     return (
         f"The call timed out: no result within {count} {short}. The router read its `timeout` option as {long}; "

@@ -1,7 +1,7 @@
 """Route the calls of one realm: the caller's side, with CALL and CANCEL, and RESULT or ERROR to the caller.
 
 The replicated registration table lists the callees. `registrations.py` handles REGISTER and UNREGISTER, and
-`invocations.py` handles the callee's side of a call.
+`invocations.py` handles the callee's side of a call. `Dealer._way` shows where a call can wait.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from wampha.errors import (
     ConcurrencyReached,
     FeatureNotSupported,
     ProtocolViolation,
+    TimedOut,
     Unavailable,
     WampError,
 )
@@ -25,10 +26,12 @@ from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMor
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Ports
 from wampha.routing.replies import payload_options
-from wampha.routing.rpc.calls import KILLNOWAIT, canceled_by_caller, forget_attempt
+from wampha.routing.rpc.call_queues import ProcedureQueue
+from wampha.routing.rpc.callee_choice import CalleeChoice
+from wampha.routing.rpc.calls import KILLNOWAIT, canceled_by_caller, forget_attempt, is_overtaken
 from wampha.routing.rpc.delayed_calls import DelayedCalls
 from wampha.routing.rpc.invocation_details import details_for_callee
-from wampha.routing.rpc.invocation_policy import RoundRobin
+from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
@@ -41,6 +44,7 @@ from wampha.routing.sessions.details import call_details
 from wampha.routing.sessions.entitlement import may_serve
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import PendingCall, Session
+from wampha.state.apply_registrations import SINGLE
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
 
@@ -53,8 +57,7 @@ class Dealer:
     ) -> None:
         """Create the realm's dealer. `procedures` are the router's own, such as the meta API.
 
-        `rules.call_queue_max` limits the calls that wait for one callee at its concurrency limit. Further calls go to
-        another callee, or fail.
+        `rules.call_queue_max` limits the calls that wait for each callee at its concurrency limit.
 
         `rules.timeout_unit_s` is the unit of a call's `timeout` option. With None, the caller's library determines the
         unit, which is a millisecond in the specification.
@@ -77,7 +80,8 @@ class Dealer:
         self._payload_checks: Final = scope.payload_checks
         self.timeout_unit_s = rules.timeout_unit_s
         self._active: Final = offers.active
-        self._round_robin: Final = RoundRobin(ports.ids)
+        self._queues: Final = rpc.queues
+        self.choice: Final = CalleeChoice(ports, realm=rules.name, away=rpc.away_callees, waits=self.waits)
         self.callees: Final = Callees(ports, scope, rpc, offers=offers, dealer=self)
         self._send: Final = self.callees.send
         self._early: Final = self.callees.early
@@ -124,6 +128,8 @@ class Dealer:
         pending = self._calls.open(caller, call, details)
         if options and options.get("timeout"):
             self._calls.set_timeout(pending, self.timeout_s(caller, call))
+        elif self.waits.rules.has_timeouts and (timeout_s := self.waits.rules.timeout_s(procedure)):
+            self._calls.set_timeout(pending, timeout_s)
         if not (self._delaying and self._delay(pending)):
             self._route(pending)
 
@@ -153,7 +159,11 @@ class Dealer:
 
     def route_delayed(self, pending: PendingCall) -> None:
         """Route a call that was delayed, with its later parts. End it if it has waited in vain, or is now forbidden."""
-        error = self.waits.refusal(pending, self.registration(pending.call.procedure))
+        registration = self.registration(pending.call.procedure)
+        if not self._ledger.serving():
+            self._add_delayed(pending, registration)
+            return
+        error = self.waits.refusal(pending, registration)
         if error is not None:
             self._calls.refuse(pending, error)
             return
@@ -196,6 +206,87 @@ class Dealer:
         elif pending.target is not None:  # it was returned, and may try that callee again
             pending.failed_attempts().forget(NotTaken.ABSENT, (pending.target,))
         self.delays.add(pending, registration, self)
+
+    # ---- a shared procedure's queue (`call_queues.py`)
+
+    def has_one_queue(self, registration: Registration) -> bool:
+        """Return True if calls wait here for any callee of this registration. Otherwise each waits at one callee."""
+        return (
+            self.callees.queue_max > 0
+            and registration.policy != SINGLE
+            and all(callee.concurrency for callee in registration.callees)
+            and self._queues.is_supported()
+            and not (self._outages and self.failovers.outage_since(registration) is not None)
+        )
+
+    def _queue_or_send(self, pending: PendingCall, registration: Registration, callees: Sequence[Callee]) -> bool:
+        """Send the call to a callee that seems free, or queue it behind the earlier calls (rule 243).
+
+        Return False if the call cannot take just any free slot.
+        """
+        attempts, listed = pending.failed_attempts(), registration.callees
+        queue = self._queues.by_registration.get(registration.id)
+        if queue and queue.calls and not _may_wait(pending):  # it must not pass the queued calls
+            attempts.mark_rest_full(listed)
+            self._calls.refuse(pending, self.waits.error(pending))
+            return True
+        is_restricted = len(attempts.queueable(listed)) < len(listed) or is_overtaken(pending, registration, listed)
+        if is_restricted or not _may_wait(pending):
+            return False
+        free = [
+            callee
+            for callee in (self.choice.healthy(pending, registration, callees) if queue is None else ())
+            if not self._seems_full(registration, callee)
+        ]
+        undecided = _undecided_node(pending, listed) if free else None
+        if free and undecided in (None, self._ledger.owner):
+            return self._attempt(pending, registration, self.choice.choose(pending, registration, free), has_queue=True)
+        if queue is None or attempts.queued_at is not None or self._has_room(pending, queue):
+            pending.target = None
+            self._enqueue(pending, registration, undecided)
+        else:
+            self._counters.add("callees_full")
+            attempts.add(listed[0], NotTaken.QUEUE_FULL)
+            self._calls.refuse(pending, self.waits.error(pending))
+        return True
+
+    def _seems_full(self, registration: Registration, callee: Callee) -> bool:
+        """Return True if this node knows that the callee is full, or its node has recently reported that."""
+        is_reported = (
+            callee.owner != self._ledger.owner and self._away.long_calls(registration, callee) >= callee.concurrency
+        )
+        return is_reported or self._full(registration.id, callee)
+
+    def _has_room(self, pending: PendingCall, queue: ProcedureQueue) -> bool:
+        """Return True if the queue takes a new call. The calls that free slots are about to take do not count."""
+        row, length, limits = queue.row, len(queue.calls), self._limits
+        surplus = length - self.callees.queue_max * len(row.callees)
+        if surplus < 0 or (
+            queue.is_new and surplus < sum(each.concurrency for each in row.callees if not self._full(row.id, each))
+        ):
+            return True
+        is_small = length < limits.calls_waiting_max and queue.bytes < limits.calls_waiting_bytes_max
+        return is_small and self.waits.has_failed_over(pending.call.procedure, row)
+
+    def _enqueue(self, pending: PendingCall, registration: Registration, returning: Owner | None) -> None:
+        """Queue a call. If the node `returning` may refuse calls, wait for all nodes that may do so (rule 245).
+
+        With `first` or `last`, wait for the offers of all nodes, so that the policy can choose among them.
+        """
+        awaited = []
+        if returning is not None:
+            callees, is_ranked = self.failovers.reachable(registration.callees), registration.policy not in SPREADING
+            awaited = [returning, *(each.owner for each in callees if is_ranked or self._calls.load(each))]
+        self._queues.add(pending, registration, self, dict.fromkeys(awaited))
+
+    def route_queued(self, pending: PendingCall, row: Registration, callee: Callee, *, has_slot: bool) -> None:
+        """Send a queued call to a slot that `callee` has offered, or without `has_slot` to wait at that callee."""
+        if (error := self.waits.refusal(pending, row)) is not None:
+            self._calls.refuse(pending, error)
+        elif has_slot and self.delays.has_earlier_calls(pending) and self._delay(pending):
+            return
+        elif not self._attempt(pending, row, callee, waits=True, has_queue=has_slot):
+            self._route(pending)
 
     # ---- details of CALL
 
@@ -295,7 +386,7 @@ class Dealer:
             callees = registration.callees
             target = callees[0]
             if len(callees) > 1 or pending.refusals is not None or target.concurrency:
-                self._search(pending, registration)
+                self._way(pending, registration)
                 return
             offer = self._active.get((registration.id, target.session))
             if offer is not None and offer.is_direct and pending.caller.last_calls is None:
@@ -329,39 +420,72 @@ class Dealer:
         else:
             self._calls.refuse(pending, self.waits.error(pending))
 
-    def _search(self, pending: PendingCall, registration: Registration) -> None:
-        """Try the registration's callees until one takes the call, or else send ERROR to the caller.
+    def _way(self, pending: PendingCall, registration: Registration) -> None:
+        """Lead a call to a callee. `_route` takes a shortcut for a first attempt at a single callee without a limit.
 
-        This is the slow path, for several callees, a concurrency limit or a retry.
+        A call can wait in these places, in this order. The first four are on the caller's node.
+
+        1. Behind earlier calls of its caller that are delayed or may come back (`_delay`, before this method).
+        2. For a callee that fails over or restarts (`_wait`).
+        3. In a shared procedure's queue, for any free slot (`_queue_or_send`).
+        4. If no callee took it, for a newer table or a further callee (`_retry_later`, `_give_up`).
+        5. For the lease of the callee's node (`Callees.invoke`).
+        6. For that callee's REGISTERED, for its slot if no other callee can take the call (`Callees.deliver`), and for
+           its connection if its session is resumable.
+
+        A call that comes back from the callee's node starts again at the top (`declined`).
         """
         if (self._outages or registration.match != EXACT) and self._wait(pending, registration):
             return
-        present, full = self._away.present(registration), partial(self._full, registration.id)
-        queues = self.callees.queue_max > 0 or self.waits.has_failed_over(pending.call.procedure, registration)
+        present = self._away.present(registration)
         listed: Sequence[Callee] = registration.callees
         avoids = self._outages and (self.waits.is_on(pending) or pending.caller.is_internal)
         if avoids and (reachable := self.failovers.reachable(listed)):
             listed, present = reachable, self.failovers.reachable(present)
         if pending.refusals is not None and self.waits.may_wait(pending):  # these callees' outage has ended
             pending.refusals.forget(NotTaken.SUSPENDED, self.failovers.reachable(present))
+        if self.has_one_queue(registration) and self._queue_or_send(pending, registration, present or listed):
+            return
+        if not self._search(pending, registration, present, listed):
+            self._give_up(pending, registration)
+
+    def _search(
+        self, pending: PendingCall, registration: Registration, present: Sequence[Callee], listed: Sequence[Callee]
+    ) -> bool:
+        """Try the `present` callees, healthy ones first, and then all `listed`. Return False if none takes the call."""
+        full = partial(self._full, registration.id)
+        queues = self.callees.queue_max > 0 or self.waits.has_failed_over(pending.call.procedure, registration)
         while pending.attempts < self._limits.call_attempts_max:
             usable = present if pending.refusals is None else pending.refusals.queueable(present)
             callees = present if usable else listed
-            free, waits = candidates(callees, pending.refusals, full=full, queues=queues)
+            healthy = self.choice.healthy(pending, registration, callees)
+            free, waits = candidates(healthy, pending.refusals, full=full, queues=queues)
+            if not free:
+                free, waits = candidates(callees, pending.refusals, full=full, queues=queues)
             if not free:
                 if self._retry_later(pending):
-                    return
+                    return True
                 pending.failed_attempts().mark_rest_full(callees)
-                break
-            target = self._choose(registration, free)
-            reason = self._try_callee(pending, registration, target, waits)
-            if reason is None:
-                return
-            pending.failed_attempts().add(target, reason)
-            forget_attempt(pending, target)
-        else:
-            self._counters.add("call_attempts_reached")
-        self._give_up(pending, registration)
+                return False
+            if self._attempt(pending, registration, self.choice.choose(pending, registration, free), waits=waits):
+                return True
+        self._counters.add("call_attempts_reached")
+        return False
+
+    def _attempt(
+        self, pending: PendingCall, row: Registration, callee: Callee, *, waits: bool = False, has_queue: bool = False
+    ) -> bool:
+        """Try one callee as `_try_callee` does. Return False if it did not take the call, and record the reason."""
+        if pending.refusals is not None:
+            pending.refusals.has_queue = has_queue
+        self.choice.note_sent(pending, row, callee)
+        reason = self._try_callee(pending, row, callee, waits)
+        if reason is None:
+            return True
+        self._calls.end_attempt(pending)
+        pending.failed_attempts().add(callee, reason)
+        forget_attempt(pending, callee)
+        return False
 
     def _retry_later(self, pending: PendingCall, *, returned: bool = False) -> bool:
         """Delay the call for a retry and return True if this node's registration table is outdated.
@@ -400,15 +524,6 @@ class Dealer:
         matches = self._ledger.tables.registrations[self._realm].match(procedure)
         return len(matches) > 1 or self.waits.awaits_restart(pending)
 
-    def _choose(self, registration: Registration, free: list[Callee]) -> Callee:
-        rows = self._ledger.tables.registrations[self._realm]
-        return self._round_robin.choose(registration, free, rows=rows, position=self._position)
-
-    def _position(self) -> tuple[int, int]:
-        """Return this node's index in the list of nodes that are up, and the length of that list."""
-        up, owner = self._ledger.tables.up, self._ledger.owner
-        return (list(up).index(owner), len(up)) if owner in up else (0, 1)
-
     def _full(self, registration: int, callee: Callee) -> bool:
         """Return True if the callee is at its concurrency limit. For a remote callee, only this node's calls count."""
         if callee.owner != self._ledger.owner:
@@ -424,7 +539,7 @@ class Dealer:
         None means that the call was sent, queued or ended with ERROR. With `waits`, a callee at its concurrency limit
         may queue the call.
         """
-        if not self._calls.record_attempt(pending, target):
+        if not self._calls.record_attempt(pending, target, registration):
             return NotTaken.OVERTAKEN
         pending.target = target
         pending.attempts += 1
@@ -476,6 +591,7 @@ class Dealer:
             pending.details,
             call.payload,
             waits,
+            pending.refusals is not None and pending.refusals.has_queue,
         )
         if self._outbox.forward(target.owner, invoke):
             return None
@@ -496,6 +612,12 @@ class Dealer:
             self.progress(pending, reply.options, reply.payload)
         elif answer is CallEnd.ERROR:
             self.error(pending, reply.options, reply.error, reply.payload)
+        elif (
+            answer is CallEnd.NOT_DELIVERED
+            and reply.error == ConcurrencyReached.uri
+            and pending.failed_attempts().has_queue
+        ):
+            self._requeue(pending)
         elif answer is CallEnd.NOT_DELIVERED:
             self.declined(pending, _not_delivered(reply.error, pending.failed_attempts().may_wait))
         else:
@@ -512,6 +634,7 @@ class Dealer:
         if pending.interrupted:
             self._calls.refuse(pending, canceled_by_caller())
             return
+        self._calls.end_attempt(pending)
         if reason is NotTaken.FULL and self.callees.queue_max and pending.target.owner in self._outages:
             reason = NotTaken.SUSPENDED  # the callee can queue it after the outage
         if reason < NotTaken.BEHIND:
@@ -541,10 +664,24 @@ class Dealer:
                 pending, Unavailable("This node is temporarily unavailable; no callee got the call. Try again.")
             )
 
+    def _requeue(self, pending: PendingCall) -> None:
+        """Put a call that a full callee has refused into its procedure's queue, or reroute it if there is none now."""
+        callee, row = pending.target, self.registration(pending.call.procedure)
+        assert callee is not None, "a refused call has a target"
+        self._calls.end_attempt(pending)
+        forget_attempt(pending, callee)
+        if pending.interrupted or row is None or not self.has_one_queue(row):
+            self.declined(pending, NotTaken.FULL)
+        else:
+            pending.failed_attempts().stop_waiting()
+            self._enqueue(pending, row, callee.owner)
+
     def cancel(self, caller: Session, cancel: Cancel) -> None:
         """Handle CANCEL. Ignore it if the call has ended, because CANCEL and the answer may cross."""
         pending = caller.calls.get(cancel.request)
-        if pending is not None:
+        if pending is not None and cancel.options.get("x_reason") == TimedOut.uri:
+            self._calls.time_out_at_caller(pending)
+        elif pending is not None:
             self._calls.cancel(pending, cancel.options.get("mode", KILLNOWAIT))
 
     def undelivered(self, caller: Session, error: Error) -> None:
@@ -582,6 +719,18 @@ def _may_wait(pending: PendingCall) -> bool:
     The later parts of such a call would have to be kept too, without a memory limit.
     """
     return not pending.more and pending.parts == 1
+
+
+def _undecided_node(pending: PendingCall, callees: Sequence[Callee]) -> Owner | None:
+    """Return the node that may still refuse the caller's previous call, if that went to one of `callees` with one slot.
+
+    Such a callee is often full. If this call overtook the refused one, that could not use every free slot (rule 245).
+    """
+    previous = next((each for each in reversed(pending.caller.calls.values()) if each is not pending), None)
+    if previous is None or previous.target is None or previous.target not in callees:
+        return None
+    is_undecided = previous.target.concurrency == 1 and previous.failed_attempts().queued_at is None
+    return previous.target.owner if is_undecided else None
 
 
 def _may_take_rerouted(offer: Offer, pending: PendingCall) -> bool:

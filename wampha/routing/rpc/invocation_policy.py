@@ -16,6 +16,7 @@ from wampha.names.uri import Ids
 from wampha.state.apply_registrations import FIRST, LAST, RANDOM, ROUNDROBIN, SINGLE
 from wampha.state.tables import Callee, Registration
 
+SPREADING: Final = (ROUNDROBIN, RANDOM)  # the policies for which all callees are equal
 _SPARE: Final = 64  # positions of removed registrations that may accumulate before a cleanup
 _index: Final = attrgetter("index")
 
@@ -62,7 +63,7 @@ class RoundRobin:
         registration: Registration,
         callees: Sequence[Callee],
         *,
-        rows: PatternIndex[Registration],
+        rows: PatternIndex[Registration] | tuple[()],
         position: Callable[[], tuple[int, int]],
     ) -> Callee:
         """Choose one of `callees`, a sorted subset of the registration's callees.
@@ -79,7 +80,7 @@ class RoundRobin:
         self._last[registration.id] = chosen.index
         return chosen
 
-    def _prune(self, rows: PatternIndex[Registration]) -> None:
+    def _prune(self, rows: PatternIndex[Registration] | tuple[()]) -> None:
         """Forget the round-robin positions of removed registrations, once there are many more than existing ones."""
         if len(self._last) > 2 * len(rows) + _SPARE:
             self._last = {row.id: self._last[row.id] for row in rows if row.id in self._last}

@@ -5,6 +5,7 @@ A call comes from this node's dealer or from another node (protocol rule 3). Its
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from typing import Final, Protocol
 
@@ -30,14 +31,16 @@ from wampha.routing.rpc.calls import KILLNOWAIT
 from wampha.routing.rpc.early_calls import EarlyCall, EarlyCalls
 from wampha.routing.rpc.held_calls import not_delivered
 from wampha.routing.rpc.invocation_details import details_for_callee
+from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import Offer, Offers
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
-from wampha.state.apply_registrations import SINGLE
+from wampha.state.apply_registrations import LAST, SINGLE
 from wampha.state.commands import Owner
+from wampha.state.tables import Registration
 
 # The URI with which a node reports each reason for returning a call.
 _REASONS: Final = {NotTaken.ABSENT: "", NotTaken.SUSPENDED: Unavailable.uri, NotTaken.FULL: ConcurrencyReached.uri}
@@ -73,6 +76,10 @@ class Callees:
         self._offers: Final = offers
         self._calls: Final = rpc.calls
         self._away: Final = rpc.away_callees
+        self._free_slots: Final = rpc.free_slots
+        self._health: Final = rpc.health
+        self._watched: Final = rpc.health.watched
+        self.offers_of: Final = offers.of
         self.early: Final[dict[Session, EarlyCalls]] = {}  # by callee
         self.unacknowledged: Final = offers.unacknowledged
         self.queue_max = scope.rules.call_queue_max  # calls that may wait for one callee with a `concurrency` limit
@@ -82,6 +89,22 @@ class Callees:
     def release(self) -> None:
         """Break the reference cycle with the dealer. Called when the realm is dropped."""
         del self._dealer
+
+    def adapt(self, queue_max: int) -> None:
+        """Apply a reload, after the dealer has got its new `procedures`."""
+        self.queue_max = queue_max
+        for offer in self._active.values() if self._dealer.waits.rules.has_silence else ():
+            self._health.watch(offer.session, self)
+
+    def silence_s(self, offer: Offer) -> float:
+        return self._dealer.waits.rules.silence_s(offer.key.match, offer.key.uri)
+
+    def counts_calls(self, offer: Offer) -> bool:
+        """Return True if the choice of a callee depends on this registration's running calls."""
+        if offer.terms.policy not in SPREADING:
+            return False
+        rules = self._dealer.waits.rules.of_registration(offer.key.match, offer.key.uri)
+        return bool(offer.slots and self.queue_max) or any(rule.least_busy for rule in rules)
 
     # ---- INVOCATION
 
@@ -117,10 +140,18 @@ class Callees:
                 payload = payload.readable(takes_binary=offer.session.features.callee_takes_binary)
         served = IncomingCall(source, invoke.call)
         served.registration = invoke.registration
-        if self.deliver(offer, served, details, payload, waits=invoke.waits):
+        is_refused = invoke.has_queue and self._refuses(source, invoke, offer)
+        if not is_refused and self.deliver(offer, served, details, payload, waits=invoke.waits or invoke.has_queue):
             self._calls.add_incoming(served)
-        else:
-            self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
+            return
+        if invoke.has_queue:
+            self._free_slots.refusing.add((self._realm, invoke.registration, source))
+        self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
+
+    def _refuses(self, source: Owner, invoke: Invoke, offer: Offer) -> bool:
+        """Return True if a call must return to its procedure's queue: it has no slot, or follows a refused call."""
+        is_full = not invoke.waits and offer.slots is not None and offer.slots.full
+        return is_full or (self._realm, invoke.registration, source) in self._free_slots.refusing
 
     def _queue_or_decline(self, source: Owner, invoke: Invoke) -> None:
         """While this node has no lease, queue a call to a procedure's only callee. Decline any other call.
@@ -171,7 +202,8 @@ class Callees:
             if not waits or "progress" in details or not self._has_room(offer, slots, details):
                 self._counters.add("callees_full")
                 return False
-            self._counters.add("calls_queued")
+            if not slots.offered:  # otherwise the call comes from its procedure's queue
+                self._counters.add("calls_queued")
             slots.enqueue(work, details, payload)
             return True
         self.send(offer, work, details, payload)
@@ -182,7 +214,7 @@ class Callees:
 
         After a failover, the calls that have waited arrive in a burst. The queue may then grow to the limits for those.
         """
-        if len(slots.queue) < self.queue_max:
+        if len(slots.queue) < self.queue_max + slots.offered:
             return True
         limits, vacancies = self._limits, self._ledger.tables.vacancies.by_realm.get(self._realm)
         has_failed_over = vacancies is not None and vacancies.get(offer.key.match, offer.key.uri) is not None
@@ -194,6 +226,8 @@ class Callees:
     def send(self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload) -> None:
         """Send the INVOCATION. If the callee has a concurrency limit, one of its slots must be free."""
         session = offer.session
+        if session not in self._watched:
+            self._health.watch(session, self)
         request = self._calls.add_invocation(session, work, offer.id, details)
         if offer.slots is not None:
             offer.slots.take(session, request)
@@ -210,6 +244,19 @@ class Callees:
             work = next(iter(slots.queue))
             details, payload = slots.dequeue(work)
             self.send(offer, work, details, payload)
+        if offer.id in self._free_slots.demands:
+            self._free_slots.offer(offer.id)
+
+    def free_slots(self, row: Registration) -> list[tuple[int, ConcurrencySlots]]:
+        """Return the session ids and slots of the local callees that should get a queued call now, best first."""
+        free = []
+        for callee in self._away.responsive(row, self._away.present(row) or row.callees):
+            offer = self._active.get((row.id, callee.session))
+            if offer and offer.slots and not (offer.slots.full or offer.slots.queue or offer.session in self.early):
+                free.append((callee.session, offer.slots))
+        if row.policy in SPREADING:
+            free.sort(key=lambda each: each[1].used)
+        return free[::-1] if row.policy == LAST else free
 
     def _queue_early(self, offer: Offer, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
         """Queue the call and return True if it must wait until the callee has been sent a REGISTERED.
@@ -233,7 +280,13 @@ class Callees:
 
         Called when the registration is acknowledged or has ended.
         """
-        session = offer.session
+        self._deliver_early(offer.session)
+        if self._active.get((offer.id, offer.session.id)) is offer:
+            self._free_slots.offer(offer.id)
+            if self.silence_s(offer) < math.inf:
+                self._health.watch(offer.session, self)
+
+    def _deliver_early(self, session: Session) -> None:
         while (early := self.early.get(session)) is not None:
             work = next(iter(early.queue), None)
             if work is None:
@@ -264,6 +317,7 @@ class Callees:
 
     def mark_present(self, session: Session) -> None:
         self._away.discard(session)
+        self._health.on_heard(session)
 
     def return_shared_calls(self, session: Session) -> None:
         """Reroute the calls that wait for a disconnected session, if a connected callee shares their procedure.
@@ -439,6 +493,7 @@ class Callees:
         Try to reroute a call instead if the session registered its procedure with the option `_repeatable`.
         """
         session.slots.clear()
+        self._health.forget(session)
         if not session.invocations:
             return
         works = list(session.invocations.values())

@@ -23,6 +23,7 @@ from wampha.errors import (
 from wampha.names.uri import HISTORY_POSITION
 from wampha.routing.failures import CALLS, UNREGISTERED, FailureKey
 from wampha.routing.ports import Ports
+from wampha.routing.sessions.callee_record import CRASH
 from wampha.routing.sessions.session import PendingCall
 
 SUCCESS: Final = "success"
@@ -38,7 +39,6 @@ _BY_URI: Final[Mapping[str, str]] = {
         "unavailable",
     ),
 }
-_CRASH: Final = "wamp.error.runtime_error"  # client libraries send this for an uncaught exception
 OUTCOMES: Final = (SUCCESS, ERROR, *dict.fromkeys(_BY_URI.values()), INVALID, CANCELED)
 
 
@@ -77,7 +77,7 @@ class CallOutcomes:
         caller, is_apart = pending.caller, pending.began is None
         is_routers = caller.is_internal
         is_heartbeat = is_apart and pending.call.procedure == HISTORY_POSITION
-        if is_heartbeat or (error is None and is_routers and uri != _CRASH):
+        if is_heartbeat or (error is None and is_routers and uri != CRASH):
             return False
         if is_routers or not is_apart:
             self._unopened += is_apart

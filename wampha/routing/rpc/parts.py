@@ -2,30 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Sequence
+from typing import Final, Protocol
 
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.gaps import Gaps
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.call_delays import CallDelays
+from wampha.routing.rpc.call_queues import CallQueues
+from wampha.routing.rpc.callee_health import CalleeHealth, HealthHost
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.failover import Failovers
+from wampha.routing.rpc.free_slots import FreeSlots, SlotHost
 from wampha.routing.rpc.restarts import Restarts
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.runtime.parts import Group
 
 
+class CallHost(SlotHost, HealthHost, Protocol):
+    """The `Router` methods through which these parts reach the realms and sessions."""
+
+    def procedure_rules(self, realm: str) -> Sequence[ProcedureRule]: ...
+
+
 class CallParts(Group):
-    def __init__(
-        self, ports: Ports, queries: ClusterQueries, *, rules_of: Callable[[str], Sequence[ProcedureRule]]
-    ) -> None:
+    def __init__(self, ports: Ports, queries: ClusterQueries, *, host: CallHost) -> None:
         self.calls: Final = Calls(ports)
         self.held: Final = self.calls.held
         self.failovers: Final = Failovers(
-            ports, calls=self.calls, cluster_queries=queries, restarts=Restarts(ports, rules_of)
+            ports, calls=self.calls, cluster_queries=queries, restarts=Restarts(ports, host.procedure_rules)
         )
         self.gaps: Final = Gaps(ports, unlinked=self.failovers.unlinked)
         self.delays: Final = CallDelays(ports, calls=self.calls, failovers=self.failovers, cluster_queries=queries)
         self.away_callees: Final = AwayCallees(ports, cluster_queries=queries)
+        self.health: Final = CalleeHealth(ports, self.away_callees, host)
+        self.queues: Final = CallQueues(ports, queries)
+        self.free_slots: Final = FreeSlots(ports, queries, host)

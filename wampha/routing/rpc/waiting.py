@@ -27,17 +27,17 @@ class WaitPolicy:
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._failovers: Final = failovers
-        self._rules = ProcedureRules(rules, ports.limits)
+        self.rules = ProcedureRules(rules, ports.limits)
 
     def adapt(self, rules: Iterable[ProcedureRule]) -> None:
-        self._rules = ProcedureRules(rules, self._limits)
+        self.rules = ProcedureRules(rules, self._limits)
 
     def is_failing_over(self, procedure: str, registration: Registration | None) -> bool:
         """Return True if calls of this URI must wait for a callee now. `registration` is its best match."""
         since = None if registration is None else self._failovers.outage_since(registration)
         if since is None:
             since = self._failovers.vacant_since(self._realm, procedure, registration)
-        if since is not None and self._clock.now() < since + self._rules.wait_s(procedure):
+        if since is not None and self._clock.now() < since + self.rules.wait_s(procedure):
             return True
         is_confirmed = registration is not None and registration.callees[0].index <= self._ledger.safe
         return not is_confirmed and self.is_restarting(procedure, registration)
@@ -47,12 +47,12 @@ class WaitPolicy:
 
         That is not so if `registration` has had a callee since before that time.
         """
-        if not self._rules.of(procedure):
+        if not self.rules.of(procedure):
             return False
         restart = self._failovers.restarts.latest(self._realm, procedure)
         if registration is not None and registration.callees[0].index <= restart.last_index:
             return False
-        return self._clock.now() < restart.since + self._rules.wait_s(procedure)
+        return self._clock.now() < restart.since + self.rules.wait_s(procedure)
 
     def is_killed_component(self, session: int) -> bool:
         """Return True for a local callee whose removal waits for its announcement (rule 128)."""
@@ -64,7 +64,7 @@ class WaitPolicy:
 
     def awaits_restart(self, pending: PendingCall) -> bool:
         """Return True if the call will wait once the log shows that its last callee has left."""
-        return bool(self._rules.of(pending.call.procedure)) and self.may_wait(pending)
+        return bool(self.rules.of(pending.call.procedure)) and self.may_wait(pending)
 
     def must_wait(self, pending: PendingCall, registration: Registration | None) -> bool:
         """Return True if the call must wait now, because its procedure is failing over."""
@@ -74,7 +74,7 @@ class WaitPolicy:
 
     def is_on(self, pending: PendingCall) -> bool:
         """Return True unless the configuration turns the wait off for this call's procedure."""
-        return self._rules.wait_s(pending.call.procedure) > 0
+        return self.rules.wait_s(pending.call.procedure) > 0
 
     def may_wait(self, pending: PendingCall) -> bool:
         """Return True if the call is of a kind that waits for a failover.
@@ -109,7 +109,7 @@ class WaitPolicy:
         returned = pending.failed_attempts().returned
         assert returned is not None, "only a returned call is stranded"
         since = max(returned.since, self._failovers.drained_at(returned.callee.session) or returned.since)
-        return self._clock.now() < since + self._rules.wait_s(pending.call.procedure)
+        return self._clock.now() < since + self.rules.wait_s(pending.call.procedure)
 
     def begin(self, pending: PendingCall, registration: Registration | None = None) -> None:
         """Count a call that begins to wait, and let it try all callees again afterwards."""
@@ -127,7 +127,7 @@ class WaitPolicy:
         """Prepare to repeat a call whose callee was lost, and return True, if the configuration allows that."""
         attempts = pending.failed_attempts()
         is_own = pending.caller.is_internal
-        if is_own or pending.has_begun() or not self._rules.is_repeatable(pending.call.procedure):
+        if is_own or pending.has_begun() or not self.rules.is_repeatable(pending.call.procedure):
             return False
         attempts.losses += 1
         if attempts.losses > REPEATS_MAX:
@@ -175,7 +175,7 @@ class WaitPolicy:
         error = attempts.error(procedure)
         return type(error)(
             f"{error.message} The call waited for a failover, but no callee returned in time. Start the backend, or "
-            f"raise `limits.call_wait_s` or the procedure's `wait_s` (now {self._rules.wait_s(procedure):g} s).",
+            f"raise `limits.call_wait_s` or the procedure's `wait_s` (now {self.rules.wait_s(procedure):g} s).",
             error.kwargs,
         )
 

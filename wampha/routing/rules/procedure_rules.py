@@ -1,13 +1,14 @@
-"""A realm's `procedures` setting: which calls may be repeated, and how long calls wait for a failover."""
+"""A realm's `procedures` setting: repeats, waits and timeouts of calls, and the choice of their callees."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from wampha.limits import Limits
-from wampha.names.patterns import PatternIndex
-from wampha.names.uri import is_reserved
+from wampha.names.patterns import PatternIndex, overlap
+from wampha.names.uri import EXACT, is_reserved
 
 
 class ProcedureRule(NamedTuple):
@@ -17,6 +18,9 @@ class ProcedureRule(NamedTuple):
     uri: str
     repeatable: bool = False
     wait_s: float | None = None  # None: `limits.call_wait_s`
+    silence_s: float | None = None
+    timeout_s: float | None = None
+    least_busy: bool = False
 
 
 class ProcedureRules:
@@ -27,6 +31,9 @@ class ProcedureRules:
         self._rules: Final[PatternIndex[ProcedureRule]] = PatternIndex()
         for rule in rules:
             self._rules.add(rule.match, rule.uri, rule)
+        self.has_timeouts: Final = any(rule.timeout_s for rule in self._rules)
+        self.has_least_busy: Final = any(rule.least_busy for rule in self._rules)
+        self.has_silence: Final = any(rule.silence_s for rule in self._rules)
 
     def of(self, procedure: str) -> Sequence[ProcedureRule]:
         """Return the most specific entries for a called URI. The router's own procedures have none."""
@@ -36,6 +43,22 @@ class ProcedureRules:
         """Return True if the best entry declares the procedure repeatable. Equally specific entries must all do so."""
         rules = self._rules.narrowest(procedure)
         return bool(rules) and all(rule.repeatable for rule in rules)
+
+    def of_registration(self, match: str, uri: str) -> Sequence[ProcedureRule]:
+        """Return the entries that can apply to the calls of a registered procedure or pattern."""
+        if match == EXACT:
+            return self.of(uri)
+        return [rule for rule in self._rules if overlap(rule.match, rule.uri, match, uri)]
+
+    def silence_s(self, match: str, uri: str) -> float:
+        rules = self.of_registration(match, uri) if self.has_silence else ()
+        return min((rule.silence_s for rule in rules if rule.silence_s), default=math.inf)
+
+    def timeout_s(self, procedure: str) -> float | None:
+        return min((rule.timeout_s for rule in self.of(procedure) if rule.timeout_s), default=None)
+
+    def is_least_busy(self, procedure: str) -> bool:
+        return any(rule.least_busy for rule in self.of(procedure))
 
     def wait_s(self, procedure: str) -> float:
         default = self._limits.call_wait_s

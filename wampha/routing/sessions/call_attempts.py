@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from wampha.errors import Canceled, ConcurrencyReached, NoAvailableCallee, NoSuchProcedure, Unavailable, WampError
 from wampha.messages.payload import Payload
+from wampha.routing.sessions.callee_record import CalleeRecord
 from wampha.state.tables import Callee
 
 
@@ -37,12 +38,29 @@ class Returned(NamedTuple):
 class FailedAttempts:
     """The callees that did not take one call, each with its reason."""
 
-    __slots__ = ("_reasons", "_waited_at", "begun", "has_waited", "losses", "may_wait", "parts", "returned")
+    __slots__ = (
+        "_reasons",
+        "_waited_at",
+        "begun",
+        "has_queue",
+        "has_waited",
+        "losses",
+        "may_wait",
+        "parts",
+        "queued_at",
+        "returned",
+        "running",
+        "sent_in",
+    )
 
     def __init__(self) -> None:
         self._reasons: Final[dict[int, NotTaken]] = {}  # callee's index -> reason
         self.begun = False  # the caller has received a progressive result
         self.may_wait = False  # the callee that was tried last may queue the call for a slot
+        self.has_queue = False  # the call goes to its procedure's queue if the callee that was tried last is full
+        self.queued_at: float | None = None  # when it first entered that queue
+        self.sent_in: list[int] | None = None  # the list of `Session.sent_calls` that has its last attempt
+        self.running: tuple[CalleeRecord, float] | None = None  # for `least_busy`: its callee, and since when
         self.has_waited = False  # the call has waited for a failover
         self.losses = 0  # callees that were lost during a call that the configuration declares repeatable
         self.returned: Returned | None = None
@@ -52,7 +70,10 @@ class FailedAttempts:
     def add(self, callee: Callee, reason: NotTaken) -> None:
         self._reasons[callee.index] = reason
         if reason is not NotTaken.OVERTAKEN:
-            self._waited_at = math.inf
+            self.stop_waiting()
+
+    def stop_waiting(self) -> None:
+        self._waited_at = math.inf
 
     @property
     def is_waiting(self) -> bool:

@@ -75,6 +75,9 @@ EVENTS_MISSED: Final = Ending(
 LOGIN_EXPIRED: Final = Ending(
     EndReason.SENT_AWAY, "wampha.close.login_expired", "The login has expired; connect and log in again."
 )
+SILENT: Final = Ending(
+    EndReason.SENT_AWAY, "wampha.close.callee_silent", "No response within the procedure's silence_s; connect again."
+)
 # Only for resumable sessions:
 NOT_RESUMED: Final = Ending(EndReason.LOST, "wamp.error.timeout", "The session was not resumed in time.")
 OVERFLOWED: Final = Ending(

@@ -66,5 +66,11 @@ class Unconnected(Client):
     def probe(self, callback: Callable[[bool], None]) -> None:
         callback(True)
 
+    def on_input(self, callback: Callable[[], None]) -> None:
+        callback()
+
+    def ping(self) -> float | None:
+        return None
+
     def has_left(self) -> bool:
         return False

@@ -58,6 +58,10 @@ class OutboxConnection(Protocol):
 
     def probe(self, callback: Callable[[bool], None]) -> None: ...
 
+    def on_input(self, callback: Callable[[], None]) -> None: ...
+
+    def timed_ping(self) -> float | None: ...
+
     def unsendable(self, message: Any, problem: WamphaError) -> None: ...
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes: ...
@@ -165,6 +169,12 @@ class ClientOutbox:
 
     def probe(self, callback: Callable[[bool], None]) -> None:
         self._connection.probe(callback)
+
+    def on_input(self, callback: Callable[[], None]) -> None:
+        self._connection.on_input(callback)
+
+    def ping(self) -> float | None:
+        return self._connection.timed_ping()
 
     def has_left(self) -> bool:
         """Return True if the client has closed the connection, even if some of its input is still unread."""

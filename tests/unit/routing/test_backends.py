@@ -1,0 +1,407 @@
+"""Backends that hang, crash or are busy (protocol rules 240-245)."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+
+import pytest
+
+from tests.support.core import ALL, EVERYTHING, Cluster
+from wampha.messages.model import Error, Invocation, Registered, Result
+from wampha.messages.payload import Payload
+from wampha.routing.rules.permissions import Permissions
+from wampha.routing.rules.procedure_rules import ProcedureRule
+from wampha.routing.rules.realm_rules import RealmRules
+from wampha.state.tables import NodeRow
+
+CRASH = "wamp.error.runtime_error"
+
+
+class Shop:
+    """Three nodes with a caller on each, and copies of a backend on the nodes `homes`."""
+
+    def __init__(self, homes="abc", *, invoke="roundrobin", concurrency=None, queue=0, **rule):
+        self.cluster = Cluster("a", "b", "c")
+        self.configure(queue, **rule)
+        self.options = {"invoke": invoke} | ({"concurrency": concurrency} if concurrency else {})
+        self.callers = {name: node.join(features=EVERYTHING) for name, node in self.cluster.nodes.items()}
+        self.copies = []
+        self.made = 0
+        for home in homes:
+            self.add(home)
+
+    def configure(self, queue=0, **rule):
+        procedures = (ProcedureRule("exact", "p", **rule),) if rule else ()
+        realm = RealmRules("realm1", {"user": Permissions((ALL,))}, call_queue_max=queue, procedures=procedures)
+        for node in self.cluster.nodes.values():
+            node.router.reconfigure([realm])
+
+    def add(self, home, **options):
+        copy = self.cluster[home].join(features=EVERYTHING)
+        copy.register("p", **self.options, **options)
+        self.cluster.settle()
+        assert isinstance(copy.client.sent.pop(0), Registered)
+        self.copies.append(copy)
+        return copy
+
+    def send(self, caller="a", **options):
+        self.made += 1
+        return self.callers.get(caller, caller).call("p", payload=Payload.of([self.made]), **options)
+
+    def call(self, caller="a", **options):
+        request = self.send(caller, **options)
+        self.run(0.05)
+        return request
+
+    def run(self, seconds):
+        self.cluster.settle()
+        for _ in range(round(seconds / 0.05)):
+            for node in self.cluster.nodes.values():
+                node.tick()
+            self.cluster.settle()
+
+    def work(self, copy, error=None):
+        """Let a copy answer until it gets no more calls. Return their numbers."""
+        numbers = []
+        self.cluster.settle()
+        while invocations := [each for each in copy.take() if isinstance(each, Invocation)]:
+            for each in invocations:
+                numbers += each.payload.args()
+                copy.error(each.request, error) if error else copy.result(each.request)
+            self.cluster.settle()
+        return numbers
+
+    def shares(self, count, callers="abc", *, stuck=(), errors=None, **options):
+        """Make 20 calls a second, and return how many each copy got. The `stuck` ones don't answer."""
+        got = [0] * len(self.copies)
+        for number in range(count):
+            self.send(callers[number % len(callers)], **options)
+            self.cluster.settle()
+            for place, copy in enumerate(self.copies):
+                if place in stuck:
+                    got[place] += sum(isinstance(each, Invocation) for each in copy.take())
+                else:
+                    got[place] += len(self.work(copy, (errors or {}).get(place)))
+            self.run(0.05)
+        return got
+
+    def freeze(self, *places):
+        for place in places:
+            self.copies[place].client.is_frozen = True
+
+    def wake(self, place):
+        self.copies[place].client.is_frozen = False
+        self.copies[place].client.respond()
+        self.run(0.05)
+
+    def counted(self, name):
+        return sum(node.counters[name] for node in self.cluster.nodes.values())
+
+    def notes(self):
+        return [each for node in self.cluster.nodes.values() for each in node.counters.problems.current()]
+
+
+# ---- unresponsive callees
+
+
+@pytest.mark.parametrize("invoke", ["roundrobin", "random"])
+@pytest.mark.parametrize("trip_s", [0.0, None], ids=["pings", "no-pings"])
+def test_calls_avoid_a_frozen_copy_within_two_seconds_and_return(invoke, trip_s):
+    shop = Shop(invoke=invoke)
+    shop.copies[1].client.trip_s = trip_s
+    shop.shares(12)
+    shop.freeze(1)
+    assert shop.shares(40, stuck={1}, timeout=500)[1]
+    assert not shop.shares(200, stuck={1})[1]
+    (note,) = shop.notes()
+    assert note.kind == "callee_unresponsive" and str(shop.copies[1].session) in note.message
+    shop.wake(1)
+    assert all(shop.shares(30))
+    assert (shop.notes(), shop.counted("callees_avoided")) == ([], 1)
+
+
+def test_frozen_copies_get_calls_if_no_other_can_take_them():
+    shop = Shop()
+    shop.freeze(0, 1, 2)
+    shop.shares(60, stuck={0, 1, 2})
+    assert shop.shares(9, stuck={0, 1, 2}) == [3, 3, 3]
+    shop = Shop("ab", concurrency=2)
+    shop.freeze(1)
+    shop.shares(2, "a", stuck={0, 1})
+    shop.run(2)
+    assert [shop.shares(1, "a", stuck={0, 1}) for _ in range(2)] == [[1, 0], [0, 1]]
+
+
+@pytest.mark.parametrize("reason", ["long calls", "one long call without pings", "far", "pause", "no lease", "unread"])
+def test_a_healthy_copy_is_not_avoided(reason):
+    shop = Shop()
+    client, node = shop.copies[1].client, shop.cluster["b"]
+    client.trip_s = {"far": 2.0, "one long call without pings": None}.get(reason, 0.0)
+    client.is_frozen, client.input_waits = reason != "long calls", reason == "unread"
+    shop.shares(3, "a", stuck={1})
+    node.ledger.serve(reason != "no lease")
+    if reason == "pause":
+        node.clock.stand_still(10)
+    shop.run(0.5 if reason == "pause" else 3)
+    assert not shop.counted("callees_avoided")
+
+
+def test_a_copy_without_pings_teaches_the_node_its_long_calls():
+    shop = Shop("b")
+    shop.copies[0].client.trip_s = None
+    for _ in range(6):
+        for _ in range(4):
+            shop.call()
+        shop.run(4)
+        shop.work(shop.copies[0])
+        shop.run(1)
+    assert shop.counted("callees_avoided") == 2
+
+
+def test_a_copy_without_pings_gets_calls_again_after_a_minute():
+    shop = Shop()
+    shop.copies[1].client.trip_s = None
+    shop.shares(50, stuck={1}, timeout=500)
+    shop.run(60)
+    assert all(shop.shares(9))
+
+
+def test_nothing_is_watched_after_the_calls():
+    shop = Shop()
+    shop.shares(9)
+    shop.run(1)
+    assert not any(node.router._rpc.health.watched for node in shop.cluster.nodes.values())
+
+
+# ---- silence_s and timeout_s
+
+
+def test_a_silent_primary_keeps_its_calls_by_default():
+    shop = Shop("bc", invoke="first")
+    shop.freeze(0)
+    assert shop.shares(200, stuck={0}) == [200, 0]
+    assert [each.kind for each in shop.notes()] == ["callee_unresponsive"]
+
+
+@pytest.mark.parametrize("repeatable", [True, False])
+def test_the_standby_takes_over_after_silence_s_and_the_caller_gets_one_answer(repeatable):
+    shop = Shop("bc", invoke="first", silence_s=3, repeatable=repeatable)
+    primary, standby = shop.copies
+    shop.call()
+    invocation = primary.one()
+    shop.run(10)
+    shop.freeze(0)
+    shop.run(3)
+    assert not primary.client.finished
+    shop.run(2)
+    assert primary.client.finished
+    primary.result(invocation.request)
+    assert shop.work(standby) == ([1] if repeatable else [])
+    assert isinstance(shop.callers["a"].one(), Result if repeatable else Error)
+    assert shop.shares(3) == [0, 3]
+
+
+def test_a_reload_lets_silence_s_free_an_idle_single_procedure():
+    shop = Shop("b", invoke="single")
+    shop.freeze(0)
+    shop.configure(silence_s=2)
+    shop.run(3)
+    shop.add("c")
+    assert shop.shares(3) == [0, 3]
+
+
+def test_a_callee_without_pings_is_silent_only_while_it_has_calls():
+    shop = Shop("b", invoke="single", silence_s=2)
+    client = shop.copies[0].client
+    client.trip_s = None
+    shop.run(10)
+    shop.call()
+    shop.run(1.7)
+    assert not client.finished
+    shop.run(1)
+    assert client.finished
+
+
+def test_the_default_timeout_applies_only_to_calls_without_one():
+    shop = Shop("b", timeout_s=1)
+    plain, _ = shop.call(), shop.call(timeout=5000)
+    shop.run(2)
+    error = shop.callers["a"].one()
+    assert (error.request, error.error) == (plain, "wamp.error.timeout")
+    assert "`timeout_s`" in error.payload.args()[0]
+
+
+def test_a_timeout_of_a_package_counts_as_a_timeout():
+    shop = Shop("b")
+    shop.callers["a"].cancel(shop.call(), x_reason="wamp.error.timeout")
+    outcomes = shop.cluster["a"].router.message_counts()["outcomes"]
+    assert (outcomes["timeout"], outcomes["canceled"]) == (1, 0)
+
+
+# ---- the least busy callee
+
+
+def test_least_busy_rotates_among_equal_copies():
+    assert Shop(least_busy=True).shares(90) == [30, 30, 30]
+
+
+def test_least_busy_skips_a_copy_whose_handlers_hang_even_if_its_calls_time_out():
+    shop = Shop(least_busy=True)
+    assert shop.shares(300, stuck={1}, timeout=1000)[1] <= 3
+    shop.run(60)
+    assert all(shop.shares(30))
+
+
+def test_least_busy_counts_the_long_calls_of_other_nodes():
+    shop = Shop(least_busy=True)
+    shop.shares(3, "a", stuck={1})
+    shop.run(0.6)
+    assert shop.shares(20, "bc") == [10, 0, 10]
+
+
+@pytest.mark.parametrize("queue", [0, 10])
+def test_a_crashing_copy_is_taken_out_for_a_while(queue):
+    shop = Shop(least_busy=True, queue=queue, concurrency=queue and 1)
+    assert shop.shares(60, "a", errors={1: CRASH})[1] == 5
+    assert [each.kind for each in shop.notes()] == ["callee_crashing"]
+    for _ in range(6):
+        shop.call()
+    assert [len(shop.work(copy)) for copy in shop.copies[::-1]][1] == 0
+    shop.run(10)
+    assert shop.shares(300, "a", errors={1: CRASH})[1] == 1
+    shop.run(10)
+    assert shop.shares(30, "a") == [10, 10, 10]
+
+
+@pytest.mark.parametrize("errors", [{1: "shop.sold_out"}, dict.fromkeys(range(3), CRASH)])
+def test_neither_application_errors_nor_crashes_of_all_copies_take_one_out(errors):
+    assert Shop(least_busy=True).shares(90, "a", errors=errors) == [30, 30, 30]
+
+
+def test_one_user_cannot_take_copies_out_for_others():
+    shop = Shop(least_busy=True)
+    other = shop.cluster["a"].join()
+    shop.shares(30, "a", errors={0: CRASH, 1: CRASH})
+    assert shop.shares(30, [other]) == [10, 10, 10]
+    shop.shares(90, "a", stuck={0, 1, 2}, timeout=1)
+    assert all(shop.shares(30, [other]))
+
+
+def test_many_users_take_out_at_most_half_of_the_copies():
+    shop = Shop(least_busy=True)
+    other, *users = (shop.cluster["a"].join() for _ in range(5))
+    shop.shares(30, users, errors={0: CRASH, 1: CRASH})
+    assert shop.shares(30, [other]) == [0, 15, 15]
+
+
+# ---- one queue
+
+
+@pytest.mark.parametrize("invoke", ["roundrobin", "random", "first", "last"])
+@pytest.mark.parametrize("homes", ["aa", "ab", "bc"])
+@pytest.mark.parametrize("caller", "abc")
+def test_no_call_of_a_burst_waits_behind_a_long_call(invoke, homes, caller):
+    shop = Shop(homes, invoke=invoke, concurrency=1, queue=10)
+    shop.call("b")
+    (idle,) = [copy for copy in shop.copies if not copy.take()]
+    for _ in range(12):
+        shop.send(caller)
+    assert shop.work(idle) == list(range(2, 14))
+
+
+def test_a_new_copy_takes_the_oldest_calls_of_all_nodes():
+    shop = Shop("b", concurrency=1, queue=10)
+    for caller in "aacbbbcabca":
+        shop.call(caller)
+    assert shop.work(shop.add("c")) == list(range(2, 12))
+    assert shop.counted("calls_queued") == 10
+
+
+def test_a_full_queue_refuses_only_the_calls_of_its_own_node():
+    shop = Shop("ab", concurrency=1, queue=2)
+    requests = [shop.call() for _ in range(7)]
+    error = shop.callers["a"].one()
+    assert (error.request, error.error) == (requests[-1], "crossbar.error.max_concurrency_reached")
+    shop.call("c")
+    assert shop.work(shop.copies[0]) == [1, 3, 4, 5, 6, 8]
+
+
+def test_a_burst_may_fill_all_slots_and_the_queue():
+    shop = Shop("bcb", concurrency=1, queue=1)
+    for _ in range(6):
+        shop.send()
+    assert sum(len(shop.work(copy)) for copy in shop.copies) == 6
+
+
+def test_calls_of_another_procedure_pass_the_queue():
+    shop = Shop("b", concurrency=1, queue=10)
+    shop.copies[0].register("q")
+    for _ in range(3):
+        shop.call()
+    shop.callers["a"].call("q", payload=Payload.of([9]))
+    assert shop.work(shop.copies[0]) == [1, 9, 2, 3]
+
+
+@pytest.mark.parametrize("change", ["death", "replacement"])
+def test_queued_calls_go_to_the_successor(change):
+    shop = Shop("b", concurrency=1, queue=10)
+    for _ in range(5):
+        shop.call()
+    if change == "death":
+        shop.cluster.die("b")
+    successor = shop.add("c", force_reregister=change == "replacement")
+    shop.run(0.2)
+    assert shop.work(successor) == [2, 3, 4, 5]
+
+
+def test_a_silent_node_keeps_an_offered_slot_only_briefly():
+    shop = Shop("b", concurrency=1, queue=10)
+    for caller in "aca":
+        shop.call(caller)
+    shop.cluster.hold("c")
+    assert shop.work(shop.copies[0]) == [1]
+    shop.run(2.5)
+    assert shop.work(shop.copies[0]) == [3]
+    shop.cluster.held.clear()
+    assert shop.work(shop.copies[0]) == [2]
+
+
+def test_calls_wait_at_their_callees_while_a_node_of_0_9_is_a_member():
+    shop = Shop("b", concurrency=1, queue=10)
+    for _ in range(3):
+        shop.call()
+    shop.cluster["a"].ledger.tables.nodes[shop.cluster["c"].owner] = NodeRow("127.0.0.1:1", "0.9.0")
+    shop.call()
+    assert not shop.cluster["a"].router._rpc.queues.by_registration
+    assert shop.work(shop.copies[0]) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("seed", range(24))
+def test_without_faults_all_queued_calls_succeed_in_order_however_messages_cross(seed):
+    chance = random.Random(seed)
+    concurrency, invoke = chance.choice([1, 2, 5]), chance.choice(["roundrobin", "random", "first"])
+    shop = Shop(chance.choices("abc", k=chance.randint(1, 4)), invoke=invoke, concurrency=concurrency, queue=1000)
+    load, callers, latest = chance.uniform(0.03, 0.2), {}, Counter()
+    for step in range(20_000):
+        kind, copy = chance.random(), chance.choice(shop.copies)
+        wires = sorted(pair for pair, wire in shop.cluster.wires.items() if wire)
+        if kind < load and step < 1500:
+            shop.send(callers.setdefault(shop.made + 1, chance.choice("abc")))
+        elif kind < 0.4 and copy.client.sent:
+            assert len(copy.client.sent) <= concurrency
+            invocation = copy.client.sent.pop(0)
+            (number,) = invocation.payload.args()
+            assert number > latest[copy, callers[number]]
+            latest[copy, callers[number]] = number
+            copy.result(invocation.request)
+        elif kind > 0.97 and seed % 2:  # the other runs show that no call depends on a tick
+            shop.cluster[chance.choice("abc")].tick(0.1)
+        elif wires:
+            shop.cluster.carry(*chance.choice(wires), 1)
+        elif step > 1500 and not any(each.client.sent for each in shop.copies):
+            break
+    assert Counter(type(each) for caller in shop.callers.values() for each in caller.take()) == {Result: shop.made}
+    shop.run(0.1)
+    for node in shop.cluster.nodes.values():
+        assert not (node.router._rpc.queues.by_registration or node.router._rpc.free_slots.demands)

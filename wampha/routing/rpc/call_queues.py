@@ -1,0 +1,241 @@
+"""Queue the calls of a shared procedure whose callees are all at their concurrency limit (protocol rules 243-245).
+
+A call waits on its caller's node, and has no callee yet. The callees' nodes know the ages of all nodes' oldest calls,
+and offer each free slot to the oldest (`free_slots.py`). So the nodes' queues act as one.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left, insort
+from collections.abc import Callable, Collection, Iterable
+from functools import partial
+from operator import attrgetter
+from typing import Final, Protocol
+
+import attrs
+
+from wampha.errors import Unavailable
+from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult
+from wampha.routing.ports import Ports
+from wampha.routing.rpc.callee_choice import CalleeChoice
+from wampha.routing.rpc.calls import is_overtaken
+from wampha.routing.rpc.free_slots import CallsQueued, SlotFree, Waiting
+from wampha.routing.runtime.parts import Part
+from wampha.routing.sessions.session import IncomingCall, PendingCall
+from wampha.state.commands import Owner
+from wampha.state.tables import Callee, Registration
+
+_AGES_MAX: Final = 64  # the calls of one queue that another node knows, and so can take in one round trip
+_PAUSE_S: Final = 0.25  # the longest pause for a node that may return calls; then other nodes' callees continue
+_REPEAT_S: Final = 1.0  # between announcements, for a node that has missed one
+_QUEUES_AT_CALLEES: Final = re.compile(r"0\.\d\.")  # releases up to 0.9 offer no slots
+_order: Final = attrgetter("order")
+
+
+class QueuedCallRouter(Protocol):
+    """The `Dealer` methods that decide on queued calls."""
+
+    @property
+    def choice(self) -> CalleeChoice: ...
+
+    def has_one_queue(self, registration: Registration) -> bool: ...
+
+    def route_delayed(self, pending: PendingCall) -> None: ...
+
+    def route_queued(self, pending: PendingCall, row: Registration, callee: Callee, *, has_slot: bool) -> None: ...
+
+
+@attrs.define(eq=False, repr=False)
+class ProcedureQueue:
+    """This node's queued calls of one registration. Implements `CallQueue`, so a call that ends is removed at once."""
+
+    realm: str
+    row: Registration
+    router: QueuedCallRouter
+    repeat_at: float
+    calls: list[PendingCall] = attrs.Factory(list)  # oldest first
+    bytes: int = 0  # of their payloads
+    returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call that has just come back -> its full callee
+    offers: list[tuple[Callee, Callable[[Waiting], None]]] = attrs.Factory(list)  # free slots, and their answers
+    informed: set[Owner] = attrs.Factory(set)  # the nodes that know that calls wait here
+    awaited: set[Owner] = attrs.Factory(set)  # the nodes that may still return calls
+    paused_until: float = 0.0
+    is_advancing: bool = False
+    is_new: bool = True  # no other node has answered yet, so its callees may be free
+
+    def dequeue(self, work: PendingCall | IncomingCall) -> None:
+        assert isinstance(work, PendingCall), "only the caller's node has this queue"
+        del self.calls[bisect_left(self.calls, work.order, key=_order)]
+        self.bytes -= len(work.call.payload.data)
+        self.returned.pop(work, None)
+        work.queued_in = None
+
+
+class CallQueues(Part):
+    """The queued calls that this node's sessions have made to shared procedures, in all realms."""
+
+    def __init__(self, ports: Ports, queries: ClusterQueries) -> None:
+        self.by_registration: Final[dict[int, ProcedureQueue]] = {}  # by its id
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._outbox: Final = ports.outbox
+        self._counters: Final = ports.counters
+        self._queries: Final = queries
+        self._is_supported: bool | None = None  # None after the members may have changed
+        queries.answer_later(SlotFree, self._on_slot_free, answers=Waiting)
+
+    def is_supported(self) -> bool:
+        """Return True if all members offer their free slots."""
+        if self._is_supported is None:
+            nodes = self._ledger.tables.nodes.values()
+            self._is_supported = not any(_QUEUES_AT_CALLEES.match(node.version) for node in nodes)
+        return self._is_supported
+
+    def add(self, pending: PendingCall, row: Registration, router: QueuedCallRouter, awaited: Iterable[Owner]) -> None:
+        """Queue a call. No call leaves the queue until the `awaited` nodes have returned those that they refuse."""
+        now, attempts = self._clock.now(), pending.failed_attempts()
+        queue = self.by_registration.get(row.id)
+        if queue is None:
+            queue = self.by_registration[row.id] = ProcedureQueue(pending.caller.realm, row, router, now + _REPEAT_S)
+        if attempts.queued_at is None:
+            attempts.queued_at = now
+            self._counters.add("calls_queued")
+        if pending.target is not None:
+            queue.returned[pending] = pending.target
+        pending.target, pending.queued_in, pending.attempts = None, queue, 1
+        pending.caller.last_calls = pending.caller.last_calls or {}
+        insort(queue.calls, pending, key=_order)
+        queue.bytes += len(pending.call.payload.data)
+        queue.router = router  # the realm may have been opened again
+        if further := [owner for owner in awaited if owner not in queue.awaited]:
+            queue.awaited.update(further)
+            queue.paused_until = now + _PAUSE_S
+            self._announce(queue, further, is_paused=True)
+        self._inform(queue)
+
+    def _inform(self, queue: ProcedureQueue) -> None:
+        owners = dict.fromkeys(callee.owner for callee in queue.row.callees if callee.owner not in queue.informed)
+        self._announce(queue, owners, is_paused=False)
+
+    def _announce(self, queue: ProcedureQueue, owners: Collection[Owner], *, is_paused: bool) -> None:
+        for owner in sorted(owners, key=lambda each: each != self._ledger.owner):  # a local slot saves the messages
+            if not (queue.calls or is_paused):
+                return
+            queue.informed.add(owner)
+            question = CallsQueued(self._ledger.owner, queue.realm, queue.row.id, self._waiting(queue), is_paused)
+            done = partial(self._on_announced, queue, owner, is_paused)
+            try:
+                self._queries.ask(question, done, nodes=(owner,), extra_s=SLOW_LINK_S if is_paused else 0.0)
+            except Unavailable:  # the next tick tries again
+                queue.informed.discard(owner)
+                done(QueryResult({}, (owner.name,)))
+
+    def _on_announced(self, queue: ProcedureQueue, owner: Owner, is_paused: bool, _: QueryResult) -> None:
+        queue.is_new &= owner == self._ledger.owner
+        if is_paused:
+            queue.awaited.discard(owner)
+            self._advance(queue)
+
+    def _waiting(self, queue: ProcedureQueue) -> Waiting:
+        now, oldest = self._clock.now(), queue.calls[:_AGES_MAX]
+        ages = [now - (each.failed_attempts().queued_at or 0.0) for each in oldest]
+        return Waiting(ages, queue.router.choice.crashing(oldest[0], queue.row) if oldest else [])
+
+    def _on_slot_free(self, slot: SlotFree, answer: Callable[[Waiting], None]) -> None:
+        queue = self.by_registration.get(slot.registration)
+        callee = None if queue is None else queue.row.callee(slot.owner, slot.session)
+        if queue is None or callee is None:  # `check` announces the queue again once the table has this callee
+            answer(Waiting())
+        else:
+            queue.offers.append((callee, answer))
+            self._advance(queue)
+
+    def _advance(self, queue: ProcedureQueue) -> None:
+        """Send the oldest calls to the slots on offer, unless the queue is paused. Then drop it if it is unused."""
+        if queue.is_advancing or self._is_outdated(queue):  # its callees may be dead; `_check` continues
+            return
+        queue.is_advancing = True
+        try:
+            while not (queue.awaited and self._clock.now() < queue.paused_until):
+                if self._ledger.serving():
+                    self._settle_returned(queue)
+                if not self._use_offer(queue):
+                    break
+        finally:
+            queue.is_advancing = False
+        if not (queue.calls or queue.awaited) and self.by_registration.get(queue.row.id) is queue:
+            del self.by_registration[queue.row.id]
+
+    def _settle_returned(self, queue: ProcedureQueue) -> None:
+        """Let each returned call wait at its own callee if another one has later calls of its caller (promise P3)."""
+        for pending in sorted(queue.returned, key=_order):
+            callee = queue.returned.pop(pending, None)
+            if (
+                callee
+                and callee.owner in self._ledger.tables.up
+                and is_overtaken(pending, queue.row, queue.row.callees)
+            ):
+                queue.dequeue(pending)
+                queue.router.route_queued(pending, queue.row, callee, has_slot=False)
+
+    def _use_offer(self, queue: ProcedureQueue) -> bool:
+        """Answer one offer of a slot, after sending the oldest call there. Return False if no offer can be answered."""
+        offers = {callee: answer for callee, answer in queue.offers if callee.owner not in queue.awaited}
+        if not offers:
+            return False
+        callee, choice = next(iter(offers)), queue.router.choice
+        if queue.calls:
+            callee = choice.choose(queue.calls[0], queue.row, sorted(offers, key=attrgetter("index")))
+        queue.offers.remove((callee, offers[callee]))
+        can_send = self._ledger.serving() and callee.owner not in self._outbox.behind and callee in queue.row.callees
+        if can_send and queue.calls and callee.session not in choice.crashing(queue.calls[0], queue.row):
+            pending = queue.calls[0]
+            queue.dequeue(pending)
+            queue.router.route_queued(pending, queue.row, callee, has_slot=True)
+        if not (can_send and queue.calls):
+            queue.informed.discard(callee.owner)
+        offers[callee](self._waiting(queue) if can_send else Waiting())
+        return True
+
+    def check(self) -> None:
+        """Announce the queues to new callees, and route the calls again whose registration cannot serve its queue."""
+        self._is_supported = None
+        for queue in list(self.by_registration.values()):
+            self._check(queue)
+
+    ticked = installed = check
+
+    def on_safe_advanced(self) -> None:
+        """Check the queues whose callees have changed. The log reports only some of those changes."""
+        for queue in list(self.by_registration.values()):
+            if self._is_outdated(queue):
+                self._check(queue)
+
+    def _is_outdated(self, queue: ProcedureQueue) -> bool:
+        return self._ledger.tables.registered(queue.realm, queue.row.id) is not queue.row
+
+    def _check(self, queue: ProcedureQueue) -> None:
+        row, now = self._ledger.tables.registered(queue.realm, queue.row.id), self._clock.now()
+        if row is None or not queue.router.has_one_queue(row):
+            self._dissolve(queue)
+            return
+        if row is not queue.row or now >= queue.repeat_at:
+            queue.row, queue.repeat_at = row, now + _REPEAT_S
+            queue.informed.clear()
+        self._advance(queue)
+        self._inform(queue)
+
+    def _dissolve(self, queue: ProcedureQueue) -> None:
+        self.by_registration.pop(queue.row.id, None)
+        calls = queue.calls[:]
+        for pending in reversed(calls):
+            queue.dequeue(pending)
+        while queue.offers:
+            queue.offers.pop()[1](Waiting())
+        for pending in calls:
+            if not pending.ended:
+                queue.router.route_delayed(pending)
+
+    def reset(self) -> None:
+        self.by_registration.clear()

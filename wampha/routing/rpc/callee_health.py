@@ -1,0 +1,205 @@
+"""Notice the callees on this node that do not respond, and end those that exceed `silence_s` (rules 240, 241).
+
+Any input from a callee is a response. A silent one gets a ping, which a program answers even during a long call.
+Silence is counted in checks, not by the clock, so a pause of this node does not add to it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import islice, takewhile
+from typing import Final, Protocol
+
+import attrs
+
+from wampha.problems import PROBLEMS_MAX, Problem
+from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.rpc.away_callees import AwayCallees
+from wampha.routing.rpc.invocation_policy import SPREADING
+from wampha.routing.rpc.registrations import Offer
+from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.work import Steps, in_steps
+from wampha.routing.sessions.session import Session
+
+_CHECK_S: Final = 0.25
+_PING_S: Final = 0.5  # silence before a ping, if other callees could take the calls
+_LATE_PING_S: Final = 5.0  # and if only the operator needs to know
+_ANSWER_S: Final = 1.0  # for a ping, in addition to the connection's round trip
+# For a callee that cannot be pinged:
+_UNANSWERED: Final = 3  # fewer calls may just be long ones
+_FORGET_S: Final = 600.0  # half-life of the silence that is normal for it
+_RETRY_S: Final = 60.0  # it then gets calls again, because it may have nothing left to answer
+
+
+class HealthHost(Protocol):
+    def end_silent(self, session: Session) -> None: ...
+
+
+class WatchedRealm(Protocol):
+    """The `Callees` methods that describe a callee's registrations."""
+
+    def offers_of(self, session: Session) -> Sequence[Offer]: ...
+
+    def silence_s(self, offer: Offer) -> float: ...
+
+    def counts_calls(self, offer: Offer) -> bool: ...
+
+
+@attrs.define(eq=False, repr=False)
+class _Watch:
+    """A callee that has calls, or a procedure with `silence_s`."""
+
+    session: Session
+    realm: WatchedRealm
+    answered: int  # its last INVOCATION id when it was last heard
+    checked: int = 0  # and at the last check
+    is_heard: bool = False  # since the last check
+    silent_s: float = 0.0
+    is_asked: bool = False  # a ping was tried during this silence
+    trip_s: float | None = None  # the round trip of that ping; None if the client cannot be pinged
+    since_s: float | None = None  # the value of `silent_s` from which it counts as unresponsive
+
+
+class CalleeHealth(Part):
+    """Watches this node's callees in all realms."""
+
+    def __init__(self, ports: Ports, away: AwayCallees, host: HealthHost) -> None:
+        self.watched: Final[dict[Session, _Watch]] = {}
+        self._normal: Final[dict[Session, tuple[float, float]]] = {}  # callee without pings -> long silence, its end
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._work: Final = ports.work
+        self._counters: Final = ports.counters
+        self._away: Final = away
+        self._host: Final = host
+        self._timer: Cancellable | None = None
+        ports.counters.problems.watch(lambda: islice(self._problems(), PROBLEMS_MAX))
+
+    def watch(self, session: Session, realm: WatchedRealm) -> None:
+        """Watch a callee until it has responded and has no calls. Call this before it gets an INVOCATION."""
+        if session not in self.watched:
+            self.watched[session] = _Watch(session, realm, session.invoked)
+            session.client.on_input(partial(self.on_heard, session))
+            self._schedule()
+
+    def forget(self, session: Session) -> None:
+        if self.watched.pop(session, None) is not None:
+            self._away.set_unresponsive(session, False)
+            self._away.set_long_calls(session, {})
+        if not session.registrations:
+            self._normal.pop(session, None)
+
+    def is_unresponsive(self, session: Session) -> bool:
+        return session in self.watched and self.watched[session].since_s is not None
+
+    def on_heard(self, session: Session) -> None:
+        if (watch := self.watched.get(session)) is None:
+            return
+        if watch.is_asked and watch.trip_s is None and watch.silent_s > (normal_s := self._normal_s(session)):
+            # One freeze must not hide the next, so the value grows in steps.
+            self._normal[session] = (min(watch.silent_s, 2 * max(normal_s, _ANSWER_S)), self._clock.now())
+        watch.is_heard, watch.is_asked, watch.silent_s = True, False, 0.0
+        self._trust(watch)
+
+    def _trust(self, watch: _Watch) -> None:
+        watch.since_s, watch.answered = None, watch.session.invoked
+        self._away.set_unresponsive(watch.session, False)
+
+    def _normal_s(self, session: Session) -> float:
+        """Return the longest recent silence after which a callee that cannot be pinged has responded."""
+        silent_s, ended_at = self._normal.get(session, (0.0, 0.0))
+        return float(silent_s * 0.5 ** ((self._clock.now() - ended_at) / _FORGET_S))
+
+    def _schedule(self) -> None:
+        if self._timer is None and self.watched:
+            self._timer = self._clock.call_later(_CHECK_S, lambda: self._work.begin(self, self._check_all()))
+
+    def _check_all(self) -> Steps:
+        try:
+            yield from in_steps(list(self.watched.values()), self._check, 50)
+        finally:
+            self._timer = None
+            self._schedule()
+
+    def _check(self, watch: _Watch) -> int:
+        session = watch.session
+        if self.watched.get(session) is not watch or not self._ledger.serving():  # without a lease, nothing is read
+            return 0
+        offers = watch.realm.offers_of(session)
+        limit_s = min(map(watch.realm.silence_s, offers), default=math.inf)
+        session.client.on_input(partial(self.on_heard, session))
+        if session.moving or (not watch.is_heard and session.client.has_input()):
+            self.on_heard(session)
+        self._count_long_calls(watch, offers)
+        is_unwatchable = watch.is_asked and watch.trip_s is None and not session.invocations
+        if not offers or (watch.is_heard and not session.invocations and limit_s == math.inf):
+            self.forget(session)
+        elif watch.is_heard:
+            watch.is_heard, watch.answered = False, session.invoked
+        elif not is_unwatchable or watch.since_s is not None:
+            watch.silent_s += _CHECK_S
+            self._judge(watch, any(offer.terms.policy in SPREADING for offer in offers), limit_s)
+        elif session.invoked == watch.answered:  # it was idle, not silent
+            watch.silent_s = 0.0
+        return len(offers)
+
+    def _judge(self, watch: _Watch, is_shared: bool, limit_s: float) -> None:
+        """Ping a silent callee, avoid it or end its session, as its silence grows."""
+        session, ping_s = watch.session, _PING_S if is_shared else min(_LATE_PING_S, limit_s / 4)
+        if not watch.is_asked:
+            if watch.silent_s >= ping_s:
+                watch.is_asked, watch.trip_s = True, 0.0  # the answer may come at once
+                watch.trip_s = session.client.ping()
+            return
+        late_s = watch.silent_s - (0.0 if watch.trip_s is None else ping_s + watch.trip_s)  # since it could answer
+        if late_s > limit_s:
+            self._counters.add("clients_cut_silent")
+            self._host.end_silent(session)
+        elif (
+            watch.since_s is None
+            and watch.silent_s >= ping_s + _ANSWER_S + (watch.trip_s or 0.0)
+            and self._is_overdue(watch)
+        ):
+            watch.since_s = watch.silent_s
+            if is_shared:
+                self._counters.add("callees_avoided")
+                self._away.set_unresponsive(session, True)
+        elif watch.since_s is not None and watch.trip_s is None and watch.silent_s >= watch.since_s + _RETRY_S:
+            self._trust(watch)
+
+    def _is_overdue(self, watch: _Watch) -> bool:
+        """Return True if long calls do not explain the silence."""
+        has_many = watch.session.invoked - watch.answered >= _UNANSWERED
+        return watch.trip_s is not None or (has_many and watch.silent_s > 1.5 * self._normal_s(watch.session))
+
+    def _count_long_calls(self, watch: _Watch, offers: Sequence[Offer]) -> None:
+        """Report the calls that were already running at the last check, where other nodes need their number."""
+        session, counted = watch.session, {offer.id for offer in offers if watch.realm.counts_calls(offer)}
+        old = takewhile(lambda work: work.invocation <= watch.checked, session.invocations.values()) if counted else ()
+        self._away.set_long_calls(session, Counter(work.registration for work in old if work.registration in counted))
+        watch.checked = session.invoked
+
+    def _problems(self) -> Iterator[Problem]:
+        for session, watch in self.watched.items():
+            if watch.since_s is not None and session.registrations:
+                yield Problem(
+                    "callee_unresponsive",
+                    f"the callee {session.authid!r} (session {session.id}) of "
+                    f"{next(iter(session.registrations.values()))!r} in realm {session.realm!r} has not responded for "
+                    f"{watch.silent_s:.0f} s. Check that backend, or let the procedure's `silence_s` disconnect it",
+                    str(session.id),
+                )
+
+    def reset(self) -> None:
+        for session in list(self.watched):
+            self.forget(session)
+        self._normal.clear()
+        self._work.drop(self)
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = None
+
+    stop = reset

@@ -1,0 +1,148 @@
+"""Offer the free concurrency slots of this node's callees to the node with the oldest queued call (protocol rule 244).
+
+`call_queues.py` has the callers' side.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, Protocol
+
+import attrs
+import msgspec
+
+from wampha.errors import Unavailable
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.ports import Ports
+from wampha.routing.runtime.parts import Part
+from wampha.routing.sessions.session import ConcurrencySlots
+from wampha.state.commands import Owner
+from wampha.state.tables import Registration
+
+
+class Waiting(msgspec.Struct, frozen=True, array_like=True):
+    """The head of one node's queue for a registration."""
+
+    ages_s: list[float] = []  # of its oldest calls
+    unwanted: list[int] = []  # session ids of the callees that must not get the first call
+
+
+class CallsQueued(Question, frozen=True, tag="CallsQueued"):
+    """Ask a node for its callees' free slots. The answer arrives after all calls that the node has refused so far."""
+
+    source: Owner
+    realm: str
+    registration: int
+    waiting: Waiting
+    is_paused: bool  # the source sends no call of this registration until it has the answer
+
+
+class SlotFree(Question, frozen=True, tag="SlotFree"):
+    """Offer a node one slot of a callee. The node sends its oldest call first, and then answers with `Waiting`."""
+
+    owner: Owner
+    registration: int
+    session: int
+
+
+class SlotHost(Protocol):
+    def free_slots(self, realm: str, row: Registration) -> Sequence[tuple[int, ConcurrencySlots]]:
+        """Return the session ids and slots of the local callees that should get a queued call now, best first."""
+
+
+@attrs.define(eq=False, repr=False)
+class _Demand:
+    """One node's queued calls of a registration."""
+
+    source: Owner
+    realm: str
+    since: list[float] = attrs.Factory(list)  # when its oldest calls were queued, by this node's clock
+    unwanted: list[int] = attrs.Factory(list)
+    offered: int = 0  # unanswered offers
+
+    def update(self, waiting: Waiting, now: float) -> None:
+        self.since, self.unwanted = [now - age_s for age_s in waiting.ages_s], waiting.unwanted
+
+
+class FreeSlots(Part):
+    """The nodes that wait for slots of this node's callees, in all realms."""
+
+    def __init__(self, ports: Ports, queries: ClusterQueries, host: SlotHost) -> None:
+        self.demands: Final[dict[int, dict[Owner, _Demand]]] = {}  # registration id -> callers' node -> its calls
+        # (realm, registration id, callers' node) whose calls on their way must not overtake a refused one (rule 245)
+        self.refusing: set[tuple[str, int, Owner]] = set()
+        self._offering: Final[set[int]] = set()  # ids of the registrations for which `offer` is running
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._queries: Final = queries
+        self._host: Final = host
+        queries.answer_later(CallsQueued, self._on_calls_queued, answers=bool)
+
+    def _on_calls_queued(self, queued: CallsQueued, answer: Callable[[bool], None]) -> None:
+        if queued.is_paused:
+            self.refusing.discard((queued.realm, queued.registration, queued.source))
+        demands = self.demands.setdefault(queued.registration, {})
+        demand = demands.setdefault(queued.source, _Demand(queued.source, queued.realm))
+        demand.update(queued.waiting, self._clock.now())
+        self.offer(queued.registration)
+        answer(True)
+
+    def offer(self, registration: int) -> None:
+        """Offer each free slot of a registration to the oldest call that has no offer yet."""
+        if registration in self._offering:
+            return
+        self._offering.add(registration)
+        try:
+            while self._ledger.serving() and self._offer_one(registration):
+                pass
+        finally:
+            self._offering.remove(registration)
+
+    def _offer_one(self, registration: int) -> bool:
+        demands = [each for each in self.demands.get(registration, {}).values() if each.offered < len(each.since)]
+        row = self._ledger.tables.registered(demands[0].realm, registration) if demands else None
+        free = () if row is None else self._host.free_slots(demands[0].realm, row)
+        for demand in sorted(demands, key=lambda each: each.since[each.offered]):
+            for session, slots in free:
+                if session not in demand.unwanted:
+                    return self._ask(SlotFree(self._ledger.owner, registration, session), demand, slots)
+        return False
+
+    def _ask(self, question: SlotFree, demand: _Demand, slots: ConcurrencySlots) -> bool:
+        demand.offered += 1
+        slots.offered += 1
+        done = partial(self._on_answered, demand, slots)
+        try:
+            self._queries.ask(question, done, nodes=(demand.source,))
+        except Unavailable:  # the next tick tries again
+            demand.offered -= 1
+            slots.offered -= 1
+            return False
+        return True
+
+    def _on_answered(self, demand: _Demand, slots: ConcurrencySlots, result: QueryResult) -> None:
+        """Give the slot to the call that came for it. Offer a silent node no more until it asks again."""
+        demand.offered -= 1
+        demand.update(result.answers.get(demand.source, Waiting()), self._clock.now())
+        slots.offered -= 1
+        slots.hand_out()
+
+    def ticked(self) -> None:
+        """Forget the queues that have ended, and offer the slots of callees that have become available."""
+        tables = self._ledger.tables
+        self.refusing = {each for each in self.refusing if tables.registered(*each[:2]) and each[2] in tables.up}
+        for registration, demands in list(self.demands.items()):
+            for source, demand in list(demands.items()):
+                if not (demand.since and source in tables.up and tables.registered(demand.realm, registration)):
+                    del demands[source]
+            if demands:
+                self.offer(registration)
+            else:
+                del self.demands[registration]
+
+    def reset(self) -> None:
+        self.demands.clear()
+        self.refusing.clear()
+
+    stop = reset

@@ -164,6 +164,15 @@ def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[s
 
     The state allows no change, because nodes that understand less of an entry would build different tables.
     """
+    if group == "links":  # without the appended fields, also where one structure contains another
+        now = {
+            name: [
+                each
+                for at, each in enumerate(fields)
+                if at < len(before.get(name, fields)) or not each.endswith(_OPTIONAL)
+            ]
+            for name, fields in now.items()
+        }
     old = {name: _nameless(name, before) for name in before}
     new = {name: _nameless(name, now) for name in now}
     renamed = [new[name] for name in new if name not in old]

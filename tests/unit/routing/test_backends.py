@@ -10,9 +10,11 @@ import pytest
 from tests.support.core import ALL, EVERYTHING, Cluster
 from wampha.messages.model import Error, Invocation, Registered, Result
 from wampha.messages.payload import Payload
+from wampha.routing.rpc import calls
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.realm_rules import RealmRules
+from wampha.state.commands import Down
 from wampha.state.tables import NodeRow
 
 CRASH = "wamp.error.runtime_error"
@@ -310,12 +312,43 @@ def test_no_call_of_a_burst_waits_behind_a_long_call(invoke, homes, caller):
     assert shop.work(idle) == list(range(2, 14))
 
 
-def test_a_new_copy_takes_the_oldest_calls_of_all_nodes():
+@pytest.mark.parametrize(("home", "first"), [("b", [2, 3]), ("c", [3, 2])])
+def test_a_new_copy_takes_the_oldest_calls_of_all_nodes(home, first):
+    """A node that had no copy knows only its own queue at first."""
     shop = Shop("b", concurrency=1, queue=10)
     for caller in "aacbbbcabca":
         shop.call(caller)
-    assert shop.work(shop.add("c")) == list(range(2, 12))
+    assert shop.work(shop.add(home)) == [*first, *range(4, 12)]
     assert shop.counted("calls_queued") == 10
+
+
+def test_a_new_copy_with_many_slots_gets_more_calls_than_an_announcement_names():
+    shop = Shop("b", concurrency=200, queue=1000)
+    for _ in range(500):
+        shop.send()
+    assert [each.payload.args()[0] for each in shop.add("c").take()] == list(range(201, 401))
+
+
+def test_a_caller_that_is_never_idle_forgets_former_callees(monkeypatch):
+    monkeypatch.setattr(calls, "_SENT_LISTS_MAX", 3)
+    shop = Shop("", concurrency=1)
+    for _ in range(6):
+        shop.add("b")
+        shop.call()
+    assert len(shop.cluster["a"].router._sessions[shop.callers["a"].session].sent_calls) == 3
+
+
+def test_no_call_goes_to_the_slot_that_a_dead_node_has_offered():
+    shop = Shop("bc", invoke="first", concurrency=1, queue=10)
+    shop.send()
+    shop.send()
+    shop.cluster.carry("a", "c")
+    shop.cluster.carry("a", "b")
+    shop.cluster.carry("b", "a")
+    shop.cluster.carry("c", "a", 1)
+    shop.cluster.log.append(Down(shop.cluster.nodes.pop("c").owner, 1))
+    shop.run(0.1)
+    assert shop.work(shop.copies[0]) == [1, 2]
 
 
 def test_a_full_queue_refuses_only_the_calls_of_its_own_node():

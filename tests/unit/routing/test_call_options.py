@@ -397,7 +397,8 @@ def test_zero_means_no_timeout_and_a_huge_timeout_is_accepted(place: Place) -> N
     place.call(timeout=0)
     assert place.a.router._rpc.calls._timeouts._timer is None
     place.call(timeout=2**63)
-    place.a.clock.advance(86400)
+    for _ in range(24):
+        place.a.clock.stand_still(3600)
     assert place.caller.take() == []
     for message in place.callee.take():
         place.callee.result(message.request)
@@ -455,6 +456,7 @@ def test_many_timeouts_share_one_timer_and_leave_the_heap_empty(place: Place) ->
     place.a.clock.advance(1001)
     assert {message.error for message in place.caller.take()} == {"wamp.error.timeout"}
     place.check_nothing_is_left()
+    place.a.clock.advance(6)  # the callee answers a ping
     assert place.a.clock.pending() == 0
 
 

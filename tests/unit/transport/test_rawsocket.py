@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import io
 import json
+import random
 from typing import Any
 
 import pytest
 
 from tests.support.rawclients import RAW_PING, RAW_PONG, raw_frame
 from tests.support.transports import Bench, System
+from wampha.components import run_class
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -159,6 +162,30 @@ def test_a_silent_client_that_knows_pings_is_pinged_and_cut_when_it_does_not_ans
             alive.protocol.dataReceived(raw_frame(b"", RAW_PONG))
     assert silent.disconnecting and not alive.disconnecting
     assert bench.counted == {"clients_cut_silent": 1}
+
+
+def test_a_component_that_may_block_answers_pings_but_stays_when_it_does_not() -> None:
+    bench = Bench(ping_interval_s=2.0, ping_timeout_s=4.0, busy_timeout_s=2.0)
+    component = bench.open_rawsocket()
+    assert component.protocol.outbox.ping() is None
+    component.protocol.dataReceived(run_class._MAY_BLOCK)
+    assert component.protocol.outbox.ping() == 0
+    bench.pass_time(30.0)
+    assert not component.disconnecting
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_component_answers_each_ping_and_keeps_each_message_however_they_are_split(seed: int, monkeypatch) -> None:
+    chance, ping, passed = random.Random(seed), raw_frame(b"", RAW_PING), []
+    monkeypatch.setattr(run_class.Protocol, "dataReceived", lambda _, data: passed.append(data))
+    protocol = run_class.NodeProtocol()
+    protocol.transport = io.BytesIO()
+    frames = [b"\x7f\xf1\0\0", *(chance.choice((ping, raw_frame(ping * chance.randrange(5)))) for _ in range(200))]
+    stream = io.BytesIO(b"".join(frames))
+    while data := stream.read(chance.randint(1, 1 + 2 * seed)):
+        protocol.dataReceived(data)
+    assert b"".join(passed) == b"".join(each for each in frames if each != ping)
+    assert protocol.transport.getvalue() == raw_frame(b"", RAW_PONG) * frames.count(ping)
 
 
 def test_a_silent_client_without_ping_support_stays_while_its_tcp_stack_responds() -> None:

@@ -85,12 +85,14 @@ class CalleeHealth(Part):
             session.client.on_input(partial(self.on_heard, session))
             self._schedule()
 
-    def forget(self, session: Session) -> None:
+    def leave(self, session: Session) -> None:
+        self._unwatch(session)
+        self._normal.pop(session, None)
+
+    def _unwatch(self, session: Session) -> None:
         if self.watched.pop(session, None) is not None:
             self._away.set_unresponsive(session, False)
             self._away.set_long_calls(session, {})
-        if not session.registrations:
-            self._normal.pop(session, None)
 
     def is_unresponsive(self, session: Session) -> bool:
         return session in self.watched and self.watched[session].since_s is not None
@@ -131,12 +133,13 @@ class CalleeHealth(Part):
         offers = watch.realm.offers_of(session)
         limit_s = min(map(watch.realm.silence_s, offers), default=math.inf)
         session.client.on_input(partial(self.on_heard, session))
-        if session.moving or (not watch.is_heard and session.client.has_input()):
+        is_moving = session.moving or (session.departure is not None and not session.departure.overdue)
+        if is_moving or (not watch.is_heard and session.client.has_input()):
             self.on_heard(session)
         self._count_long_calls(watch, offers)
         is_unwatchable = watch.is_asked and watch.trip_s is None and not session.invocations
         if not offers or (watch.is_heard and not session.invocations and limit_s == math.inf):
-            self.forget(session)
+            self._unwatch(session)
         elif watch.is_heard:
             watch.is_heard, watch.answered = False, session.invoked
         elif not is_unwatchable or watch.since_s is not None:
@@ -195,7 +198,7 @@ class CalleeHealth(Part):
 
     def reset(self) -> None:
         for session in list(self.watched):
-            self.forget(session)
+            self._unwatch(session)
         self._normal.clear()
         self._work.drop(self)
         if self._timer is not None:

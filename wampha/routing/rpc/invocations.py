@@ -493,7 +493,7 @@ class Callees:
         Try to reroute a call instead if the session registered its procedure with the option `_repeatable`.
         """
         session.slots.clear()
-        self._health.forget(session)
+        self._health.leave(session)
         if not session.invocations:
             return
         works = list(session.invocations.values())

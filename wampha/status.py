@@ -161,6 +161,7 @@ class NodeStatus(TypedDict, total=False):
     machine: First[str]
     machine_id: First[str]  # absent if the operator has named the machine
     received: SumByKey
+    backlogs: Annotated[list[str], lambda parts: sorted(set().union(*parts))]  # URIs of the longest queues
     events: First[list[dict[str, Any]]]
 
 

@@ -195,7 +195,9 @@ def test_topics_and_procedures_show_their_clients_rates_and_stored_events(nodes:
         activate(bob, "#list td.number a")
         shows(bob, "#list-scope", "history.prices")
         bob.wait_for(f"{ROWS}.length === 1 && {ROWS}[0][0] === {client.welcome['authid']!r}")
-        go(bob, "procedures")
+        publisher.start(CALL, {}, "shop.price")
+        go(bob, "procedures?sort=queued")
+        bob.wait_for(f"{ROWS}.some(row => row[0] === 'shop.price' && row.slice(4, 7).join() === '1,1,0')")
         assert client.welcome["authid"] in shows(bob, "#list", "shop.price")
         assert bob.value("document.querySelector('#list .button')") is None, "bob may not call"
         go(bob, "stored?search=history&sort=size")
@@ -275,10 +277,10 @@ def test_failed_calls_and_refusals_are_shown_with_their_causes(nodes: Watched, b
                 caller.start(CALL, {}, procedure)
             callee.connection.send([ERROR, INVOCATION, callee.next(INVOCATION)[1], {}, "shop.sold_out", ["private"]])
             assert [caller.next(ERROR)[4] for _ in range(2)] == ["wamp.error.no_such_procedure", "shop.sold_out"]
-            return bool(bob.value(f"{ROWS}[0]?.[6] === '100 %' && /calls fail/.test(window.verdict.innerText)"))
+            return bool(bob.value(f"{ROWS}[0]?.[8] === '100 %' && /calls fail/.test(window.verdict.innerText)"))
 
         eventually(is_noticed, 30, "the failing procedure and a warning")
-        assert bob.value(f"{ROWS}[0][7]").endswith("s"), "its mean duration"
+        assert bob.value(f"{ROWS}[0][9]").endswith("s"), "its mean duration"
     assert f'wampha_call_outcomes_total{{outcome="error"}} {rounds}.0' in nodes.metrics("c")
     with pytest.raises(Exception, match="no_such_realm"):
         Session(nodes.cluster["c"].port, realm="misspelled")

@@ -195,7 +195,7 @@ def test_the_lists_are_shown_only_with_show_clients(watched: Watched, page: Page
         page.wait_for(f"{ROWS}.length === 1 && {ROWS}[0].length === 5")
         assert page.value(ROWS)[0][0] == "com.example.\u0639\u0631\u0628\u064a"
         page.value("location.hash = '#/procedures?search=com.example'")
-        page.wait_for(f"{ROWS}.length === 1 && {ROWS}[0].length === 9")
+        page.wait_for(f"{ROWS}.length === 1 && {ROWS}[0].length === 11")
         assert page.value(ROWS)[0][0] == "com.example.<script>"
         assert page.value(CONTRAST) == []
     for path in ("/failures", "/settings"):

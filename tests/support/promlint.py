@@ -18,6 +18,7 @@ _NO_BASE_UNIT: Final = re.compile(
 LABELS: Final = frozenset(
     {
         "realm",
+        "procedure",  # clients choose it, so `call_counts.py` limits its values
         "transport",
         "serializer",
         "peer",

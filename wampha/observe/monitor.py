@@ -33,6 +33,7 @@ from wampha.observe.actions.stored_deletion import StoredDeletion
 from wampha.observe.http.server import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
 from wampha.observe.lists.failure_list import FailureList
 from wampha.observe.lists.lists import Lists
+from wampha.observe.lists.searches import truncate
 from wampha.observe.lists.settings_view import DescribeSettings, SettingsView
 from wampha.observe.lists.shared_answers import SharedAnswers
 from wampha.observe.prometheus import Exposition, Reading, SessionCounts
@@ -56,6 +57,7 @@ if TYPE_CHECKING:
 
 _READ_INTERVAL_S: Final = 0.05  # minimum time between two readings of the metrics, which take about 5 ms each
 _REPORT_CACHE_S: Final = 0.05
+_BACKLOG_S: Final = 1.0  # the status omits a queue whose calls are all younger
 NOT_SECURE: Final = (
     "This node accepts logins only over HTTPS or from its own machine. Use an SSH tunnel, an ssl: endpoint, or a "
     "proxy in monitoring.auth.trusted_proxies."
@@ -212,10 +214,13 @@ class Monitor:
         status = with_problems(self._node.status())
         status.pop("pid", None)
         cluster = status.pop("cluster", None)
+        self._router.call_counts.ask(lambda _: None)  # a long count serves the next report
+        backlogs = [each for each in self._router.call_counts.latest if each.oldest_s >= _BACKLOG_S]
         return {
             **status,
             "incarnation_of_cluster": None if cluster is None else f"{cluster:016x}",  # too large for JavaScript
             "page": self._page,
+            "backlogs": [truncate(each.key[2]) for each in backlogs[:3]],
             **own_machine(),
             "received": dict(self._router.message_counts()["received"]),
             "events": self._recent_events.events(),
@@ -321,7 +326,7 @@ class Monitor:
 
     def read(self, callback: Callable[[Reading], None]) -> None:
         """Call `callback` with this process's metric values, at once or in a later event-loop iteration."""
-        self._session_counts.ask(lambda sessions: callback(self._reading(sessions)))
+        self._router.call_counts.ask(lambda _: self._session_counts.ask(lambda found: callback(self._reading(found))))
 
     def _reading(self, sessions: Mapping[tuple[str, str, str], int]) -> Reading:
         cluster = self._cluster_status.latest  # the history renews it every ten seconds
@@ -334,6 +339,11 @@ class Monitor:
             sessions=sessions,
             figures=self._router.message_counts(),
             cpu_s=time.process_time(),
+            calls=[
+                (rules.template or rules.name, truncate(each.key[2]), each.running, each.queued)
+                for each in self._router.call_counts.latest
+                if each.can_queue and (rules := self._router.rules_of(each.key[0]))
+            ],
         )
 
     def _expose(self, scrapes: list[tuple[str, Respond]], reading: Reading) -> None:

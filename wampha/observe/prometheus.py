@@ -1,7 +1,7 @@
 """Exports the metrics at `/metrics`. They are plain numbers until a scrape converts them.
 
 `make reference` generates the tables in docs/guide/metrics.md from this module. Labels have few values, which come
-only from the configuration, the protocol or the names of cluster members.
+only from the configuration, the protocol or the names of cluster members. `call_counts.py` limits the procedures.
 """
 
 from __future__ import annotations
@@ -80,6 +80,7 @@ class Reading(NamedTuple):
     sessions: Mapping[Kind, int]
     figures: Mapping[str, Mapping[str, int]]  # `Router.message_counts`
     cpu_s: float
+    calls: Sequence[tuple[str, str, int, int]] = ()  # realm or template, URI, running, queued; names may repeat
 
 
 class Family(NamedTuple):
@@ -102,6 +103,13 @@ def _from_links(key: Literal["queue_bytes", "behind"]) -> Callable[[Reading], _L
 def _from_counters(**labels: str) -> Callable[[Reading], _Labelled]:
     """Return a reader for a labelled counter. `labels` maps each label value to a counter name."""
     return lambda now: [((value,), now.counters[name]) for value, name in labels.items()]
+
+
+def _calls(now: Reading, *, is_queued: bool) -> _Labelled:
+    total = Counter[tuple[str, ...]]()
+    for realm, uri, running, queued in now.calls:
+        total[realm, uri] += queued if is_queued else running
+    return sorted(total.items())
 
 
 def _info(now: Reading) -> _Labelled:
@@ -169,6 +177,18 @@ GAUGES: Final[tuple[Family, ...]] = (
         "wampha_registrations",
         "registered procedures in the cluster, as seen by this node",
         lambda now: now.status.get("registrations"),
+    ),
+    Family(
+        "wampha_procedure_queued_calls",
+        "calls that wait on this node for a free or missing callee; the sum over all nodes is the queue's length",
+        lambda now: _calls(now, is_queued=True),
+        ("realm", "procedure"),
+    ),
+    Family(
+        "wampha_procedure_running_calls",
+        "calls that this node's callees work on, for the procedures that can queue calls",
+        lambda now: _calls(now, is_queued=False),
+        ("realm", "procedure"),
     ),
     Family("wampha_nodes", "cluster members that are up, as seen by this node", lambda now: now.status.get("nodes")),
     Family(

@@ -106,3 +106,17 @@ def test_session_asks_for_rates_only_with_the_option(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(lists, "_MEASURE_S", 0)
     assert run(monkeypatch, {}, "session", "7")[1] == "/session?session=7&rates=0"
     assert run(monkeypatch, {}, "session", "7", "--rates")[1] == "/session?session=7&rates=1"
+
+
+def test_the_columns_of_calls_follow_the_others_if_they_have_a_value(monkeypatch: pytest.MonkeyPatch) -> None:
+    who = [{"session": 7, "authid": "alice", "node": "b"}]
+    idle = {"uri": "p", "match": "exact", "realm": "r", "policy": "first", "count": 1, "callees": who, "queued": 0}
+    busy = {**idle, "running": 2, "queued": 9, "oldest_queued_s": 1.52, "unresponsive": who}
+    done, _ = run(monkeypatch, {"procedures": [busy, idle], "count": 2, "missing": []}, "procedures", "--sort=queued")
+    assert [" ".join(line.split()[5:]) for line in done.stdout.splitlines()] == [
+        "WHO RUNNING QUEUED OLDEST UNRESPONSIVE",
+        "alice (b) 2 9 1.5 s 7 (b)",
+        "alice (b) - - - -",
+    ]
+    done, _ = run(monkeypatch, {"procedures": [idle], "count": 1, "missing": []}, "procedures")
+    assert done.stdout.splitlines()[0].endswith("WHO")

@@ -213,6 +213,7 @@ class Process:
             sessions={("realm1", "websocket", "json"): 2},
             figures={"received": {"CALL": self.counters["calls"]}, "failures": {}},
             cpu_s=1.5,
+            calls=[("realm1", "p", 1, 4)],
         )
 
 
@@ -233,6 +234,7 @@ def test_the_metrics_of_a_node_are_those_of_its_workers_and_never_fall(cluster: 
     assert (found.status["connections"], found.status["nodes"]) == (2, 3)
     assert found.sessions == {("realm1", "websocket", "json"): 4}
     assert found.figures["received"] == {"CALL": 13}
+    assert found.calls == [("realm1", "p", 1, 4)] * 2
 
     cluster.die(SECOND)
     assert total(cluster, first).counters["calls"] == 13

@@ -24,6 +24,18 @@ Json = Mapping[str, Any]
 
 _MEASURE_S: Final = 2.2  # nodes measure rates only on request, in windows of one second
 _RATES: Final = click.option("--rates", is_flag=True, help="also show messages per second, measured for two seconds")
+# JSON key of a procedure -> the title and format of a column that appears only if a row has a value
+_CALL_COLUMNS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
+    "mean_s": ("MEAN", "{:.3f} s".format),
+    "p95_s": ("95 % WITHIN", "{:g} s".format),
+    "running": ("RUNNING", str),
+    "queued": ("QUEUED", str),
+    "oldest_queued_s": ("OLDEST", "{:.1f} s".format),
+    "unresponsive": (
+        "UNRESPONSIVE",
+        lambda callees: ", ".join(f"{each['session']} ({each['node']})" for each in callees),
+    ),
+}
 
 
 def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -76,12 +88,13 @@ def topics(search: str, **options: Any) -> None:
 
 @click.command()
 @click.argument("search", default="")
-@_options("uri", "created", "callees", "rate")
+@_options("uri", "created", "callees", "rate", "queued")
 @_RATES
 def procedures(search: str, **options: Any) -> None:
     """List the registered procedures and patterns, with their callees and invocation policy.
 
-    SEARCH selects procedures whose URI contains it. The column WHO names the first few callees.
+    SEARCH selects procedures whose URI contains it. The column WHO names the first few callees. The columns
+    RUNNING, QUEUED, OLDEST (queued call) and UNRESPONSIVE appear if they have a value. `--rates` adds the calls' times.
 
     \b
         wampha procedures -c config.yaml
@@ -219,11 +232,16 @@ def _show(
         if any(each.get("session_key") for each in response[kind]):
             head, row = (*head, "CLIENT ID", "TRANSPORT"), _keyed_session_row
         rows = [(*row(each), _row_rate(each)) if rates else row(each) for each in response[kind]]
+        head = (*head, "PER SECOND") if rates else head
+        for key, (title, text) in _CALL_COLUMNS.items():
+            if any(values := [each.get(key) for each in response[kind]]):
+                head = (*head, title)
+                rows = [(*cells, text(value) if value else "-") for cells, value in zip(rows, values, strict=True)]
         more = response["count"] - len(rows)
         missing = response["missing"]
     if rows:
         width = shutil.get_terminal_size().columns if printer.on_terminal else None
-        printer.line("\n".join(table((*head, "PER SECOND") if rates else head, rows, width)))
+        printer.line("\n".join(table(head, rows, width)))
     elif more and missing:
         raise CommandFailed(Exit.TIMEOUT, f"cannot list the {more} {kind}: no response from {', '.join(missing)}")
     else:

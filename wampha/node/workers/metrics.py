@@ -37,6 +37,7 @@ class WorkerMetrics(msgspec.Struct, frozen=True, array_like=True):
     status: dict[str, Any]  # decoding it as a `NodeStatus` would drop unknown fields
     sessions: list[tuple[str, str, str, int]]
     totals: dict[str, float]  # cumulative values
+    calls: list[tuple[str, str, int, int]] = []
 
 
 class NodeMetrics:
@@ -98,7 +99,8 @@ class NodeMetrics:
             sessions.update({(realm, transport, form): count for realm, transport, form, count in figures.sessions})
         statuses = [reading.status, *(cast("NodeStatus", figures.status) for figures in answers.values())]
         status = node_status(reading.status["name"], statuses, alone=self._standalone)
-        return _reading(reading, status, sessions, total)
+        calls = [*reading.calls, *(each for figures in answers.values() for each in figures.calls)]
+        return _reading(reading, status, sessions, total)._replace(calls=calls)
 
 
 def _subtract(totals: _Totals, baseline: _Totals) -> _Totals:
@@ -107,7 +109,7 @@ def _subtract(totals: _Totals, baseline: _Totals) -> _Totals:
 
 def _worker_metrics(reading: Reading) -> WorkerMetrics:
     sessions = [(*kind, count) for kind, count in reading.sessions.items()]
-    return WorkerMetrics({**reading.status, "counters": {}}, sessions, _totals(reading))
+    return WorkerMetrics({**reading.status, "counters": {}}, sessions, _totals(reading), list(reading.calls))
 
 
 # Cumulative values are flattened into one dict for adding: `counter/calls`, `call_duration_seconds/3`, ...

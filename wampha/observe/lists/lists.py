@@ -50,7 +50,7 @@ class Lists:
         searches = Searches(clock, router.work)
         sessions = session_list.SessionList(ledger=ledger, router=router, searches=searches, clock=clock)
         topics = topic_list.TopicList(ledger=ledger, router=router, searches=searches)
-        procedures = topic_list.ProcedureList(ledger=ledger, searches=searches)
+        procedures = topic_list.ProcedureList(ledger=ledger, router=router, searches=searches)
         self._rates: Final = ClusterRates(router)
         self._details: Final = SessionDetails(ledger=ledger, router=router, session_list=sessions, rates=self._rates)
         # path -> (function that builds the list, sort orders with the default first)

@@ -40,9 +40,9 @@ class Rates(NamedTuple):
     def of(self, kind: str, row_id: int) -> float | None:
         """Return the messages per second of a subscription or registration id, or None if unknown.
 
-        `kind` is TOPICS or PROCEDURES.
+        `kind` is TOPICS or PROCEDURES. A procedure without a callee has the id 0.
         """
-        if self.by_kind is None or not (self.complete or row_id in self.by_kind[kind]):
+        if self.by_kind is None or not row_id or not (self.complete or row_id in self.by_kind[kind]):
             return None
         return round(self.by_kind[kind][row_id], 2)
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
@@ -19,12 +20,14 @@ from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Ledger
 from wampha.routing.pubsub.subscriptions import Subscription
 from wampha.routing.router import Router
+from wampha.routing.rpc.call_counts import CallCount, ProcedureKey
 from wampha.routing.singletons import REALM as SINGLETONS
 from wampha.routing.traffic_meter import PROCEDURES, TOPICS
 from wampha.state.commands import Owner
-from wampha.state.tables import Registration, Route
+from wampha.state.tables import Callee, Registration, Route
 
 _SESSIONS_SHOWN_MAX: Final = 10  # subscribers listed per topic, and callees per procedure
+_NO_CALLS: Final = CallCount(("", "", ""))
 _SCAN_S: Final = 6e-6  # the time per topic that a busy node gets to search its subscriptions: 3 s for 500,000
 
 
@@ -39,6 +42,10 @@ class PopularTopics(Question, frozen=True, tag="PopularTopics"):
 
     search: str  # casefolded; empty matches everything
     realm: str | None
+
+
+class CallsOf(Question, frozen=True, tag="CallsOf"):
+    """Asks a node for its running and queued calls, and for the session ids of its unresponsive callees."""
 
 
 class Popular(msgspec.Struct, frozen=True, array_like=True):
@@ -77,6 +84,7 @@ PROCEDURE_SORTS: Final[Mapping[str, Callable[[Registration], Any]]] = {
     "created": lambda registration: -registration.created,
     "callees": lambda registration: -len(registration.callees),
     "rate": lambda registration: registration.procedure,  # among equal rates
+    "queued": lambda registration: registration.procedure,  # among equal queues
 }
 
 
@@ -201,40 +209,78 @@ class ProcedureList:
     """Lists the registered procedures and patterns, in all realms."""
 
     _ledger: Ledger
+    _router: Router
     _searches: Searches
 
+    def __attrs_post_init__(self) -> None:
+        self._router.cluster_queries.answer_later(CallsOf, self._answer, answers=tuple[list[CallCount], list[int]])
+
+    def _answer(self, _: CallsOf, answer: Callable[[tuple[list[CallCount], list[int]]], None]) -> None:
+        self._router.call_counts.ask(lambda counts: answer((counts, self._router.call_counts.unresponsive())))
+
     def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None], rates: Rates) -> None:
-        """Call `callback` with the matching procedures and their callees, at once or later."""
-        sort = PROCEDURE_SORTS[query.sort]
+        """Call `callback` with the matching procedures, their callees and their calls, at once or later."""
+        try:
+            self._router.cluster_queries.ask(CallsOf(), partial(self._search, query, callback, rates))
+        except Unavailable:  # too many pending queries
+            self._search(query, callback, rates, QueryResult({}, tuple(owner.name for owner in self._ledger.tables.up)))
+
+    def _search(
+        self, query: ListQuery, callback: Callable[[dict[str, Any]], None], rates: Rates, result: QueryResult
+    ) -> None:
+        sort, counts = PROCEDURE_SORTS[query.sort], dict[ProcedureKey, CallCount]()
+        silent = {session for _, sessions in result.answers.values() for session in sessions}
+        for each in chain.from_iterable(found for found, _ in result.answers.values()):
+            each.add_to(counts)
+        vacant = [  # calls wait for their backend
+            _RealmRow(realm, Registration(0, match, uri, "-", ()))
+            for (realm, match, uri), each in counts.items()
+            if each.queued and query.realm in (None, realm) and not self._ledger.tables.registration(realm, match, uri)
+        ]
+
+        def calls_of(entry: _RealmRow) -> CallCount:
+            return counts.get((entry.realm, entry.row.match, entry.row.procedure), _NO_CALLS)
 
         def key(entry: _RealmRow) -> tuple[Any, ...] | None:
             registration: Registration = entry.row
             if entry.realm == SINGLETONS or not matches(query.search, registration.procedure):
                 return None
-            return (_rank(query, rates, PROCEDURES, registration.id), sort(registration), registration.id)
+            rank = -calls_of(entry).queued if query.sort == "queued" else _rank(query, rates, PROCEDURES, entry.row.id)
+            return (rank, sort(registration), registration.id)
 
         def done(found: SearchResult[_RealmRow]) -> None:
-            procedures = [self._procedure_json(*each) for each in found.rows]
-            callback({"count": found.total, "procedures": procedures, "missing": []})
+            procedures = [self._procedure_json(*each, calls_of(each), silent) for each in found.rows]
+            callback({"count": found.total, "procedures": procedures, "missing": list(result.missing)})
 
         self._searches.run(
-            lambda: _iter_rows(self._ledger.tables.registrations, query.realm),
+            lambda: chain(vacant, _iter_rows(self._ledger.tables.registrations, query.realm)),
             key=key,
             limit=query.limit,
             wanted=query.wanted,
             done=done,
         )
 
-    def _procedure_json(self, realm: str, registration: Registration) -> dict[str, Any]:
+    def _procedure_json(
+        self, realm: str, registration: Registration, calls: CallCount, silent: set[int]
+    ) -> dict[str, Any]:
+        unresponsive = [each for each in registration.callees if each.session in silent]
         return {
             **_common_fields(realm, registration.id, registration.procedure, registration.match, registration.created),
             "policy": registration.policy,
             "count": len(registration.callees),
-            "callees": [
-                {"session": each.session, "authid": self._authid(realm, each.session), "node": each.owner.name}
-                for each in registration.callees[:_SESSIONS_SHOWN_MAX]
-            ],
+            "callees": self._callees_json(realm, registration.callees),
+            "unresponsive_count": len(unresponsive),
+            "unresponsive": self._callees_json(realm, unresponsive),
+            "running": calls.running,
+            "queued": calls.queued,
+            "oldest_queued_s": round(calls.oldest_s, 3) or None,
         }
+
+    def _callees_json(self, realm: str, callees: Sequence[Callee]) -> list[dict[str, Any]]:
+        return [
+            {"session": each.session, "authid": self._authid(realm, each.session), "node": each.owner.name}
+            for each in callees[:_SESSIONS_SHOWN_MAX]
+        ]
 
     def _authid(self, realm: str, session: int) -> str:
         row = self._ledger.tables.session_table.get(realm, session)

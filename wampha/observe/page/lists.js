@@ -18,12 +18,19 @@ const holders = (row) => link(linkTo("clients", { holding: row.id, of: row.uri }
 const sent = (row) => rate(row.calls_per_s === null ? null : row.publications_per_s + row.calls_per_s);
 
 function names(sessions, all) {
-  const shown = sessions.slice(0, NAMES_SHOWN).flatMap((each, index) => [index ? ", " : "", sessionLink({ ...each, authid: each.session_key || each.authid }), element("small", {}, ` on ${each.node}`)]);
+  const shown = sessions.slice(0, NAMES_SHOWN).flatMap((each, index) => [index ? ", " : "", sessionLink({ ...each, authid: each.session_key || each.authid }), element("small", { class: each.silent && "warn" }, ` on ${each.node}${each.silent ? " (unresponsive)" : ""}`)]);
   return [...shown, all > NAMES_SHOWN ? element("small", {}, ` and ${count(all - NAMES_SHOWN)} more`) : null];
 }
 
 const latency = (seconds) => (seconds >= 1 ? `${Number(seconds.toFixed(1))} s` : seconds >= 0.001 ? `${Number((seconds * 1000).toPrecision(2))} ms` : "< 1 ms");
 const p95 = ({ p95_s: bound, mean_s: mean }) => (mean === null ? "–" : bound === null ? "> 5 min" : bound < 0.001 ? latency(bound) : `≤ ${latency(bound)}`);
+const queued = (row) => [element("span", { class: row.queued ? "warn" : "" }, count(row.queued)), row.oldest_queued_s ? element("small", { class: "key" }, `oldest ${latency(row.oldest_queued_s)}`) : null];
+
+function callees({ callees: first, count: all, unresponsive = [], unresponsive_count: silent }) {
+  const others = first.filter((each) => !unresponsive.some(({ session }) => session === each.session));
+  const warning = silent || !all ? element("div", {}, badge(all ? `${silent} of ${all} unresponsive` : "no callee", "warn")) : null;
+  return [warning, ...names([...unresponsive.map((each) => ({ ...each, silent: true })), ...others], all)];
+}
 
 function failed(row) {
   if (!row.failed_share) return row.failed_share === 0 ? percent(0) : "–";
@@ -77,15 +84,17 @@ const LISTS = {
       { name: "Procedure", sort: "uri", value: uri },
       { name: "Realm", value: (row) => isolated(row.realm) },
       { name: "Policy", value: (row) => row.policy },
-      { name: "Clients", value: (row) => names(row.callees, row.count) },
-      { name: "Callees", sort: "callees", number: true, value: holders },
+      { name: "Clients", value: callees },
+      { name: "Callees", sort: "callees", number: true, value: (row) => (row.count ? holders(row) : 0) },
+      { name: "Running", number: true, hint: "The calls that the callees work on now", value: (row) => count(row.running) },
+      { name: "Queued", sort: "queued", number: true, hint: "The calls that wait for a free or missing callee", value: queued },
       { name: "Calls / s", sort: "rate", number: true, value: (row) => rate(row.per_s) },
       { name: "Failed", number: true, hint: "The share of the calls that ended with an error", value: failed },
       { name: "Mean time", number: true, hint: "The average time until the caller's node has the answer", value: (row) => (row.mean_s === null ? "–" : latency(row.mean_s)) },
       { name: "95 % within", number: true, hint: "95 % of the calls ended within this time", value: p95 },
     ],
     action: (row) => liveLink("Call", row, { procedure: row.uri }),
-    sorts: { uri: "By name", rate: "Busiest first", callees: "Most callees first", created: "Newest first" },
+    sorts: { uri: "By name", rate: "Busiest first", queued: "Longest queue first", callees: "Most callees first", created: "Newest first" },
   },
   stored: {
     title: "Stored events",

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from wampha.observe.status.machines import machine_with_majority
 from wampha.observe.status.quorum import absent_nodes, joining_nodes, no_quorum_reason, unreachable_nodes
-from wampha.problems import NOTES, Problem
+from wampha.problems import NOTES, PROBLEMS_MAX, Problem
 from wampha.stages import Stage
 from wampha.status import ClusterReport, NodeStatus
 
@@ -168,7 +168,11 @@ def cluster_notes(status: ClusterReport) -> list[dict[str, Any]]:
     """List the conditions that leave the cluster healthy, in the format of `cluster_problems`."""
     of_nodes = ((node["name"], problem) for node in status["nodes"] for problem in node_problems(node))
     found = ((None, machine_with_majority(status)), *of_nodes)
-    return [{"node": name, **problem._asdict()} for name, problem in found if problem and problem.kind in NOTES]
+    notes = [(name, problem) for name, problem in found if problem and problem.kind in NOTES]
+    for uri in sorted({uri for node in status["nodes"] for uri in node.get("backlogs", ())})[:PROBLEMS_MAX]:
+        message = f"calls of {uri!r} have been queued for over a second; see `wampha procedures --sort queued`"
+        notes.append((None, Problem("call_backlog", message, uri)))
+    return [{"node": name, **problem._asdict()} for name, problem in notes]
 
 
 def _absence(name: str, status: ClusterReport) -> str:

@@ -204,6 +204,8 @@ class Callees:
                 return False
             if not slots.offered:  # otherwise the call comes from its procedure's queue
                 self._counters.add("calls_queued")
+            if isinstance(work, IncomingCall):
+                work.began = self._counters.turn_began
             slots.enqueue(work, details, payload)
             return True
         self.send(offer, work, details, payload)

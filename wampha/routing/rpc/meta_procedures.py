@@ -104,6 +104,11 @@ class MetaCall:
                 self._pending.step = self._hold()
             self._pending.step.insist()
 
+    def let_pass(self) -> None:
+        """Let the caller's later messages continue before the answer."""
+        self._pending.step = self._pending.step or self._hold()
+        self._pending.step.finish()
+
     # ---- ending the call
 
     @property

@@ -34,6 +34,7 @@ PROCEDURES: Final = (
     *("wampha.cluster.nodes", "wampha.cluster.status", "wampha.retained.clear", "wampha.retained.list"),
     *("wampha.authorizer.purge", "wampha.history.resume", "wampha.history.position", "wampha.history.clear"),
     "wampha.session.renew",
+    "wampha.session.drain",
     "wampha.session.claim",
 )
 _STRANGE: Final = (

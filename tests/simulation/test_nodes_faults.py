@@ -22,6 +22,7 @@ from tests.checkers.history import GOODBYE, KILLED, LOST, OK, Fault
 from tests.checkers.presence import LAST_WORDS, ON_JOIN, ON_LEAVE
 from tests.simulation.nodes.load import Load, Watchers
 from tests.simulation.nodes.world import World
+from wampha.config.schema import Drain
 
 CONVERGED_S = 5.0
 NOTICED_S = 3.0
@@ -358,6 +359,7 @@ def test_calls_to_a_killed_node_end_once_when_the_link_is_given_up(world: World,
     assert len(world.history.invocations) == len(calls)
     if how == "left":
         world.hosts[callee.nodes[0]].stop()
+        world.run(Drain().calls_s)
     else:
         world.kill(callee.nodes[0], power=how == "without power")
     bound = NOTICED_S + RESUME_S if how == "without power" else RESUME_S

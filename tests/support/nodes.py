@@ -24,6 +24,7 @@ from tests.support.wampclient import ConnectionEndedError, Session
 
 START_S: Final = 45.0  # a node needs about one second; two cores may be shared by several test runs
 STOP_S: Final = 10.0
+CALLS_S: Final = 15.0  # a stopping node first waits this long for running calls
 POLL_S: Final = 0.02  # for conditions without an event, such as an open port or a log line
 SECRET: Final = "loopback only, and long enough"
 REALM: Final = "realm1"
@@ -211,7 +212,7 @@ class NodeProcess:
         assert self._process is not None
         self._process.terminate()
         # twistd shuts down, and then kills itself with the signal that it received.
-        assert self._process.wait(STOP_S) in (0, -signal.SIGTERM), self.log()
+        assert self._process.wait(STOP_S + CALLS_S) in (0, -signal.SIGTERM), self.log()
 
     def pause(self) -> None:
         """Send SIGSTOP. The connections stay open."""
@@ -284,10 +285,10 @@ class NodeProcess:
         if self._process is None:
             return
         try:
-            self._process.wait(STOP_S)
+            self._process.wait(STOP_S + CALLS_S)
         except subprocess.TimeoutExpired:
             self.kill()
-            raise AssertionError(f"node {self.name} did not end within {STOP_S} s of SIGTERM") from None
+            raise AssertionError(f"node {self.name} did not end within {STOP_S + CALLS_S} s of SIGTERM") from None
 
     def end(self) -> None:
         """Stop the process during clean-up, whatever its state."""

@@ -95,7 +95,8 @@ class ComponentsExtension(Extension):
             return defer.succeed(None)
         finished: defer.Deferred[None] = defer.Deferred()
         finished.addTimeout(_CALLS_SHARE * drain.deadline_s, self.host.reactor, onTimeoutCancel=lambda *_: None)
-        self.host.router.session_manager.drain_components(answer_s=drain.answer_s, done=lambda: finished.callback(None))
+        sessions = self.host.router.session_manager
+        sessions.drain_components(answer_s=drain.answer_s, calls_s=drain.calls_s, done=lambda: finished.callback(None))
         return defer.DeferredList([finished, self._other_invocations()]).addCallback(lambda _: components.stop())
 
     @defer.inlineCallbacks

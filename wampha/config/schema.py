@@ -59,7 +59,8 @@ class Drain(Section):
         ge=0,
         le=300,
         description="seconds to finish a client's pending calls before disconnecting it; calls that begin meanwhile "
-        "get this time once more",
+        "get this time once more. If you omit it, running calls may continue until 10 s before `deadline_s`, for at "
+        "most 60 s",
     )
     deadline_s: float = Field(
         25.0,
@@ -68,6 +69,11 @@ class Drain(Section):
         description="shutdown timeout: the node stops after this many seconds, even if work remains; by default, "
         "Kubernetes kills a pod after 30 s",
     )
+
+    @property
+    def calls_s(self) -> float:
+        """The time for running calls from the drain's start. It leaves 5 s for sessions to migrate, and 5 s to stop."""
+        return 0.0 if "answer_s" in self.model_fields_set else min(self.deadline_s - 10.0, 60.0)
 
 
 def _check_workers(given: Any) -> Any:

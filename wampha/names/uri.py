@@ -26,9 +26,10 @@ _SHORT: Final = 100  # characters; longer URIs may fill only a fifth of such a c
 HISTORY_RESUME: Final = "wampha.history.resume"
 HISTORY_POSITION: Final = "wampha.history.position"
 SESSION_RENEW: Final = "wampha.session.renew"
+SESSION_DRAIN: Final = "wampha.session.drain"
 PRESENCE_LIST: Final = "wampha.presence.list"
-# Every session may call these. They concern only its own subscriptions or login, or check a permission themselves.
-OPEN_PROCEDURES: Final = frozenset((HISTORY_RESUME, HISTORY_POSITION, SESSION_RENEW, PRESENCE_LIST))
+# Every session may call these. They concern only that session, or check a permission themselves.
+OPEN_PROCEDURES: Final = frozenset((HISTORY_RESUME, HISTORY_POSITION, SESSION_RENEW, SESSION_DRAIN, PRESENCE_LIST))
 
 
 def _grammar(character: str) -> dict[str, re.Pattern[str]]:

@@ -105,7 +105,9 @@ class Lifecycle:
             self._recent_events.add("stage", stage="drained")
             self._ports_closed = self._listeners.close()
             self._listeners.refuse_opening()
-            self._router.session_manager.drain_clients(spread_s=drain.spread_s, answer_s=drain.answer_s)
+            self._router.session_manager.drain_clients(
+                spread_s=drain.spread_s, answer_s=drain.answer_s, calls_s=drain.calls_s
+            )
             self._admit()
 
     def take_back(self) -> None:

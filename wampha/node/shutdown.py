@@ -93,7 +93,9 @@ class Shutdown:
         self._log.info("{name} has stopped", name=self._name)
 
     def _drain_sessions(self, done: Callable[[], None]) -> None:
-        self._router.drain(spread_s=self._drain.spread_s, answer_s=self._drain.answer_s, done=done)
+        drain = self._drain  # components may have used a part of its deadline
+        spread_s = min(drain.spread_s, max(0.0, drain.deadline_s - DRAIN_END_S - drain.answer_s))
+        self._router.drain(spread_s=spread_s, answer_s=drain.answer_s, calls_s=drain.calls_s, done=done)
 
     def _after_ends(self, step: Callable[[], object]) -> defer.Deferred[Any]:
         """Start a step once all sessions have ended, which is usually at once."""

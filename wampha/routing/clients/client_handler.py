@@ -361,6 +361,7 @@ class ClientHandler:
         assert session is not None, "the session is open"
         if self._session_manager.delay_goodbye(session, partial(self._answer_goodbye, session, goodbye)):
             self._state = State.ENDING
+            self._session_manager.realm_of(session).offers.finish_retiring(session)  # it would answer no further call
         else:
             self._answer_goodbye(session, goodbye)
 

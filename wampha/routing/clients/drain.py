@@ -4,6 +4,7 @@ A session is served as usual until the drain reaches it. It then passes two step
 
 1. *Finishing.* New calls go to other callees. The session finishes the calls that it has made or that wait for it.
    The node handles the input that it has received, within the session's rate limit.
+   Running calls prolong this step, until `calls_s` after the start of the whole drain.
 2. *Closing.* The rate limit is lifted for the remaining input. Calls that began during step 1 finish, and the session
    may call only the router's own procedures, or a busy caller would never be idle. A session that is serving a
    call may still call any procedure.
@@ -60,16 +61,18 @@ class SessionDrain:
     _waiting: deque[Connection] = attrs.Factory(deque)
     _leaving: list[Connection] = attrs.Factory(list)
     _per_beat: int = 0
+    _calls_until: float = 0.0
     _linger_until: float = 0.0
     _timer: Cancellable | None = None
 
-    def start(self, connections: Iterable[Connection], spread_s: float) -> None:
+    def start(self, connections: Iterable[Connection], spread_s: float, calls_s: float) -> None:
         """Begin to disconnect the connections now, evenly spread over `spread_s` seconds.
 
         The drain handles at least `RATE_MIN` connections per second, so it may finish sooner. It may also take longer,
         because each session first gets time to finish its calls.
         """
         self._waiting.extend(connections)
+        self._calls_until = self._clock.now() + calls_s
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
         self._per_beat = min(_DRAINED_MAX, math.ceil(rate * BEAT_S))
         self._linger_until = self._clock.now() + LINGER_S
@@ -169,16 +172,19 @@ class SessionDrain:
         """
         realm, now = self._realms[session.realm], self._clock.now()
         moves = self._resumes.may_move(session)
-        if not moves:
-            self._retire(realm, session)
+        is_callee = not moves and realm.retire(session, max(self._answer_s, _CLOSING_MIN_S) / 2)
         if departure.closing:
             return True
         if moves:
-            busy = self._resumes.has_sent_invocations(session)
+            busy = is_serving = self._resumes.has_sent_invocations(session)
         else:
             self._resumes.cancel_move(session)  # the last other node may have left meanwhile
-            busy = bool(session.registrations or session.removals)
-            busy = busy or bool(session.invocations or realm.broker.holds_up(session))
+            is_serving = bool(session.invocations)
+            busy = is_serving or bool(session.registrations or session.removals or realm.broker.holds_up(session))
+        # A callee's own calls get no more time, because new calls may be waiting for it to reconnect.
+        is_calling = not (is_callee or session.registrations) and departure.has_earlier_calls()
+        if (is_serving or is_calling) and now < self._calls_until:
+            return False
         busy = busy or bool(session.pending_requests) or departure.has_earlier_calls()
         busy = busy or session.client.has_input() or session.has_waiting_messages()
         if busy and now < departure.deadline:
@@ -189,13 +195,6 @@ class SessionDrain:
         realm.offers.finish_retiring(session)
         realm.lift_rate_limit(session)
         return True
-
-    def _retire(self, realm: Realm, session: Session) -> None:
-        """Announce a callee until it is disconnected, and remove its registrations, also those that it adds later."""
-        failovers = realm.dealer.failovers
-        is_callee = session.registrations or session.pending_requests or failovers.drained_at(session.id) is not None
-        if is_callee and failovers.announce_drain(session.id, max(self._answer_s, _CLOSING_MIN_S) / 2):
-            realm.offers.retire(session, realm.dealer.delays.after_routed_calls)
 
     def _may_close(self, session: Session, departure: Departure) -> bool:
         """Return True once the session's remaining input is handled, or the time for step 2 of its drain is up.

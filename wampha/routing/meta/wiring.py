@@ -10,11 +10,13 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from wampha.names.patterns import matcher
+from wampha.names.uri import SESSION_DRAIN
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.meta import history_clear, registrations, subscriptions
 from wampha.routing.meta.authorizers import AuthorizerApi
+from wampha.routing.meta.callee_drain import drain_callee
 from wampha.routing.meta.cluster import ClusterApi
 from wampha.routing.meta.events import GET_EVENTS, HistoryApi
 from wampha.routing.meta.history_resume import ResumeApi
@@ -148,6 +150,7 @@ class MetaApis(Part):
         realm.procedures.add(GET_EVENTS, history.get_events, kind=STORE_QUERY)
         self._resume.offer(realm)
         self._renewals.offer(realm)
+        realm.procedures.add(SESSION_DRAIN, partial(drain_callee, self._ports.clock, realm))
         RetainedApi(self._ports, realm=realm, clears=self._retained_clears, erasures=self._erasures).offer()
         history_clear.offer(realm, self._erasures)
         for api in (self._subscriptions, self._registrations, self._sessions, self._testaments, self._authorizers):

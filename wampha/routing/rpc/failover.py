@@ -209,13 +209,13 @@ class Failovers(Part):
 
     # ---- drains
 
-    def announce_drain(self, session: int, within_s: float) -> bool:
+    def announce_drain(self, session: int, within_s: float, is_voluntary: bool = False) -> bool:
         """Announce to all nodes that a drain will remove this local callee. Return True once they know that.
 
         The log does not show why a callee was removed, so the announcement must arrive first. A silent node gets
         `within_s` for that. Call this repeatedly until the callee is disconnected: only then can it register again.
         """
-        if len(self._ledger.tables.up) < 2:
+        if len(self._ledger.tables.up) < 2 and not is_voluntary:
             return True  # the callee has no node to fail over to
         now, drained = self._clock.now(), self._ledger.tables.vacancies.drained
         if session not in drained:

@@ -19,7 +19,7 @@ from twisted.internet import defer
 
 from wampha.auth.fixed import FixedLogin
 from wampha.auth.steps import Grant
-from wampha.components import COMPONENT, NODE, REALM, SOCKET, URL
+from wampha.components import COMPONENT, DRAIN_S, NODE, REALM, SOCKET, URL
 from wampha.components.sockets import ComponentSocket, ComponentSockets
 from wampha.components.watching import watch
 from wampha.config.components import ComponentSettings
@@ -93,12 +93,13 @@ class Component(ChildOwner):
         self._old_children.append(old)
         self._group.children.remove(old).addCallback(lambda _: self._on_old_process_exit(old))
 
-    def end(self) -> defer.Deferred[None]:
+    def end(self, within_s: float | None = None) -> defer.Deferred[None]:
         """Stop the component, then let another node take it over if it has `run: one`. The Deferred fires when done."""
         self._may_run, self._ending = False, True
         self._stop_watching()
         self._set_next_socket(None)
-        exits = [self._group.children.remove(self._child), *(old.stop() for old in self._old_children)]
+        self._group.children.remove(self._child)
+        exits = [child.stop(within_s) for child in (self._child, *self._old_children)]
         return defer.DeferredList(exits).addCallback(lambda _: self._give_up())
 
     @property
@@ -200,7 +201,7 @@ class Component(ChildOwner):
             setting=f"components[{settings.name}]",
             directory=settings.directory,
             owner=self,
-            stop_s=self._group.stop_s,
+            stop_s=self._group.stop_s + (DRAIN_S if settings.role and not settings.command else 0.0),
             always=settings.restart == "always",
             exclusive=settings.run == ONE and self._group.clustered,
         )
@@ -351,7 +352,7 @@ class Components:
     def stop(self) -> defer.Deferred[None]:
         """Stop all components, so other nodes can take over those with `run: one`. The Deferred fires when all exit."""
         self._stopped = True
-        ends = [component.end() for component in self._components.values()]
+        ends = [component.end(self.stop_s) for component in self._components.values()]
         gone: defer.Deferred[Any] = defer.DeferredList([*ends, *self._ending.values()])
         gone.addCallback(lambda _: self.children.stop())
         return gone.addCallback(lambda _: self.sockets.remove())

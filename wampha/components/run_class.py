@@ -41,8 +41,9 @@ from twisted.logger import (
     globalLogBeginner,
 )
 
-from wampha.components import REALM, SOCKET
+from wampha.components import DRAIN_S, REALM, SOCKET
 from wampha.components.functions import FunctionCallee, callback_session
+from wampha.names.uri import SESSION_DRAIN
 from wampha.names.urls import shown_error, shown_url
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ class Runner:
 
     def start(self, router: Router | None) -> None:
         """Connect the component to `router`, or to its private socket on the node if `router` is None."""
-        self._reactor.addSystemEventTrigger("before", "shutdown", self._leave)
+        self._reactor.addSystemEventTrigger("before", "shutdown", self._shut_down, drains=router is None)
         if router is None:
             endpoint = cast(Any, UNIXClientEndpoint)(self._reactor, os.environ[SOCKET])
             factory, name = cast(Any, WampRawSocketClientFactory)(self._create), "the node"
@@ -184,12 +185,18 @@ class Runner:
             self._stopping = True
             self._reactor.callLater(0, self._reactor.stop)  # let the session finish this event-loop iteration
 
-    def _leave(self) -> defer.Deferred[None] | None:
-        """Leave the realm before the reactor stops, unless the session has already ended."""
+    def _shut_down(self, *, drains: bool) -> defer.Deferred[None] | None:
+        """Finish the running calls and leave the realm before the reactor stops, unless the session has ended."""
         was_stopping, self._stopping = self._stopping, True
         if was_stopping or self._session is None or not self._session.is_attached():
             return None
-        self._session.leave()
+        drained = defer.maybeDeferred(self._session.call, SESSION_DRAIN) if drains else defer.succeed(None)
+        self._disconnected.addCallback(lambda _: drained.cancel())
+        return drained.addTimeout(DRAIN_S, self._reactor).addBoth(self._leave)
+
+    def _leave(self, _: object) -> defer.Deferred[None]:
+        if self._session.is_attached():
+            self._session.leave()
         return self._disconnected.addTimeout(_GOODBYE_S, self._reactor).addErrback(lambda _: None)
 
 

@@ -31,6 +31,8 @@ const OPTIONS = {
   WebSocket: "function",
 } as const;
 
+const draining = () => failure(CANCELED, "The client is draining, and takes no new calls.");
+
 type Given<T, Otherwise> = [T] extends [never] ? Otherwise : T;
 type Answer<V> = V | Result | (V extends AsyncIterable<any> ? never : AsyncIterable<V>);
 
@@ -50,6 +52,7 @@ export class Client<A extends types.Api = types.Untyped> {
   #session?: types.Session;
   #error?: Error;
   #link?: Link;
+  #draining?: Promise<void>;
   #triesSinceRefusal = 0;
 
   constructor(options: types.ClientOptions) {
@@ -159,6 +162,26 @@ export class Client<A extends types.Api = types.Untyped> {
     return { ready: () => registered.ready(), unregister: this.#add(registered) };
   }
 
+  /**
+   * Take no new calls, let the running handlers finish within `timeoutS`, and then close.
+   * Requests and subscriptions work until then. New calls go to other callees, or wait for the next one.
+   */
+  async drain(options: { timeoutS?: number } = {}): Promise<void> {
+    checkOptions(options, { timeoutS: "number" });
+    const { timeoutS = 20 } = options;
+    if (!(timeoutS > 0)) throw new TypeError("`timeoutS` must be a positive number.");
+    await this.#scope.guard((this.#draining ??= this.#finishCalls()), timeoutS, ignore).catch(ignore);
+    const count = this.#scope.error ? 0 : this.#host.running.size;
+    if (count) this.#host.report(failure(TIMEOUT, `Closing with ${count} unfinished call(s). Give \`drain\` more time.`));
+    return this.close();
+  }
+
+  async #finishCalls(): Promise<void> {
+    const removers = [...this.#attachments].filter((each) => each instanceof Procedure).map((each) => each.retire(draining()));
+    await this.#link?.drain(removers);
+    await Promise.all(this.#host.running);
+  }
+
   /** Leave the router for good, and fail the unanswered requests. No handler runs afterwards. */
   close(): Promise<void> {
     this.#stop();
@@ -184,7 +207,7 @@ export class Client<A extends types.Api = types.Untyped> {
     const report = (error: unknown) => attempt(() => onError(error), console.error);
     const timedOut = (what: string) =>
       failure(TIMEOUT, `${what} took too long.${this.#error ? ` The client is not connected: ${this.#error.message}` : ""}`);
-    return { timeoutS, heartbeatS, report, timedOut, notify: (handler) => attempt(handler, report) };
+    return { timeoutS, heartbeatS, running: new Set(), report, timedOut, notify: (handler) => attempt(handler, report) };
   }
 
   /** Keep the attachment in every session. Return a function that removes it. */
@@ -192,6 +215,7 @@ export class Client<A extends types.Api = types.Untyped> {
     this.#attachments.add(attachment);
     attachment.guard().catch(() => this.#attachments.delete(attachment));
     if (this.#scope.error) attachment.end(this.#scope.error);
+    else if (this.#draining && attachment instanceof Procedure) attachment.end(draining());
     else if (this.#isConnected.isSet) attachAll([attachment], this.#link!);
     return () => attachment.remove(failure(CANCELED, `${attachment.uri} was removed.`));
   }

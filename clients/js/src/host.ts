@@ -4,6 +4,8 @@ import type { WampError } from "./values.js";
 export interface Host {
   readonly timeoutS: number;
   readonly heartbeatS: number;
+  /** The handlers of calls, also from earlier sessions. */
+  readonly running: Set<Promise<unknown>>;
   /** Pass an error to the application's `onError`. */
   report(error: unknown): void;
   /** Run a handler of the application, and report its exception or rejection. Resolves with true after a success. */

@@ -108,7 +108,7 @@ export class Link extends Scope {
   #buffered = 0; // unsent bytes after the last heartbeat
   #isLeaving = false;
   #handle = ""; // from WELCOME; older routers send none
-  #registering = 0; // unanswered REGISTER requests
+  #isCallee = false; // it has sent a REGISTER
   #farewell?: WampError;
 
   constructor(url: string, options: LinkOptions, method: Method) {
@@ -136,9 +136,9 @@ export class Link extends Scope {
     this.joined = this.guard(new Promise<void>((resolve) => (this.#onJoined = resolve)));
   }
 
-  /** The handle for the next HELLO. It is empty if nothing that this session has sent could act late. */
+  /** The handle for the next HELLO. It is empty if this session can neither act late nor take calls. */
   get former(): string {
-    return this.hasSent || this.#registering ? this.#handle : "";
+    return this.hasSent || this.#isCallee ? this.#handle : "";
   }
 
   /** True while a message can still reach the session. */
@@ -203,10 +203,10 @@ export class Link extends Scope {
   }
 
   /** Send a call. Return its answer, and a function that cancels it. */
-  startCall(procedure: string, payload: string, onPart?: OnPart): [Promise<any>, () => void] {
+  startCall(procedure: string, payload: string, onPart?: OnPart): [Promise<any>, (reason?: string) => void] {
     const answer = this.#ask(CALL, [onPart ? { receive_progress: true } : {}, procedure], payload, undefined, onPart);
     const request = this.#lastId;
-    return [answer, () => this.#asked.delete(request) && this.#send([CANCEL, request, { mode: "killnowait" }])];
+    return [answer, (reason) => this.#asked.delete(request) && this.#send([CANCEL, request, { mode: "killnowait", x_reason: reason }])];
   }
 
   call(procedure: string, ...args: Args): Promise<any> {
@@ -257,10 +257,8 @@ export class Link extends Scope {
   /** Register a handler. Return the registration's id, and a function that unregisters. */
   register(procedure: string, options: Kwargs, handler: (invocation: Invocation) => void): [Promise<number>, () => void] {
     const send = () => {
-      this.#registering++;
-      const answer = this.#ask(REGISTER, [options, procedure], "", (id) => this.#registrations.set(id, [procedure, handler]) && id);
-      answer.catch(ignore).then(() => this.error || this.#registering--);
-      return answer;
+      this.#isCallee = true;
+      return this.#ask(REGISTER, [options, procedure], "", (id) => this.#registrations.set(id, [procedure, handler]) && id);
     };
     const registered = this.#removals.get(procedure)?.then(send) ?? send();
     const unregister = (id: number) => this.#ask(UNREGISTER, [id]).finally(() => this.#registrations.delete(id));
@@ -270,6 +268,16 @@ export class Link extends Scope {
       removal.then(() => this.#removals.get(procedure) === removal && this.#removals.delete(procedure));
     };
     return [registered, remove];
+  }
+
+  /** Wait until no further call can arrive. If the node cannot drain a session, unregister with `removers`. Never rejects. */
+  async drain(removers: (() => void)[]): Promise<void> {
+    try {
+      if (this.#isCallee) await this.call("wampha.session.drain");
+    } catch {
+      for (const remove of removers) remove();
+      await Promise.all(this.#removals.values());
+    }
   }
 
   // ---- the router's messages

@@ -27,8 +27,19 @@ export class Procedure extends Attachment {
     this.#options = Object.fromEntries(Object.entries(all).filter(([, value]) => value));
   }
 
+  /** Never register again, but keep answering calls. Return a function that unregisters. */
+  retire(reason: Error): () => void {
+    const { undo } = this;
+    this.undo = ignore;
+    this.end(reason);
+    return undo;
+  }
+
   protected async setUp(link: Link): Promise<void> {
-    const [registered, undo] = link.register(this.uri, this.#options, (invocation) => this.#answer(invocation, link));
+    const [registered, undo] = link.register(this.uri, this.#options, (invocation) => {
+      const running: Promise<void> = this.#answer(invocation, link).finally(() => this.host.running.delete(running));
+      this.host.running.add(running);
+    });
     this.undo = undo;
     await registered;
   }

@@ -4,7 +4,7 @@ import { type Link, Lost, type OnPart, Undelivered } from "./link.js";
 import { checkOptions, inSnakeCase } from "./options.js";
 import { Flag, ignore, later } from "./scope.js";
 import type { Args, CallOptions, Kwargs, PublishOptions, StreamOptions } from "./types.js";
-import { CANCELED, failure, UNAVAILABLE, WampError } from "./values.js";
+import { CANCELED, failure, TIMEOUT, UNAVAILABLE, WampError } from "./values.js";
 
 const REQUESTS_MAX = 10_000;
 const CHARACTERS_MAX = 64 << 20;
@@ -48,7 +48,7 @@ interface Request {
   timer?: ReturnType<typeof later>;
   refusal?: WampError; // the reason for the latest repeat
   sentOn?: Link; // set while it awaits an answer
-  cancel?: () => void;
+  cancel?: (reason?: string) => void;
   mayHaveRun: boolean; // in an earlier attempt
   publisher?: string; // the identity of that attempt
 }
@@ -237,7 +237,7 @@ export class Requests {
 
   /** Fail the request, and cancel it at the router if it is a running call. */
   #abandon(request: Request, error: WampError): void {
-    if (request.sentOn) request.cancel?.();
+    if (request.sentOn) request.cancel?.(error.uri === TIMEOUT ? TIMEOUT : undefined);
     this.#fail(request, error, Boolean(request.sentOn));
   }
 

@@ -235,6 +235,40 @@ async def _(ann: Any, bob: Any) -> None:
     await until(lambda: firm in ended)
 
 
+@feature("finishing calls before leaving")
+async def _(ann: Any, bob: Any) -> None:
+    name, started = f"{NAME}.deployed", list[Call]()
+
+    async def work(call: Call) -> Any:
+        started.append(call)
+        await until(lambda: len(started) > 1)
+        await bob.publish(f"{name}.done")
+        return await bob.call(f"{name}.version")
+
+    await ann.register(f"{name}.version", lambda call: "old").ready()
+    await bob.register(name, work).ready()
+    running = ann.call(name)
+    await until(lambda: started)
+    drained = bob.drain()
+    assert "draining" in str(await error_of(bob.register(f"{name}.late", work).ready()))
+    while await ann.call("wamp.registration.lookup", name):
+        await txaio.sleep(0.01)
+    waiting = ann.call(name)
+    started *= 2
+    await drained
+    assert (await running, bob.state) == ("old", "closed")
+    (successor := user(2, "bob")).register(name, lambda call: "new")
+    assert await waiting == "new"
+
+    endless = txaio.create_future()
+    await successor.register(f"{name}.endless", lambda call: started.clear() or endless, cancelable=True).ready()
+    running = ann.call(f"{name}.endless")
+    await until(lambda: not started)
+    await successor.drain(timeout_s=0.1)
+    assert (await error_of(running)).uri == "wamp.error.canceled"
+    assert "1 unfinished" in str(errors.pop())
+
+
 @feature("concurrency limit")
 async def _(ann: Any, bob: Any) -> None:
     refusals: list[WampError] = []

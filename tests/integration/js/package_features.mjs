@@ -168,6 +168,32 @@ const checks = {
     await until(() => signals.length === 2 && signals.every(({ aborted }) => aborted));
   },
 
+  async "finishing calls before leaving"(ann, bob) {
+    let finish;
+    const blocked = () => new Promise((resolve) => (finish = resolve));
+    await ann.register("js.version", () => "old").ready();
+    await bob.register("js.deployed", () => blocked().then(() => bob.publish("js.done")).then(() => bob.call("js.version"))).ready();
+    const running = ann.call("js.deployed");
+    await until(() => finish);
+    const drained = bob.drain();
+    await assert.rejects(bob.register("js.late", blocked).ready(), /draining/);
+    while (await ann.call("wamp.registration.lookup", ["js.deployed"])) await sleep(10);
+    const waiting = ann.call("js.deployed");
+    finish();
+    await drained;
+    same([await running, bob.state], ["old", "closed"]);
+    const successor = user(2, "bob");
+    successor.register("js.deployed", () => "new");
+    same(await waiting, "new");
+
+    finish = undefined;
+    await successor.register("js.never", blocked).ready();
+    const failed = assert.rejects(ann.call("js.never"), { uri: "wamp.error.canceled" });
+    await until(() => finish);
+    await Promise.all([successor.drain({ timeoutS: 0.1 }), failed]);
+    assert.match(errors.pop().message, /1 unfinished/);
+  },
+
   async "concurrency limit"(ann, bob) {
     let finish;
     await bob.register("js.one", () => new Promise((resolve) => (finish = resolve)), { concurrency: 1 }).ready();

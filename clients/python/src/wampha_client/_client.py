@@ -20,6 +20,7 @@ from wampha_client._scope import Loop, Outcome, Scope, run
 from wampha_client._socket import websocket_url
 from wampha_client._values import (
     CANCELED,
+    TIMEOUT,
     Call,
     Cursor,
     Event,
@@ -95,6 +96,7 @@ class BaseClient:
         self._session: Session | None = None
         self._link: Link | None = None
         self._former = ""  # for HELLO: the router ends that session before it opens the next one
+        self._draining: WampError | None = None  # the error for registrations after `drain`
         self._is_started = False
         self._is_attached = False  # the current session has got the attachments
 
@@ -250,6 +252,37 @@ class BaseClient:
         self._add(registered := Procedure(self._host, procedure, handler, options, is_cancelable=cancelable))
         return registered
 
+    def drain(self, timeout_s: float = 20) -> Awaitable[None]:
+        """Take no new calls, let the running handlers finish within `timeout_s`, and then close.
+
+        Requests and subscriptions work until then. New calls go to other callees, or wait for the next one.
+        """
+        if not timeout_s > 0:
+            raise ValueError("`timeout_s` must be a positive number.")
+        if not self._is_started or self._scope.error:
+            return self.close()
+        self._loop.check()
+        self._scope.sleep(timeout_s).when_done(self._end_drain)
+        if self._draining is None:
+            self._draining = failure(CANCELED, "The client is draining, and takes no new calls.")
+            run(self._finish_calls(self._draining)).when_done(self._end_drain)
+        return self._loop.future(self._finished)
+
+    async def _finish_calls(self, reason: WampError) -> None:
+        removers = [each.retire(reason) for each in list(self._attachments) if isinstance(each, Procedure)]
+        if self._link is not None:
+            with suppress(Lost):
+                await self._link.drain(removers)
+        while self._host.running:
+            finished = Outcome[None]()
+            next(iter(self._host.running)).when_done(finished.settle)
+            await finished
+
+    def _end_drain(self) -> None:
+        if not self._scope.error and (count := len(self._host.running)):
+            self._host.report(failure(TIMEOUT, f"Closing with {count} unfinished call(s). Give `drain` more time."))
+        self._stop()
+
     def close(self) -> Awaitable[None]:
         """Leave the router for good, and fail the unanswered requests. No handler starts afterwards."""
         self._stop()
@@ -270,6 +303,8 @@ class BaseClient:
         attachment.ended.when_done(lambda: self._attachments.pop(attachment))
         if self._scope.error:
             attachment.end(self._scope.error)
+        elif self._draining and isinstance(attachment, Procedure):
+            attachment.end(self._draining)
         elif self._link is not None and self._is_attached:
             _attach_all([attachment], self._link)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from wampha_client._scope import Interrupted, Loop, Outcome
@@ -27,6 +27,7 @@ class Host:
     heartbeat_s: float
     on_error: Callable[[BaseException], object]
     problem: BaseException | None = None  # the reason why the client is not connected
+    running: set[Outcome[Any]] = field(default_factory=set)  # the handlers of calls, also from earlier sessions
 
     def report(self, error: BaseException) -> None:
         self.loop.attempt(self.on_error, error).when_failed(_unless_interrupted(log_error))

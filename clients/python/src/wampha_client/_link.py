@@ -92,7 +92,7 @@ class Link(Scope):
         self._is_leaving = False
         self._farewell: WampError | None = None
         self._handle = ""  # from WELCOME; older routers send none
-        self._registering = 0  # unanswered REGISTER requests
+        self._is_callee = False  # it has sent a REGISTER
         self.has_sent = False  # a publication or a call of the application
         self.joined: Final[Outcome[Session]] = self.guard(Outcome())
         self.identity: object = None  # the publisher for which the router compares keys, if it lasts
@@ -108,8 +108,8 @@ class Link(Scope):
 
     @property
     def former(self) -> str:
-        """The handle for the next HELLO. It is empty if nothing that this session has sent could act late."""
-        return self._handle if self.has_sent or self._registering else ""
+        """The handle for the next HELLO. It is empty if this session can neither act late nor take calls."""
+        return self._handle if self.has_sent or self._is_callee else ""
 
     @property
     def is_open(self) -> bool:
@@ -188,15 +188,15 @@ class Link(Scope):
         return answer
 
     def start_call(self, uri: str, payload: str, on_part: Callable[[Any, int], None] | None = None) -> Outcome[Any]:
-        """Send a call. Canceling its answer cancels it at the router."""
+        """Send a call. Canceling its answer cancels it at the router; keywords become options of CANCEL."""
         answer = self._ask(_CALL, {"receive_progress": True} if on_part else {}, uri, payload=payload)
         request = self._last_id
         if on_part:
             self._streams[request] = on_part
             answer.when_done(lambda: self._streams.pop(request))
 
-        def cancel() -> None:
-            self.send([_CANCEL, request, {"mode": "killnowait"}])
+        def cancel(**options: str) -> None:
+            self.send([_CANCEL, request, {"mode": "killnowait", **options}])
             answer.settle()
 
         answer.cancel = cancel
@@ -258,13 +258,11 @@ class Link(Scope):
         registered: Outcome[int] = Outcome()
 
         def send() -> None:
-            self._registering += 1
+            self._is_callee = True
             answer = self._ask(_REGISTER, options, procedure)
             answer.when_done(lambda: answered(answer))
 
         def answered(answer: Outcome[int]) -> None:
-            if not self.error:
-                self._registering -= 1
             if answer.error is None:
                 self._registrations[answer.value] = procedure, handler
             registered.settle(answer.value, answer.error)
@@ -284,6 +282,17 @@ class Link(Scope):
         else:
             send()
         return registered, remove
+
+    async def drain(self, removers: list[Undo]) -> None:
+        """Wait until no further call can arrive. If the node cannot drain a session, unregister with `removers`."""
+        try:
+            if self._is_callee:
+                await self.call("wampha.session.drain")
+        except WampError:
+            for remove in removers:
+                remove()
+            for removal in list(self._removals.values()):
+                await removal
 
     # ---- the router's messages
 

@@ -11,7 +11,7 @@ from wampha_client._attachment import Attachment
 from wampha_client._host import Host
 from wampha_client._json import encode_payload
 from wampha_client._link import Invocation, Link
-from wampha_client._scope import Interrupted, Outcome
+from wampha_client._scope import Interrupted, Outcome, Undo
 from wampha_client._values import CANCELED, Call, Result, WampError
 
 _WINDOW_BYTES: Final = 256 << 10  # of progressive results; the handler then waits until the node has them
@@ -37,17 +37,25 @@ class Procedure(Attachment):
     def unregister(self) -> None:
         self._remove()
 
+    def retire(self, reason: WampError) -> Undo:
+        """Never register again, but keep answering calls. Return a function that unregisters."""
+        undo, self._undo = self._undo, None
+        self.end(reason)
+        return undo or (lambda: None)
+
     async def _set_up(self, link: Link) -> None:
         registered, self._undo = link.register(self.uri, self._options, self._start)
         await registered
 
     def _start(self, invocation: Invocation) -> None:
         running = self.loop.attempt(self._run, invocation)
+        self._host.running.add(running)
         if self._is_cancelable:
             invocation.interrupted.when_done(running.cancel)
         running.when_done(lambda: self._answer(invocation, running))
 
     def _answer(self, invocation: Invocation, running: Outcome[Any]) -> None:
+        self._host.running.discard(running)
         if running.error is None:
             invocation.finish(*running.value)
         elif isinstance(running.error, Interrupted):

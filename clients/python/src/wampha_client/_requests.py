@@ -41,7 +41,7 @@ class Request:
     on_part: Callable[[Any, int], None] | None = None  # gets each progressive result, and its size
     outcome: Outcome[Any] = field(default_factory=Outcome)
     sent_on: Link | None = None  # set while it awaits an answer
-    cancel: Undo | None = None
+    cancel: Callable[..., object] | None = None
     stop_timer: Undo = lambda: None
     refusal: WampError | None = None  # the reason for the latest repeat
     may_have_run: bool = False  # in an earlier attempt
@@ -64,12 +64,12 @@ class Request:
         may_have_run = may_have_run or self.may_have_run
         self.outcome.settle(error=WampError(error.uri, *error.args, kwargs=error.kwargs, may_have_run=may_have_run))
 
-    def abandon(self, error: WampError) -> None:
-        """Fail it, and cancel it at the router if it is a running call."""
+    def abandon(self, error: WampError, **options: str) -> None:
+        """Fail it, and cancel it at the router with these options if it is a running call."""
         was_sent = self.sent_on is not None and not self.outcome.is_done
         self.fail(error, may_have_run=was_sent)
         if was_sent and self.cancel is not None:
-            self.cancel()
+            self.cancel(**options)
 
     def give_up(self) -> None:
         doubt = "The event may have been published" if self.publish_options else "The call may have run"
@@ -156,7 +156,7 @@ class Requests:
         def expire() -> None:
             error = self._host.timed_out(f"The request for {request.uri}")
             cause = f" The last answer was: {request.refusal.message}" if request.refusal else ""
-            request.abandon(failure(error.uri, error.message + cause))
+            request.abandon(failure(error.uri, error.message + cause), x_reason=error.uri)
 
         request.stop_timer()
         request.stop_timer = self._host.loop.later(timeout_s or self._host.timeout_s, expire)

@@ -22,7 +22,7 @@ class Outcome(Generic[T]):
         self.is_done = False
         self.value: Any = None
         self.error: BaseException | None = None
-        self.cancel: Undo = lambda: None  # stops the work that would settle it
+        self.cancel: Callable[..., object] = lambda **_: None  # stops the work that would settle it
 
     def settle(self, value: Any = None, error: BaseException | None = None) -> None:
         """Set the outcome, unless it has one."""

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 from urllib.parse import urlsplit
+from weakref import WeakKeyDictionary
 
 from websockets.client import ClientProtocol
 from websockets.frames import Frame, Opcode
@@ -31,6 +34,7 @@ class Transport(NamedTuple):
     write: Callable[[bytes], object]
     close: Callable[[], object]
     abort: Callable[[], object]
+    fileno: Callable[[], int]
 
 
 class Owner(Protocol):
@@ -67,6 +71,8 @@ class Socket:
 
     def connection_made(self, transport: Transport) -> None:
         self._transport = transport
+        with suppress(OSError):  # on Windows, a socket is no file
+            _DESCRIPTORS[self] = transport.fileno(), os.fstat(transport.fileno())
         if self._is_aborted:
             self.abort()
         else:
@@ -125,3 +131,21 @@ class Socket:
         data = b"".join(self._websocket.data_to_send())
         if data and self._transport:
             self._transport.write(data)
+
+
+_DESCRIPTORS: Final[WeakKeyDictionary[Socket, tuple[int, os.stat_result]]] = WeakKeyDictionary()
+
+
+def _release_inherited() -> None:
+    """Release a child's copies of the sockets, which would keep the parent's sessions open after the parent's end.
+
+    The descriptors stay in use, because the inherited objects could still close them.
+    """
+    for descriptor, identity in list(_DESCRIPTORS.values()):
+        with suppress(OSError), open(os.devnull, "rb") as nothing:
+            if os.path.samestat(os.fstat(descriptor), identity):  # another file may have a closed socket's number
+                os.dup2(nothing.fileno(), descriptor, inheritable=False)
+
+
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_release_inherited)

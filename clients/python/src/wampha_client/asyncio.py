@@ -19,7 +19,8 @@ class _Protocol(asyncio.Protocol):
         self._socket: Final = socket
 
     def connection_made(self, transport: Any) -> None:
-        self._socket.connection_made(Transport(transport.write, transport.close, transport.abort))
+        fileno = transport.get_extra_info("socket").fileno
+        self._socket.connection_made(Transport(transport.write, transport.close, transport.abort, fileno))
 
     def data_received(self, data: bytes) -> None:
         self._socket.data_received(data)
@@ -87,6 +88,7 @@ class Client(BaseClient):
 
     @asynccontextmanager
     async def lifespan(self, _app: object = None) -> AsyncIterator[None]:
-        """Run the client as long as a web application, as in `FastAPI(lifespan=client.lifespan)`."""
+        """Run the client as long as a web application, and then drain it: `FastAPI(lifespan=client.lifespan)`."""
         async with self:
             yield
+            await self.drain()

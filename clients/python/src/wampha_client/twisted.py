@@ -24,7 +24,9 @@ class _Protocol(Protocol):
     def connectionMade(self) -> None:
         transport: Any = self.transport
         transport.setTcpNoDelay(True)
-        self._socket.connection_made(Transport(transport.write, transport.loseConnection, transport.abortConnection))
+        self._socket.connection_made(
+            Transport(transport.write, transport.loseConnection, transport.abortConnection, transport.fileno)
+        )
 
     def dataReceived(self, data: bytes) -> None:
         self._socket.data_received(data)

@@ -4,6 +4,7 @@
     python -m tests.chaos.backend_failover --kills 6 --fault stop    # SIGTERM; `pause` sends SIGSTOP
     python -m tests.chaos.backend_failover --kills 0 --flood 1000000
     python -m tests.chaos.backend_failover --rolling 20 --workers 2
+    python -m tests.chaos.backend_failover --deployments 20 --rolling 10 --work-s 10 --rate 20
 
 The backend is an unmodified Autobahn|Python component. A caller on each other node alternates between a repeatable
 procedure and another one, and neither waits for answers nor retries. No repeatable call may fail. Another call may fail
@@ -13,6 +14,7 @@ only if it was sent to the lost node, and never runs twice. The backend gets eac
 
 `--rolling` instead restarts all nodes in turn, that many times. Backends and callers then use the Python client
 package, and nothing is repeatable. Each node has a caller. A call may fail only while the node of its own caller stops.
+`--deployments` first replaces the backends in turn: one drains, and its successor starts a second after it has left.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ import asyncio
 import importlib
 import itertools
 import math
+import random
 import subprocess
 import sys
 import tempfile
@@ -241,10 +244,11 @@ def trial_on(cluster: Cluster, fault: str = "kill", per_s: float = 200) -> Itera
 class RollingRestarts:
     """Restarts each node once the previous one is ready. Two backends have `SHARED`, and the first also `OTHER`."""
 
-    def __init__(self, cluster: Cluster, workers: int, per_s: float) -> None:
+    def __init__(self, cluster: Cluster, workers: int, per_s: float, work_s: float = _WORK_S) -> None:
         self.report: Final = Report("backend_failover", f"rolling restarts, {workers} worker(s)")
         self._cluster: Final = cluster
         self._per_s: Final = per_s
+        self._work_s: Final = work_s
         self._monitoring: Final = dict(zip(cluster, free_ports(len(cluster.nodes)), strict=True))
         self._stopping: NodeProcess | None = None
         self._calling = True
@@ -259,17 +263,30 @@ class RollingRestarts:
             node.settings["cluster"] = cluster.cluster_settings(node.name) | {"election_timeout_s": 2}
             node.settings["monitoring"] = {"endpoint": f"tcp:{port}:interface=127.0.0.1"}
 
-    async def run(self, rounds: int) -> Report:
+    async def run(self, rounds: int, deployments: int = 0) -> Report:
         sys.path.append(str(_PACKAGE))
-        connect = partial(importlib.import_module("wampha_client.asyncio").Client, realm=REALM, timeout_s=START_S)
+        timeout_s = START_S + 2 * self._work_s  # a call may wait for another one's end
+        connect = partial(importlib.import_module("wampha_client.asyncio").Client, realm=REALM, timeout_s=timeout_s)
         urls = [node.url for node in self._cluster.start()]
         async with AsyncExitStack() as stack:
-            first, second = [await stack.enter_async_context(connect(each)) for each in (urls, urls[::-1])]
-            await first.register(OTHER, partial(self._serve, first)).ready()
-            for backend in (first, second):
+
+            async def start_backend(index: int) -> Any:
+                backend = await stack.enter_async_context(connect(urls[::-1] if index else urls))
+                if not index:
+                    await backend.register(OTHER, partial(self._serve, backend)).ready()
                 await backend.register(SHARED, partial(self._serve, backend), invoke="roundrobin").ready()
+                return backend
+
+            backends = [await start_backend(index) for index in range(2)]
             callers = {node: await stack.enter_async_context(connect([node.url])) for node in self._cluster}
             loads = [asyncio.create_task(self._load(*each)) for each in callers.items()]
+            for turn in range(deployments):
+                await asyncio.sleep(1)
+                await backends[turn % 2].drain()
+                await asyncio.sleep(1)
+                backends[turn % 2] = await start_backend(turn % 2)
+                self._counts["deployments"] += 1
+                print(f"deployment {turn + 1}: {len(self.report.violations)} violations", flush=True)
             for turn, node in itertools.product(range(rounds), self._cluster):
                 await self._restart(node)
                 print(f"round {turn + 1}, {node.name}: {len(self.report.violations)} violations", flush=True)
@@ -277,7 +294,8 @@ class RollingRestarts:
             await asyncio.gather(*loads)
         self.report.add(Figure((), "restarts of a node", self._stops.total()))
         self.report.add(*(Figure((), name, count) for name, count in sorted(self._counts.items())))
-        self.report.add(Figure((), "longest call of a caller that stayed connected", self._longest_s, "s", 10.0))
+        goal_s = round(10 + 2 * self._work_s)
+        self.report.add(Figure((), "longest call of a caller that stayed connected", self._longest_s, "s", goal_s))
         return self.report
 
     async def _restart(self, node: NodeProcess) -> None:
@@ -301,7 +319,7 @@ class RollingRestarts:
         if self._runs[caller, number] > 1 or number < self._latest.get(key, 0):
             self.report.violations.append(f"call {number} from {caller} ran twice, or after a later one")
         self._latest[key] = number
-        await asyncio.sleep(_WORK_S)
+        await asyncio.sleep(random.uniform(_WORK_S, self._work_s))
         return int(number)
 
     async def _load(self, node: NodeProcess, caller: Any) -> None:
@@ -334,12 +352,15 @@ def main() -> None:
     parser.add_argument("--flood", type=int, default=0, help="calls for a backend that never returns")
     parser.add_argument("--rolling", type=int, default=0, help="rolling restarts of all nodes, instead of the faults")
     parser.add_argument("--workers", type=int, default=1, help="workers of each node, with --rolling")
+    parser.add_argument("--deployments", type=int, default=0, help="replacements of a backend, instead of the faults")
+    parser.add_argument("--work-s", type=float, default=_WORK_S, help="longest call, with --rolling or --deployments")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder))
         try:
-            if arguments.rolling:
-                report = asyncio.run(RollingRestarts(cluster, arguments.workers, arguments.rate).run(arguments.rolling))
+            if arguments.rolling or arguments.deployments:
+                restarts = RollingRestarts(cluster, arguments.workers, arguments.rate, arguments.work_s)
+                report = asyncio.run(restarts.run(arguments.rolling, arguments.deployments))
             else:
                 with trial_on(cluster, arguments.fault, arguments.rate) as trial:
                     for _ in range(arguments.kills):

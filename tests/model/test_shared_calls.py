@@ -18,6 +18,7 @@ from tests.support.core import EVERYTHING, Cluster, Node, Peer
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Error, Goodbye, Interrupt, Invocation, Registered, Revoked
 from wampha.messages.payload import Payload
+from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.state.commands import Down
 
 CALLS = 2500
@@ -25,6 +26,19 @@ POLICIES = {"p0": "roundrobin", "p1": "first", "p2": "last", "p3": "random", "p4
 REPEATABLE = ("p0", "p3")  # these procedures may be repeated
 CALLEES = 11
 FEATURES = {role: (*names, "call_reroute", "registration_revocation") for role, names in EVERYTHING.items()}
+WAITED: dict[str, int] = {}  # token of a call that has waited for a failover -> the confirmed log index at that time
+
+
+@pytest.fixture(autouse=True)
+def record_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    begin = WaitPolicy.begin
+
+    def recording(policy, pending, *more):
+        WAITED.setdefault(pending.call.payload.args()[0], policy._ledger.safe)
+        begin(policy, pending, *more)
+
+    WAITED.clear()
+    monkeypatch.setattr(WaitPolicy, "begin", recording)
 
 
 class Callee:
@@ -68,11 +82,18 @@ class Callee:
         (token,) = invocation.payload.args()
         self._delivered[token].append(self)
         caller, _, number = token.rpartition(":")
-        assert int(number) >= self.latest.get(caller, 0), f"{token} was overtaken"
-        self.latest[caller] = int(number)
+        latest = self.latest.get(caller, 0)
+        assert int(number) >= latest or self._was_awaited(token), f"{token} was overtaken"
+        self.latest[caller] = max(latest, int(number))
         limit = self.options.get("concurrency")
         at_once = [each for each in self.working if each > self.before and each not in self.told]
         assert limit is None or len(at_once) <= limit, "more than it wants"
+
+    def _was_awaited(self, token: str) -> bool:
+        """Return True if this callee registered after the call began to wait for a failover (rules 124, 127)."""
+        row = self.node.ledger.tables.registration("realm1", "exact", self.procedure)
+        callee = row and row.callee(self.node.owner, self.peer.session)
+        return token in WAITED and (not callee or callee.index > WAITED[token])
 
     def work(self, chance: random.Random) -> None:
         if not self.working:
@@ -237,7 +258,8 @@ class Fire:
         for caller in self.callers:
             assert caller.peer.client_handler.established
             assert not caller.open, "calls that never ended"
-        assert not [peer for peer in self.leaving if peer.node in self.cluster.nodes.values()], "sessions without end"
+        for node in self.cluster.nodes.values():
+            assert not [peer for peer in self.leaving if peer.session in node.router._sessions], "sessions without end"
         for peer in self.gone:
             assert not [each for each in peer.take() if not isinstance(each, Abort | Goodbye)], "said to who is gone"
         for node in self.cluster.nodes.values():

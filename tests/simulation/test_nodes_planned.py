@@ -14,7 +14,7 @@ import pytest
 from tests.checkers.history import OK, SINGLE, Invocation, Operation
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.world import World
-from wampha.config.schema import Settings
+from wampha.config.schema import ProcedureSettings, Settings
 from wampha.routing.rpc import dealer
 from wampha.routing.rpc.call_delays import CallDelays
 from wampha.routing.rpc.failover import Failovers
@@ -34,6 +34,7 @@ class Case:
     shared: bool = False
     far: str = ""  # the node that is 250 ms from the others: "home" or "other"
     concurrency: int = 0
+    one_queue: bool = True
     work_s: float = 0.02
     first_work_s: float = 0.0  # of one call that is running when the fault begins
     answer_s: float = 2.0
@@ -53,7 +54,8 @@ class PlannedWorld(World):
     def settings(self, name: str, certified: bool) -> Settings:
         settings = super().settings(name, certified)
         drain = settings.node.drain.model_copy(update={"answer_s": self.case.answer_s})
-        realms = [realm.model_copy(update={"call_queue_max": 1000}) for realm in settings.realms]
+        entries = () if self.case.one_queue else (ProcedureSettings(uri="p.a", one_queue=False),)
+        realms = [realm.model_copy(update={"call_queue_max": 1000, "procedures": entries}) for realm in settings.realms]
         return settings.model_copy(update={"node": settings.node.model_copy(update={"drain": drain}), "realms": realms})
 
 
@@ -160,6 +162,7 @@ CASES = {
     "far leader": Case(shared=True, far="home", hits_leader=True),
     "far node is drained": Case("drain", far="home"),
     "queue outlasts the drain": Case(shared=True, concurrency=1, work_s=0.4, answer_s=1.0, seconds=1.2),
+    "own queue outlasts the drain": Case(shared=True, concurrency=1, one_queue=False, work_s=0.4, answer_s=1.0, seconds=1.2),
     "only callee has a queue": Case(far="other", concurrency=1, work_s=0.4, answer_s=1.0, seconds=1.2),
     "no time to answer": Case(shared=True, far="home", answer_s=0.0, work_s=0.0),
     "node returns before the backend": Case(away_s=3.0, seconds=4.0),
@@ -183,7 +186,7 @@ def _nothing(*_: Any) -> None:
     ("owner", "attribute", "wrong", "name"),
     [
         (CallDelays, "after_routed_calls", lambda _, done: done(), "far caller, and the backend stays away"),
-        (WaitPolicy, "strands", _nothing, "queue outlasts the drain"),
+        (WaitPolicy, "strands", _nothing, "own queue outlasts the drain"),
         (Failovers, "on_serving", _nothing, "node returns before the backend"),
         (dealer, "forget_attempt", _nothing, "pause"),
     ],

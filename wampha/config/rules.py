@@ -73,7 +73,9 @@ def realm_rules(realm: schema.Realm) -> RealmRules:
         undeclared=Undeclared(realm.undeclared_features),
         call_queue_max=realm.call_queue_max,
         procedures=tuple(
-            ProcedureRule(e.match, e.uri, e.repeatable, e.wait_s, e.silence_s, e.timeout_s, e.balance == "least_busy")
+            ProcedureRule(
+                e.match, e.uri, e.repeatable, e.wait_s, e.silence_s, e.timeout_s, e.balance == "least_busy", e.one_queue
+            )
             for e in realm.procedures
         ),
         timeout_unit_s=_TIMEOUT_UNITS_S[realm.call_timeout_unit],

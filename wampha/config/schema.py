@@ -350,6 +350,11 @@ class ProcedureSettings(UriEntry):
         description="`least_busy`: with `roundrobin` or `random`, prefer the callee with the fewest running calls, and "
         "take out one whose calls all crash",
     )
+    one_queue: Added[bool] = Field(
+        True,
+        description="let any free callee take a queued call; with false, each call waits at one callee, which is "
+        "faster if calls are shorter than a round trip between nodes",
+    )
 
 
 class ResumableSessions(Section):

@@ -98,6 +98,7 @@ class ClusterQueries(Part):
         self._kinds: Final[dict[type[Question], _Kind]] = {}
         self._decoder: msgspec.msgpack.Decoder[Any] | None = None  # for all registered questions; slow to build
         self._pending: Final[dict[int, _PendingQuery]] = {}  # by number, oldest first
+        self._exempt: Final[set[int]] = set()  # the numbers of those that `gathers_max` does not count
         self._number = 0  # the last query's number; never reused
         self.stopped = False
 
@@ -137,13 +138,15 @@ class ClusterQueries(Part):
         *,
         nodes: Iterable[Owner] | None = None,
         extra_s: float = 0.0,
+        is_limited: bool = True,
     ) -> None:
         """Send a request to `nodes`, or by default to all live nodes including this one.
 
         `done` gets their answers within `timeout_s` plus `extra_s`, possibly before this returns. It never runs if this
-        node stops or is declared dead first. Raises Unavailable if too many queries are pending.
+        node stops or is declared dead first. Raises Unavailable if too many queries are pending. Queries whose
+        number has a limit of its own may pass `is_limited=False`, and then do not count.
         """
-        if len(self._pending) >= self._limits.gathers_max:
+        if is_limited and len(self._pending) - len(self._exempt) >= self._limits.gathers_max:
             self._counters.add("gathers_refused")
             raise Unavailable("Too many requests to other nodes are pending; try again later.")
         kind = self._kinds[type(question)]
@@ -152,6 +155,8 @@ class ClusterQueries(Part):
         asked = tuple(self._ledger.tables.up if nodes is None else nodes)
         pending = _PendingQuery(self._number, kind, asked, done, waiting=dict.fromkeys(asked))
         self._pending[pending.number] = pending
+        if not (is_limited or self.stopped):
+            self._exempt.add(pending.number)
         message = Query(pending.number, _encode(question))
         for owner in pending.asked:
             if owner == self._ledger.owner:
@@ -226,6 +231,7 @@ class ClusterQueries(Part):
             if pending.timer is not None:
                 pending.timer.cancel()
         self._pending.clear()
+        self._exempt.clear()
 
     def stop(self) -> None:
         """Drop the pending requests to other nodes at shutdown. Later ones are sent, but their answers are ignored."""
@@ -252,6 +258,7 @@ class ClusterQueries(Part):
         if pending.waiting:
             return False
         del self._pending[pending.number]
+        self._exempt.discard(pending.number)
         if pending.timer is not None:
             pending.timer.cancel()
         if pending.missing:

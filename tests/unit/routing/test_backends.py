@@ -213,13 +213,14 @@ def test_a_reload_lets_silence_s_free_an_idle_single_procedure():
     assert shop.shares(3) == [0, 3]
 
 
-def test_a_callee_without_pings_is_silent_only_while_it_has_calls():
+@pytest.mark.parametrize("idle_s", [0.4, 10])
+def test_a_callee_without_pings_is_silent_only_while_it_has_calls(idle_s):
     shop = Shop("b", invoke="single", silence_s=2)
     client = shop.copies[0].client
     client.trip_s = None
-    shop.run(10)
+    shop.run(idle_s)
     shop.call()
-    shop.run(1.7)
+    shop.run(1.9)
     assert not client.finished
     shop.run(1)
     assert client.finished
@@ -253,6 +254,14 @@ def test_least_busy_skips_a_copy_whose_handlers_hang_even_if_its_calls_time_out(
     assert shop.shares(300, stuck={1}, timeout=1000)[1] <= 3
     shop.run(60)
     assert all(shop.shares(30))
+
+
+def test_least_busy_prefers_a_busy_copy_to_one_whose_calls_time_out():
+    shop = Shop("bc", least_busy=True)
+    shop.shares(8, "a", stuck={0, 1})
+    shop.work(shop.copies[1])
+    shop.callers["a"].cancel(2)
+    assert shop.shares(200, "a", stuck={1}, timeout=500)[1] <= 2
 
 
 def test_least_busy_counts_the_long_calls_of_other_nodes():
@@ -377,15 +386,90 @@ def test_calls_of_another_procedure_pass_the_queue():
 
 
 @pytest.mark.parametrize("change", ["death", "replacement"])
-def test_queued_calls_go_to_the_successor(change):
+@pytest.mark.parametrize("home", "ac")
+def test_queued_calls_go_to_the_successor(change, home):
     shop = Shop("b", concurrency=1, queue=10)
     for _ in range(5):
         shop.call()
     if change == "death":
         shop.cluster.die("b")
-    successor = shop.add("c", force_reregister=change == "replacement")
+    successor = shop.add(home, force_reregister=change == "replacement")
     shop.run(0.2)
     assert shop.work(successor) == [2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("homes", ["a", "b", "ab", "bc"])
+def test_a_draining_copy_leaves_the_queue_to_the_others(homes):
+    shop = Shop(homes, concurrency=1, queue=10)
+    for _ in range(6):
+        shop.call()
+    shop.copies[0].call("wampha.session.drain")
+    shop.run(0.5)
+    shop.add("c")
+    shop.run(0.2)
+    numbers = [shop.work(copy) for copy in shop.copies]
+    assert len(numbers[0]) == 1
+    assert [type(each) for each in shop.callers["a"].take()] == [Result] * 6
+
+
+def test_an_idle_copy_gets_the_calls_of_two_procedures_in_order_after_a_long_call():
+    shop = Shop("b", concurrency=1, queue=10)
+    shop.copies[0].register("q")
+    shop.call()
+    shop.run(1)
+    shop.work(shop.copies[0])
+    shop.send()
+    shop.callers["a"].call("q", payload=Payload.of([9]))
+    assert shop.work(shop.copies[0]) == [2, 9]
+
+
+def test_a_call_that_a_suspended_node_returns_takes_any_slot():
+    shop = Shop("baa", concurrency=1, queue=10, invoke="first")
+    for _ in range(3):
+        shop.call("c")
+    shop.work(shop.copies[0])
+    shop.cluster["b"].ledger.serve(False)
+    shop.call()
+    assert shop.work(shop.copies[2]) == [3, 4]
+
+
+def test_the_calls_for_slots_that_have_just_become_free_do_not_fill_the_queue():
+    shop = Shop("b", concurrency=20, queue=2)
+    for _ in range(22):
+        shop.call()
+    for each in shop.copies[0].take():
+        shop.copies[0].result(each.request)
+    shop.cluster.carry("b", "a", 1)
+    shop.send()
+    assert shop.work(shop.copies[0]) == [21, 22, 23]
+
+
+def test_one_round_trip_fills_all_free_slots():
+    shop = Shop("b", concurrency=200, queue=1000)
+    for _ in range(500):
+        shop.send()
+    shop.cluster.settle()
+    for each in shop.copies[0].take():
+        shop.copies[0].result(each.request)
+    for _ in range(2):  # the first one updates the ages
+        shop.cluster.hear("b")
+    assert len(shop.copies[0].take()) >= 199
+
+
+def test_one_users_crashes_keep_no_other_users_call_in_the_queue():
+    shop = Shop(least_busy=True, concurrency=1, queue=10)
+    shop.shares(30, "a", errors={0: CRASH, 1: CRASH})
+    for caller in ("a", "a", shop.cluster["a"].join()):
+        shop.call(caller)
+    shop.run(1)
+    assert all(copy.take() for copy in shop.copies)
+
+
+def test_without_one_queue_each_call_waits_at_a_callee():
+    shop = Shop("bc", concurrency=1, queue=10, one_queue=False)
+    for _ in range(6):
+        shop.call()
+    assert shop.work(shop.copies[0]) == [1, 3, 5]
 
 
 def test_a_silent_node_keeps_an_offered_slot_only_briefly():

@@ -17,24 +17,25 @@ _DRAIN_MAX_S: Final = 300.0  # calls must not wait forever for a callee that nev
 
 def drain_callee(clock: Clock, realm: Realm, call: MetaCall) -> None:
     """Remove the caller's registrations for good, and answer once it has answered its last invocation."""
-    session, deadline = call.caller, clock.now() + _DRAIN_MAX_S
+    session = call.caller
     if session in realm.offers.drained:
         raise Unavailable("This session has already begun to drain. Wait for the first call's result.")
-
-    def advance() -> None:
-        if not session.open or clock.now() >= deadline:
-            call.refuse(Unavailable(f"The session's calls did not finish within {_DRAIN_MAX_S:g} s."))
-            return
-        is_callee = realm.retire(session, _ANNOUNCE_S)
-        if not (session.registrations or session.pending_requests or session.removals or session.invocations):
-            realm.offers.finish_retiring(session)
-            call.answer()
-        if is_callee or not call.ended:
-            clock.call_later(_POLL_S, advance)
-
     if session.departure is not None and session.grant.authmethod == COMPONENT:
         call.answer()  # its stopping node has already waited for its calls
     else:
         realm.offers.drained.add(session)
         call.let_pass()
-        advance()
+        _advance(clock, realm, call, clock.now() + _DRAIN_MAX_S)
+
+
+def _advance(clock: Clock, realm: Realm, call: MetaCall, deadline: float) -> None:
+    session = call.caller
+    if not session.open or clock.now() >= deadline:
+        call.refuse(Unavailable(f"The session's calls did not finish within {_DRAIN_MAX_S:g} s."))
+        return
+    is_callee = realm.retire(session, _ANNOUNCE_S)
+    if not (session.registrations or session.pending_requests or session.removals or session.invocations):
+        realm.offers.finish_retiring(session)
+        call.answer()
+    if is_callee or not call.ended:
+        clock.call_later(_POLL_S, _advance, clock, realm, call, deadline)

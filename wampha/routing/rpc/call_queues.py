@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left, insort
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from operator import attrgetter
@@ -15,21 +16,20 @@ from typing import Final, Protocol
 
 import attrs
 
-from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.callee_choice import CalleeChoice
 from wampha.routing.rpc.calls import is_overtaken
-from wampha.routing.rpc.free_slots import CallsQueued, SlotFree, Waiting
+from wampha.routing.rpc.free_slots import REST_S, CallsQueued, SlotFree, Waiting
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import IncomingCall, PendingCall
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
 
-_AGES_MAX: Final = 64  # the calls of one queue that another node knows, and so can take in one round trip
+_AGES_MAX: Final = 32  # the calls of one queue that another node knows, and so can reserve slots for
 _PAUSE_S: Final = 0.25  # the longest pause for a node that may return calls; then other nodes' callees continue
 _REPEAT_S: Final = 1.0  # between announcements, for a node that has missed one
-_QUEUES_AT_CALLEES: Final = re.compile(r"0\.\d\.")  # releases up to 0.9 offer no slots
+_OFFERS_SLOTS: Final = re.compile(r"0\.\d\d|[1-9]\d*\.|\d$")  # releases from 0.10 on, and simulated nodes
 _order: Final = attrgetter("order")
 
 
@@ -39,11 +39,15 @@ class QueuedCallRouter(Protocol):
     @property
     def choice(self) -> CalleeChoice: ...
 
-    def has_one_queue(self, registration: Registration) -> bool: ...
+    def has_one_queue(self, row: Registration) -> bool: ...
+
+    def is_full(self, row: Registration, callee: Callee) -> bool: ...
 
     def route_delayed(self, pending: PendingCall) -> None: ...
 
-    def route_queued(self, pending: PendingCall, row: Registration, callee: Callee, *, has_slot: bool) -> None: ...
+    def route_queued(
+        self, pending: PendingCall, row: Registration, callee: Callee, *, waits: bool, has_queue: bool
+    ) -> None: ...
 
 
 @attrs.define(eq=False, repr=False)
@@ -56,20 +60,27 @@ class ProcedureQueue:
     repeat_at: float
     calls: list[PendingCall] = attrs.Factory(list)  # oldest first
     bytes: int = 0  # of their payloads
+    users: Counter[str] = attrs.Factory(Counter)  # authid -> calls
     returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call that has just come back -> its full callee
-    offers: list[tuple[Callee, Callable[[Waiting], None]]] = attrs.Factory(list)  # free slots, and their answers
+    offers: list[tuple[Callee, int, Callable[[Waiting], None]]] = attrs.Factory(list)  # with `spare` and the answer
     informed: set[Owner] = attrs.Factory(set)  # the nodes that know that calls wait here
     awaited: set[Owner] = attrs.Factory(set)  # the nodes that may still return calls
     paused_until: float = 0.0
     is_advancing: bool = False
-    is_new: bool = True  # no other node has answered yet, so its callees may be free
 
     def dequeue(self, work: PendingCall | IncomingCall) -> None:
         assert isinstance(work, PendingCall), "only the caller's node has this queue"
         del self.calls[bisect_left(self.calls, work.order, key=_order)]
         self.bytes -= len(work.call.payload.data)
         self.returned.pop(work, None)
+        self.users[work.caller.authid] -= 1
+        if not self.users[work.caller.authid]:
+            del self.users[work.caller.authid]
         work.queued_in = None
+
+    def unwanted(self) -> list[int]:
+        """Return the session ids of the callees that are taken out for all users with queued calls."""
+        return self.router.choice.crashing(self.calls[0], self.row, self.users) if self.calls else []
 
 
 class CallQueues(Part):
@@ -82,6 +93,7 @@ class CallQueues(Part):
         self._outbox: Final = ports.outbox
         self._counters: Final = ports.counters
         self._queries: Final = queries
+        self._tick_at = 0.0
         self._is_supported: bool | None = None  # None after the members may have changed
         queries.answer_later(SlotFree, self._on_slot_free, answers=Waiting)
 
@@ -89,7 +101,7 @@ class CallQueues(Part):
         """Return True if all members offer their free slots."""
         if self._is_supported is None:
             nodes = self._ledger.tables.nodes.values()
-            self._is_supported = not any(_QUEUES_AT_CALLEES.match(node.version) for node in nodes)
+            self._is_supported = all(_OFFERS_SLOTS.match(node.version) for node in nodes)
         return self._is_supported
 
     def add(self, pending: PendingCall, row: Registration, router: QueuedCallRouter, awaited: Iterable[Owner]) -> None:
@@ -107,6 +119,7 @@ class CallQueues(Part):
         pending.caller.last_calls = pending.caller.last_calls or {}
         insort(queue.calls, pending, key=_order)
         queue.bytes += len(pending.call.payload.data)
+        queue.users[pending.caller.authid] += 1
         queue.router = router  # the realm may have been opened again
         if further := [owner for owner in awaited if owner not in queue.awaited]:
             queue.awaited.update(further)
@@ -125,14 +138,11 @@ class CallQueues(Part):
             queue.informed.add(owner)
             question = CallsQueued(self._ledger.owner, queue.realm, queue.row.id, self._waiting(queue), is_paused)
             done = partial(self._on_announced, queue, owner, is_paused)
-            try:
-                self._queries.ask(question, done, nodes=(owner,), extra_s=SLOW_LINK_S if is_paused else 0.0)
-            except Unavailable:  # the next tick tries again
-                queue.informed.discard(owner)
-                done(QueryResult({}, (owner.name,)))
+            self._queries.ask(
+                question, done, nodes=(owner,), extra_s=SLOW_LINK_S if is_paused else 0.0, is_limited=False
+            )
 
     def _on_announced(self, queue: ProcedureQueue, owner: Owner, is_paused: bool, _: QueryResult) -> None:
-        queue.is_new &= owner == self._ledger.owner
         if is_paused:
             queue.awaited.discard(owner)
             self._advance(queue)
@@ -140,7 +150,7 @@ class CallQueues(Part):
     def _waiting(self, queue: ProcedureQueue) -> Waiting:
         now, oldest = self._clock.now(), queue.calls[:_AGES_MAX]
         ages = [now - (each.failed_attempts().queued_at or 0.0) for each in oldest]
-        return Waiting(ages, queue.router.choice.crashing(oldest[0], queue.row) if oldest else [])
+        return Waiting(ages, queue.unwanted())
 
     def _on_slot_free(self, slot: SlotFree, answer: Callable[[Waiting], None]) -> None:
         queue = self.by_registration.get(slot.registration)
@@ -148,7 +158,7 @@ class CallQueues(Part):
         if queue is None or callee is None:  # `check` announces the queue again once the table has this callee
             answer(Waiting())
         else:
-            queue.offers.append((callee, answer))
+            queue.offers.append((callee, slot.spare, answer))
             self._advance(queue)
 
     def _advance(self, queue: ProcedureQueue) -> None:
@@ -177,25 +187,32 @@ class CallQueues(Part):
                 and is_overtaken(pending, queue.row, queue.row.callees)
             ):
                 queue.dequeue(pending)
-                queue.router.route_queued(pending, queue.row, callee, has_slot=False)
+                queue.router.route_queued(pending, queue.row, callee, waits=True, has_queue=False)
 
     def _use_offer(self, queue: ProcedureQueue) -> bool:
         """Answer one offer of a slot, after sending the oldest call there. Return False if no offer can be answered."""
-        offers = {callee: answer for callee, answer in queue.offers if callee.owner not in queue.awaited}
+        offers = {offer[0]: offer for offer in queue.offers if offer[0].owner not in queue.awaited}
         if not offers:
             return False
         callee, choice = next(iter(offers)), queue.router.choice
         if queue.calls:
             callee = choice.choose(queue.calls[0], queue.row, sorted(offers, key=attrgetter("index")))
-        queue.offers.remove((callee, offers[callee]))
+        queue.offers.remove(offers[callee])
+        _, spare, answer = offers[callee]
         can_send = self._ledger.serving() and callee.owner not in self._outbox.behind and callee in queue.row.callees
-        if can_send and queue.calls and callee.session not in choice.crashing(queue.calls[0], queue.row):
+        for sent in range(1 + spare if can_send and callee.session not in queue.unwanted() else 0):
+            if (
+                not queue.calls
+                or callee.owner in self._outbox.behind
+                or (sent and queue.router.is_full(queue.row, callee))
+            ):
+                break
             pending = queue.calls[0]
             queue.dequeue(pending)
-            queue.router.route_queued(pending, queue.row, callee, has_slot=True)
+            queue.router.route_queued(pending, queue.row, callee, waits=not sent, has_queue=True)
         if not (can_send and queue.calls):
             queue.informed.discard(callee.owner)
-        offers[callee](self._waiting(queue) if can_send else Waiting())
+        answer(self._waiting(queue) if can_send else Waiting())
         return True
 
     def check(self) -> None:
@@ -204,7 +221,12 @@ class CallQueues(Part):
         for queue in list(self.by_registration.values()):
             self._check(queue)
 
-    ticked = installed = check
+    installed = check
+
+    def ticked(self) -> None:
+        if (now := self._clock.now()) >= self._tick_at:
+            self._tick_at = now + REST_S * len(self.by_registration)
+            self.check()
 
     def on_safe_advanced(self) -> None:
         """Check the queues whose callees have changed. The log reports only some of those changes."""
@@ -232,7 +254,7 @@ class CallQueues(Part):
         for pending in reversed(calls):
             queue.dequeue(pending)
         while queue.offers:
-            queue.offers.pop()[1](Waiting())
+            queue.offers.pop()[2](Waiting())
         for pending in calls:
             if not pending.ended:
                 queue.router.route_delayed(pending)

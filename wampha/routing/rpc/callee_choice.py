@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from wampha.routing.ports import Ports
@@ -28,6 +28,7 @@ class CalleeChoice:
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
+        self._audit: Final = ports.audit
         self._away: Final = away
         self._waits: Final = waits
         self._round_robin: Final = RoundRobin(ports.ids)
@@ -40,12 +41,12 @@ class CalleeChoice:
     def healthy(self, pending: PendingCall, row: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
         """Return `callees` without the unresponsive and crashing ones, unless no other is left."""
         callees = self._away.responsive(row, callees)
-        if crashing := self._records and self.crashing(pending, row):
+        if crashing := self._records and self.crashing(pending, row, (pending.caller.authid,)):
             return [callee for callee in callees if callee.session not in crashing] or callees
         return callees
 
-    def crashing(self, pending: PendingCall, row: Registration) -> list[int]:
-        """Return the session ids of the callees that are taken out for this call. These are never all.
+    def crashing(self, pending: PendingCall, row: Registration, users: Iterable[str]) -> list[int]:
+        """Return the session ids of the callees that are taken out for all these authids. These are never all.
 
         Other users' crashes take out at most half of the callees.
         """
@@ -57,7 +58,7 @@ class CalleeChoice:
             record = self._records[callee.index]
             if now < record.out_until:
                 self._report(row, callee, record)
-                if pending.caller.authid in record.users:
+                if all(user in record.users for user in users):
                     own.append(callee.session)
                 elif record.crashes_for_all:
                     others.append(callee.session)
@@ -68,6 +69,7 @@ class CalleeChoice:
             return
         record.is_reported = True
         self._counters.add("callees_avoided")
+        self._audit.record("callee_crashing", {"realm": self._realm, "session": callee.session})
         self._counters.problems.report(
             "callee_crashing",
             f"session {callee.session} on {callee.owner.name} has answered {record.crashes} calls in a row with "
@@ -87,9 +89,11 @@ class CalleeChoice:
     def _least_busy(self, row: Registration, callees: Sequence[Callee]) -> list[Callee]:
         """Return the callees with the fewest running calls, without those that were much slower than the others."""
         now, records = self._clock.now(), self._records
-        loads = [max(records[each.index].running, self._away.long_calls(row, each)) for each in callees]
+        loads = [max(records[each.index].load(now), self._away.long_calls(row, each)) for each in callees]
         most = max(loads)  # a crashing callee only looks idle
-        loads = [most if records[each.index].out_until else load for each, load in zip(callees, loads, strict=True)]
+        loads = [
+            most if records[each.index].is_suspect(now) else load for each, load in zip(callees, loads, strict=True)
+        ]
         least = min(loads)
         idle = [(each, records[each.index]) for each, load in zip(callees, loads, strict=True) if load == least]
         fastest_s = min((record.duration_s(now) for _, record in idle if not record.crashes), default=float("inf"))

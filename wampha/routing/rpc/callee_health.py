@@ -22,7 +22,7 @@ from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.rpc.registrations import Offer
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, in_steps
-from wampha.routing.sessions.session import Session
+from wampha.routing.sessions.session import Session, audit_fields
 
 _CHECK_S: Final = 0.25
 _PING_S: Final = 0.5  # silence before a ping, if other callees could take the calls
@@ -58,9 +58,23 @@ class _Watch:
     checked: int = 0  # and at the last check
     is_heard: bool = False  # since the last check
     silent_s: float = 0.0
+    owing_s: float = 0.0  # the part of it with running calls
     is_asked: bool = False  # a ping was tried during this silence
     trip_s: float | None = None  # the round trip of that ping; None if the client cannot be pinged
     since_s: float | None = None  # the value of `silent_s` from which it counts as unresponsive
+    # Derived from its registrations:
+    is_derived: bool = False
+    is_shared: bool = False  # other callees may take its calls
+    limit_s: float = math.inf
+    counted: frozenset[int] = frozenset()  # ids of the registrations whose long calls are reported
+
+    def derive(self) -> int:
+        """Read the settings of the callee's registrations again, and return their number."""
+        offers, self.is_derived = self.realm.offers_of(self.session), True
+        self.is_shared = any(offer.terms.policy in SPREADING for offer in offers)
+        self.limit_s = min(map(self.realm.silence_s, offers), default=math.inf)
+        self.counted = frozenset(offer.id for offer in offers if self.realm.counts_calls(offer))
+        return len(offers)
 
 
 class CalleeHealth(Part):
@@ -73,6 +87,7 @@ class CalleeHealth(Part):
         self._clock: Final = ports.clock
         self._work: Final = ports.work
         self._counters: Final = ports.counters
+        self._audit: Final = ports.audit
         self._away: Final = away
         self._host: Final = host
         self._timer: Cancellable | None = None
@@ -84,6 +99,13 @@ class CalleeHealth(Part):
             self.watched[session] = _Watch(session, realm, session.invoked)
             session.client.on_input(partial(self.on_heard, session))
             self._schedule()
+
+    def revise(self, offer: Offer, realm: WatchedRealm) -> None:
+        """Adapt to a registration that is new, has ended, or has new settings."""
+        if offer.session in self.watched:
+            self.watched[offer.session].is_derived = False
+        elif offer.id in offer.session.registrations and realm.silence_s(offer) < math.inf:
+            self.watch(offer.session, realm)
 
     def leave(self, session: Session) -> None:
         self._unwatch(session)
@@ -103,7 +125,7 @@ class CalleeHealth(Part):
         if watch.is_asked and watch.trip_s is None and watch.silent_s > (normal_s := self._normal_s(session)):
             # One freeze must not hide the next, so the value grows in steps.
             self._normal[session] = (min(watch.silent_s, 2 * max(normal_s, _ANSWER_S)), self._clock.now())
-        watch.is_heard, watch.is_asked, watch.silent_s = True, False, 0.0
+        watch.is_heard, watch.is_asked, watch.silent_s, watch.owing_s = True, False, 0.0, 0.0
         self._trust(watch)
 
     def _trust(self, watch: _Watch) -> None:
@@ -130,35 +152,33 @@ class CalleeHealth(Part):
         session = watch.session
         if self.watched.get(session) is not watch or not self._ledger.serving():  # without a lease, nothing is read
             return 0
-        offers = watch.realm.offers_of(session)
-        limit_s = min(map(watch.realm.silence_s, offers), default=math.inf)
+        cost = 0 if watch.is_derived else watch.derive()
         session.client.on_input(partial(self.on_heard, session))
         is_moving = session.moving or (session.departure is not None and not session.departure.overdue)
         if is_moving or (not watch.is_heard and session.client.has_input()):
             self.on_heard(session)
-        self._count_long_calls(watch, offers)
+        self._count_long_calls(watch)
         is_unwatchable = watch.is_asked and watch.trip_s is None and not session.invocations
-        if not offers or (watch.is_heard and not session.invocations and limit_s == math.inf):
+        if not session.registrations or (watch.is_heard and not session.invocations and watch.limit_s == math.inf):
             self._unwatch(session)
         elif watch.is_heard:
             watch.is_heard, watch.answered = False, session.invoked
         elif not is_unwatchable or watch.since_s is not None:
             watch.silent_s += _CHECK_S
-            self._judge(watch, any(offer.terms.policy in SPREADING for offer in offers), limit_s)
-        elif session.invoked == watch.answered:  # it was idle, not silent
-            watch.silent_s = 0.0
-        return len(offers)
+            watch.owing_s += _CHECK_S if session.invocations else 0.0
+            self._judge(watch)
+        return cost
 
-    def _judge(self, watch: _Watch, is_shared: bool, limit_s: float) -> None:
+    def _judge(self, watch: _Watch) -> None:
         """Ping a silent callee, avoid it or end its session, as its silence grows."""
-        session, ping_s = watch.session, _PING_S if is_shared else min(_LATE_PING_S, limit_s / 4)
+        session, ping_s = watch.session, _PING_S if watch.is_shared else min(_LATE_PING_S, watch.limit_s / 4)
         if not watch.is_asked:
             if watch.silent_s >= ping_s:
                 watch.is_asked, watch.trip_s = True, 0.0  # the answer may come at once
                 watch.trip_s = session.client.ping()
             return
-        late_s = watch.silent_s - (0.0 if watch.trip_s is None else ping_s + watch.trip_s)  # since it could answer
-        if late_s > limit_s:
+        late_s = watch.owing_s if watch.trip_s is None else watch.silent_s - ping_s - watch.trip_s
+        if late_s > watch.limit_s:
             self._counters.add("clients_cut_silent")
             self._host.end_silent(session)
         elif (
@@ -167,7 +187,8 @@ class CalleeHealth(Part):
             and self._is_overdue(watch)
         ):
             watch.since_s = watch.silent_s
-            if is_shared:
+            self._audit.record("callee_unresponsive", audit_fields(session))
+            if watch.is_shared:
                 self._counters.add("callees_avoided")
                 self._away.set_unresponsive(session, True)
         elif watch.since_s is not None and watch.trip_s is None and watch.silent_s >= watch.since_s + _RETRY_S:
@@ -178,9 +199,9 @@ class CalleeHealth(Part):
         has_many = watch.session.invoked - watch.answered >= _UNANSWERED
         return watch.trip_s is not None or (has_many and watch.silent_s > 1.5 * self._normal_s(watch.session))
 
-    def _count_long_calls(self, watch: _Watch, offers: Sequence[Offer]) -> None:
+    def _count_long_calls(self, watch: _Watch) -> None:
         """Report the calls that were already running at the last check, where other nodes need their number."""
-        session, counted = watch.session, {offer.id for offer in offers if watch.realm.counts_calls(offer)}
+        session, counted = watch.session, watch.counted
         old = takewhile(lambda work: work.invocation <= watch.checked, session.invocations.values()) if counted else ()
         self._away.set_long_calls(session, Counter(work.registration for work in old if work.registration in counted))
         watch.checked = session.invoked
@@ -190,8 +211,8 @@ class CalleeHealth(Part):
             if watch.since_s is not None and session.registrations:
                 yield Problem(
                     "callee_unresponsive",
-                    f"the callee {session.authid!r} (session {session.id}) of "
-                    f"{next(iter(session.registrations.values()))!r} in realm {session.realm!r} has not responded for "
+                    f"session {session.id}, a callee of "
+                    f"{next(iter(session.registrations.values()))!r} in realm {session.realm!r}, has not responded for "
                     f"{watch.silent_s:.0f} s. Check that backend, or let the procedure's `silence_s` disconnect it",
                     str(session.id),
                 )

@@ -26,15 +26,14 @@ from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMor
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Ports
 from wampha.routing.replies import payload_options
-from wampha.routing.rpc.call_queues import ProcedureQueue
 from wampha.routing.rpc.callee_choice import CalleeChoice
-from wampha.routing.rpc.calls import KILLNOWAIT, canceled_by_caller, forget_attempt, is_overtaken
+from wampha.routing.rpc.calls import KILLNOWAIT, canceled_by_caller, forget_attempt
 from wampha.routing.rpc.delayed_calls import DelayedCalls
 from wampha.routing.rpc.invocation_details import details_for_callee
-from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
+from wampha.routing.rpc.queue_policy import QueuePolicy
 from wampha.routing.rpc.registrations import Offer, Offers
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.rules.permissions import PLAIN
@@ -44,7 +43,6 @@ from wampha.routing.sessions.details import call_details
 from wampha.routing.sessions.entitlement import may_serve
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import PendingCall, Session
-from wampha.state.apply_registrations import SINGLE
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
 
@@ -83,6 +81,8 @@ class Dealer:
         self._queues: Final = rpc.queues
         self.choice: Final = CalleeChoice(ports, realm=rules.name, away=rpc.away_callees, waits=self.waits)
         self.callees: Final = Callees(ports, scope, rpc, offers=offers, dealer=self)
+        self._queueing: Final = QueuePolicy(ports, rpc, offers=offers, callees=self.callees, waits=self.waits)
+        self.has_one_queue, self.is_full = self._queueing.has_one_queue, self._queueing.is_full
         self._send: Final = self.callees.send
         self._early: Final = self.callees.early
 
@@ -209,83 +209,42 @@ class Dealer:
 
     # ---- a shared procedure's queue (`call_queues.py`)
 
-    def has_one_queue(self, registration: Registration) -> bool:
-        """Return True if calls wait here for any callee of this registration. Otherwise each waits at one callee."""
-        return (
-            self.callees.queue_max > 0
-            and registration.policy != SINGLE
-            and all(callee.concurrency for callee in registration.callees)
-            and self._queues.is_supported()
-            and not (self._outages and self.failovers.outage_since(registration) is not None)
-        )
-
-    def _queue_or_send(self, pending: PendingCall, registration: Registration, callees: Sequence[Callee]) -> bool:
+    def _queue_or_send(self, pending: PendingCall, row: Registration, callees: Sequence[Callee]) -> bool:
         """Send the call to a callee that seems free, or queue it behind the earlier calls (rule 243).
 
         Return False if the call cannot take just any free slot.
         """
-        attempts, listed = pending.failed_attempts(), registration.callees
-        queue = self._queues.by_registration.get(registration.id)
-        if queue and queue.calls and not _may_wait(pending):  # it must not pass the queued calls
-            attempts.mark_rest_full(listed)
-            self._calls.refuse(pending, self.waits.error(pending))
-            return True
-        is_restricted = len(attempts.queueable(listed)) < len(listed) or is_overtaken(pending, registration, listed)
-        if is_restricted or not _may_wait(pending):
+        attempts, queue, policy = pending.failed_attempts(), self._queues.by_registration.get(row.id), self._queueing
+        if not _may_wait(pending):
+            if queue is None or len(queue.calls) < len(row.callees):
+                return False
+            attempts.mark_rest_full(row.callees)  # the queued calls need all callees first
+        elif not policy.takes_any_slot(pending, row):
             return False
-        free = [
-            callee
-            for callee in (self.choice.healthy(pending, registration, callees) if queue is None else ())
-            if not self._seems_full(registration, callee)
-        ]
-        undecided = _undecided_node(pending, listed) if free else None
-        if free and undecided in (None, self._ledger.owner):
-            return self._attempt(pending, registration, self.choice.choose(pending, registration, free), has_queue=True)
-        if queue is None or attempts.queued_at is not None or self._has_room(pending, queue):
+        elif policy.has_room(pending, row):
+            usable = () if queue else self.choice.healthy(pending, row, attempts.queueable(callees))
+            free = [callee for callee in usable if not policy.is_full(row, callee)]
+            undecided = policy.undecided_node(pending, row) if free and len(row.callees) > 1 else None
+            if free and undecided is None:
+                return self._attempt(pending, row, self.choice.choose(pending, row, free), has_queue=True)
             pending.target = None
-            self._enqueue(pending, registration, undecided)
+            self._queues.add(pending, row, self, policy.awaited_nodes(row, undecided))
+            return True
         else:
             self._counters.add("callees_full")
-            attempts.add(listed[0], NotTaken.QUEUE_FULL)
-            self._calls.refuse(pending, self.waits.error(pending))
+            attempts.add(row.callees[0], NotTaken.QUEUE_FULL)
+        self._calls.refuse(pending, self.waits.error(pending))
         return True
 
-    def _seems_full(self, registration: Registration, callee: Callee) -> bool:
-        """Return True if this node knows that the callee is full, or its node has recently reported that."""
-        is_reported = (
-            callee.owner != self._ledger.owner and self._away.long_calls(registration, callee) >= callee.concurrency
-        )
-        return is_reported or self._full(registration.id, callee)
-
-    def _has_room(self, pending: PendingCall, queue: ProcedureQueue) -> bool:
-        """Return True if the queue takes a new call. The calls that free slots are about to take do not count."""
-        row, length, limits = queue.row, len(queue.calls), self._limits
-        surplus = length - self.callees.queue_max * len(row.callees)
-        if surplus < 0 or (
-            queue.is_new and surplus < sum(each.concurrency for each in row.callees if not self._full(row.id, each))
-        ):
-            return True
-        is_small = length < limits.calls_waiting_max and queue.bytes < limits.calls_waiting_bytes_max
-        return is_small and self.waits.has_failed_over(pending.call.procedure, row)
-
-    def _enqueue(self, pending: PendingCall, registration: Registration, returning: Owner | None) -> None:
-        """Queue a call. If the node `returning` may refuse calls, wait for all nodes that may do so (rule 245).
-
-        With `first` or `last`, wait for the offers of all nodes, so that the policy can choose among them.
-        """
-        awaited = []
-        if returning is not None:
-            callees, is_ranked = self.failovers.reachable(registration.callees), registration.policy not in SPREADING
-            awaited = [returning, *(each.owner for each in callees if is_ranked or self._calls.load(each))]
-        self._queues.add(pending, registration, self, dict.fromkeys(awaited))
-
-    def route_queued(self, pending: PendingCall, row: Registration, callee: Callee, *, has_slot: bool) -> None:
-        """Send a queued call to a slot that `callee` has offered, or without `has_slot` to wait at that callee."""
+    def route_queued(
+        self, pending: PendingCall, row: Registration, callee: Callee, *, waits: bool, has_queue: bool
+    ) -> None:
+        """Send a queued call to `callee`. `Invoke` explains the last two arguments."""
         if (error := self.waits.refusal(pending, row)) is not None:
             self._calls.refuse(pending, error)
-        elif has_slot and self.delays.has_earlier_calls(pending) and self._delay(pending):
+        elif has_queue and self.delays.has_earlier_calls(pending) and self._delay(pending):
             return
-        elif not self._attempt(pending, row, callee, waits=True, has_queue=has_slot):
+        elif not self._attempt(pending, row, callee, waits=waits, has_queue=has_queue):
             self._route(pending)
 
     # ---- details of CALL
@@ -453,7 +412,7 @@ class Dealer:
         self, pending: PendingCall, registration: Registration, present: Sequence[Callee], listed: Sequence[Callee]
     ) -> bool:
         """Try the `present` callees, healthy ones first, and then all `listed`. Return False if none takes the call."""
-        full = partial(self._full, registration.id)
+        full = partial(self.is_full, registration)
         queues = self.callees.queue_max > 0 or self.waits.has_failed_over(pending.call.procedure, registration)
         while pending.attempts < self._limits.call_attempts_max:
             usable = present if pending.refusals is None else pending.refusals.queueable(present)
@@ -523,13 +482,6 @@ class Dealer:
             return False
         matches = self._ledger.tables.registrations[self._realm].match(procedure)
         return len(matches) > 1 or self.waits.awaits_restart(pending)
-
-    def _full(self, registration: int, callee: Callee) -> bool:
-        """Return True if the callee is at its concurrency limit. For a remote callee, only this node's calls count."""
-        if callee.owner != self._ledger.owner:
-            return self._calls.load(callee) >= callee.concurrency
-        offer = self._active.get((registration, callee.session))
-        return offer is not None and offer.slots is not None and offer.slots.full
 
     def _try_callee(
         self, pending: PendingCall, registration: Registration, target: Callee, waits: bool
@@ -674,7 +626,7 @@ class Dealer:
             self.declined(pending, NotTaken.FULL)
         else:
             pending.failed_attempts().stop_waiting()
-            self._enqueue(pending, row, callee.owner)
+            self._queues.add(pending, row, self, self._queueing.awaited_nodes(row, callee.owner))
 
     def cancel(self, caller: Session, cancel: Cancel) -> None:
         """Handle CANCEL. Ignore it if the call has ended, because CANCEL and the answer may cross."""
@@ -719,18 +671,6 @@ def _may_wait(pending: PendingCall) -> bool:
     The later parts of such a call would have to be kept too, without a memory limit.
     """
     return not pending.more and pending.parts == 1
-
-
-def _undecided_node(pending: PendingCall, callees: Sequence[Callee]) -> Owner | None:
-    """Return the node that may still refuse the caller's previous call, if that went to one of `callees` with one slot.
-
-    Such a callee is often full. If this call overtook the refused one, that could not use every free slot (rule 245).
-    """
-    previous = next((each for each in reversed(pending.caller.calls.values()) if each is not pending), None)
-    if previous is None or previous.target is None or previous.target not in callees:
-        return None
-    is_undecided = previous.target.concurrency == 1 and previous.failed_attempts().queued_at is None
-    return previous.target.owner if is_undecided else None
 
 
 def _may_take_rerouted(offer: Offer, pending: PendingCall) -> bool:

@@ -12,7 +12,6 @@ from typing import Final, Protocol
 import attrs
 import msgspec
 
-from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.parts import Part
@@ -20,12 +19,14 @@ from wampha.routing.sessions.session import ConcurrencySlots
 from wampha.state.commands import Owner
 from wampha.state.tables import Registration
 
+REST_S: Final = 0.002  # between the periodic checks, for each queue; a check takes about a twentieth of that
+
 
 class Waiting(msgspec.Struct, frozen=True, array_like=True):
     """The head of one node's queue for a registration."""
 
     ages_s: list[float] = []  # of its oldest calls
-    unwanted: list[int] = []  # session ids of the callees that must not get the first call
+    unwanted: list[int] = []  # session ids of the callees that crash for their callers
 
 
 class CallsQueued(Question, frozen=True, tag="CallsQueued"):
@@ -44,6 +45,7 @@ class SlotFree(Question, frozen=True, tag="SlotFree"):
     owner: Owner
     registration: int
     session: int
+    spare: int  # further slots that are free but not reserved; without them, a busy queue would never run empty
 
 
 class SlotHost(Protocol):
@@ -60,6 +62,7 @@ class _Demand:
     since: list[float] = attrs.Factory(list)  # when its oldest calls were queued, by this node's clock
     unwanted: list[int] = attrs.Factory(list)
     offered: int = 0  # unanswered offers
+    has_spare: bool = False  # one of those has spare slots
 
     def update(self, waiting: Waiting, now: float) -> None:
         self.since, self.unwanted = [now - age_s for age_s in waiting.ages_s], waiting.unwanted
@@ -77,6 +80,7 @@ class FreeSlots(Part):
         self._clock: Final = ports.clock
         self._queries: Final = queries
         self._host: Final = host
+        self._tick_at = 0.0
         queries.answer_later(CallsQueued, self._on_calls_queued, answers=bool)
 
     def _on_calls_queued(self, queued: CallsQueued, answer: Callable[[bool], None]) -> None:
@@ -106,31 +110,36 @@ class FreeSlots(Part):
         for demand in sorted(demands, key=lambda each: each.since[each.offered]):
             for session, slots in free:
                 if session not in demand.unwanted:
-                    return self._ask(SlotFree(self._ledger.owner, registration, session), demand, slots)
+                    self._ask(registration, session, demand, slots)
+                    return True
         return False
 
-    def _ask(self, question: SlotFree, demand: _Demand, slots: ConcurrencySlots) -> bool:
+    def _ask(self, registration: int, session: int, demand: _Demand, slots: ConcurrencySlots) -> None:
+        """Reserve a slot and offer it. The last known call of another node also gets that node's share of the rest."""
         demand.offered += 1
         slots.offered += 1
-        done = partial(self._on_answered, demand, slots)
-        try:
-            self._queries.ask(question, done, nodes=(demand.source,))
-        except Unavailable:  # the next tick tries again
-            demand.offered -= 1
-            slots.offered -= 1
-            return False
-        return True
+        spare = 0
+        if demand.offered == len(demand.since) and not demand.has_spare and demand.source != self._ledger.owner:
+            spare = max(0, slots.free - 1) // sum(bool(each.since) for each in self.demands[registration].values())
+            demand.has_spare = spare > 0
+        done = partial(self._on_answered, demand, slots, spare)
+        question = SlotFree(self._ledger.owner, registration, session, spare)
+        self._queries.ask(question, done, nodes=(demand.source,), is_limited=False)
 
-    def _on_answered(self, demand: _Demand, slots: ConcurrencySlots, result: QueryResult) -> None:
+    def _on_answered(self, demand: _Demand, slots: ConcurrencySlots, spare: int, result: QueryResult) -> None:
         """Give the slot to the call that came for it. Offer a silent node no more until it asks again."""
         demand.offered -= 1
+        demand.has_spare &= not spare
         demand.update(result.answers.get(demand.source, Waiting()), self._clock.now())
         slots.offered -= 1
         slots.hand_out()
 
     def ticked(self) -> None:
         """Forget the queues that have ended, and offer the slots of callees that have become available."""
-        tables = self._ledger.tables
+        tables, now = self._ledger.tables, self._clock.now()
+        if now < self._tick_at:
+            return
+        self._tick_at = now + REST_S * len(self.demands)
         self.refusing = {each for each in self.refusing if tables.registered(*each[:2]) and each[2] in tables.up}
         for registration, demands in list(self.demands.items()):
             for source, demand in list(demands.items()):

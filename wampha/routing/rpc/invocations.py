@@ -5,7 +5,6 @@ A call comes from this node's dealer or from another node (protocol rule 3). Its
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable
 from typing import Final, Protocol
 
@@ -93,8 +92,8 @@ class Callees:
     def adapt(self, queue_max: int) -> None:
         """Apply a reload, after the dealer has got its new `procedures`."""
         self.queue_max = queue_max
-        for offer in self._active.values() if self._dealer.waits.rules.has_silence else ():
-            self._health.watch(offer.session, self)
+        for offer in self._active.values():
+            self._health.revise(offer, self)
 
     def silence_s(self, offer: Offer) -> float:
         return self._dealer.waits.rules.silence_s(offer.key.match, offer.key.uri)
@@ -257,7 +256,7 @@ class Callees:
             if offer and offer.slots and not (offer.slots.full or offer.slots.queue or offer.session in self.early):
                 free.append((callee.session, offer.slots))
         if row.policy in SPREADING:
-            free.sort(key=lambda each: each[1].used)
+            free.sort(key=lambda each: -each[1].free)
         return free[::-1] if row.policy == LAST else free
 
     def _queue_early(self, offer: Offer, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
@@ -285,8 +284,7 @@ class Callees:
         self._deliver_early(offer.session)
         if self._active.get((offer.id, offer.session.id)) is offer:
             self._free_slots.offer(offer.id)
-            if self.silence_s(offer) < math.inf:
-                self._health.watch(offer.session, self)
+        self._health.revise(offer, self)
 
     def _deliver_early(self, session: Session) -> None:
         while (early := self.early.get(session)) is not None:

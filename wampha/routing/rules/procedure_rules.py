@@ -21,6 +21,7 @@ class ProcedureRule(NamedTuple):
     silence_s: float | None = None
     timeout_s: float | None = None
     least_busy: bool = False
+    one_queue: bool = True
 
 
 class ProcedureRules:
@@ -33,7 +34,8 @@ class ProcedureRules:
             self._rules.add(rule.match, rule.uri, rule)
         self.has_timeouts: Final = any(rule.timeout_s for rule in self._rules)
         self.has_least_busy: Final = any(rule.least_busy for rule in self._rules)
-        self.has_silence: Final = any(rule.silence_s for rule in self._rules)
+        self._has_callee_queues: Final = not all(rule.one_queue for rule in self._rules)
+        self._has_silence: Final = any(rule.silence_s for rule in self._rules)
 
     def of(self, procedure: str) -> Sequence[ProcedureRule]:
         """Return the most specific entries for a called URI. The router's own procedures have none."""
@@ -51,8 +53,11 @@ class ProcedureRules:
         return [rule for rule in self._rules if overlap(rule.match, rule.uri, match, uri)]
 
     def silence_s(self, match: str, uri: str) -> float:
-        rules = self.of_registration(match, uri) if self.has_silence else ()
+        rules = self.of_registration(match, uri) if self._has_silence else ()
         return min((rule.silence_s for rule in rules if rule.silence_s), default=math.inf)
+
+    def has_one_queue(self, match: str, uri: str) -> bool:
+        return not self._has_callee_queues or all(rule.one_queue for rule in self.of_registration(match, uri))
 
     def timeout_s(self, procedure: str) -> float | None:
         return min((rule.timeout_s for rule in self.of(procedure) if rule.timeout_s), default=None)

@@ -72,6 +72,9 @@ class FailedAttempts:
         if reason is not NotTaken.OVERTAKEN:
             self.stop_waiting()
 
+    def reason(self, callee: Callee) -> NotTaken | None:
+        return self._reasons.get(callee.index)
+
     def stop_waiting(self) -> None:
         self._waited_at = math.inf
 

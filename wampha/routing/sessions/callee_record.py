@@ -10,7 +10,8 @@ CRASH: Final = "wamp.error.runtime_error"  # client libraries send this for an u
 _CRASHES: Final = 5  # in a row
 _USERS: Final = 3  # fewer users may have sent bad arguments, so their crashes affect only their own calls
 _OUT_S: Final = (10.0, 160.0)  # the first and the longest time for which a callee is taken out; it doubles
-_HALF_LIFE_S: Final = 5.0  # of a duration, so that a callee that was slow gets another call
+_HALF_LIFE_S: Final = 5.0  # of durations and timeouts, so that a callee that was slow gets another call
+_HUNG_S: Final = 0.25  # a call that was given up sooner says nothing about its callee
 _WEIGHT: Final = 0.3  # of the last call in the average duration
 
 
@@ -26,20 +27,32 @@ class CalleeRecord:
     ended_at: float = 0.0  # of its last call
     _out_s: float = 0.0
     _duration_s: float = 0.0
+    _unanswered: float = 0.0  # calls that timed out since its last answer; their handlers may still hang
 
     @property
     def crashes_for_all(self) -> bool:
         return len(self.users) >= _USERS
 
+    def is_suspect(self, now: float) -> bool:
+        """Return True if the callee is taken out, or is running its first call after that."""
+        return now < self.out_until or (self.out_until > 0 and self.running > 0)
+
+    def load(self, now: float) -> int:
+        return self.running + int(self._unanswered * self._fading(now))
+
     def duration_s(self, now: float) -> float:
-        return float(self._duration_s * 0.5 ** ((now - self.ended_at) / _HALF_LIFE_S))
+        return self._duration_s * self._fading(now)
+
+    def _fading(self, now: float) -> float:
+        return float(0.5 ** ((now - self.ended_at) / _HALF_LIFE_S))
 
     def end(self, answer: str | None, authid: str, sent_at: float, now: float) -> None:
         """Record a call's end. `answer` is the callee's error URI, empty for a result, and None if it gave none."""
         self.running -= 1
         before, took_s = self.duration_s(now), now - sent_at
-        if took_s > before or answer == "":  # quick failures must not make a callee look fast
-            self._duration_s, self.ended_at = max(took_s, before + _WEIGHT * (took_s - before)), now
+        weight = _WEIGHT if answer == "" else 0.0  # quick failures must not make a callee look fast
+        self._unanswered = self._unanswered * self._fading(now) + (took_s >= _HUNG_S) if answer is None else 0.0
+        self._duration_s, self.ended_at = max(took_s, before + weight * (took_s - before)), now
         if answer == CRASH:
             self._add_crash(authid, now)
         elif answer is not None and self.crashes:

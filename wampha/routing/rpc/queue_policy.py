@@ -1,0 +1,106 @@
+"""Decide which calls of a realm wait in a shared procedure's queue (protocol rules 243, 245)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from wampha.routing.ports import Ports
+from wampha.routing.rpc.calls import is_overtaken
+from wampha.routing.rpc.invocation_policy import SPREADING
+from wampha.routing.rpc.invocations import Callees
+from wampha.routing.rpc.parts import CallParts
+from wampha.routing.rpc.registrations import Offers
+from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.sessions.call_attempts import NotTaken
+from wampha.routing.sessions.session import PendingCall
+from wampha.state.apply_registrations import SINGLE
+from wampha.state.commands import Owner
+from wampha.state.tables import Callee, Registration
+
+_PASSING: Final = (None, NotTaken.SUSPENDED, NotTaken.UNREACHABLE, NotTaken.FULL)  # an offer shows that these are over
+
+
+class QueuePolicy:
+    """The dealer's view of its callees' concurrency slots."""
+
+    def __init__(self, ports: Ports, rpc: CallParts, *, offers: Offers, callees: Callees, waits: WaitPolicy) -> None:
+        self._ledger: Final = ports.ledger
+        self._limits: Final = ports.limits
+        self._rpc: Final = rpc
+        self._offers: Final = offers
+        self._callees: Final = callees
+        self._waits: Final = waits
+
+    def has_one_queue(self, row: Registration) -> bool:
+        """Return True if calls wait here for any callee of this registration. Otherwise each waits at one callee."""
+        return (
+            self._callees.queue_max > 0
+            and row.policy != SINGLE
+            and all(callee.concurrency for callee in row.callees)
+            and self._rpc.queues.is_supported()
+            and self._waits.rules.has_one_queue(row.match, row.procedure)
+            and not (self._rpc.failovers.outages and self._rpc.failovers.outage_since(row) is not None)
+        )
+
+    def takes_any_slot(self, pending: PendingCall, row: Registration) -> bool:
+        """Return True if every callee that can offer a slot may get the call, and one has not failed to take it."""
+        attempts = pending.failed_attempts()
+        if not pending.attempts:
+            return True
+        for callee in row.callees:
+            reason = attempts.reason(callee)
+            has_left = reason is NotTaken.ABSENT and (row.id, callee.session) not in self._offers.active
+            if not (reason in _PASSING or has_left):
+                return False
+        return bool(attempts.queueable(row.callees)) and not is_overtaken(pending, row, row.callees)
+
+    def is_full(self, row: Registration, callee: Callee) -> bool:
+        """Return True if the callee is at its concurrency limit. For a remote callee, only this node's calls count."""
+        if callee.owner != self._ledger.owner:
+            return self._rpc.calls.load(callee) >= callee.concurrency
+        offer = self._offers.active.get((row.id, callee.session))
+        if offer is not None:
+            return offer.slots is not None and offer.slots.full
+        early = (calls.queue.values() for session, calls in self._callees.early.items() if session.id == callee.session)
+        return sum(call.offer.key.uri == row.procedure for call in next(early, ())) >= callee.concurrency
+
+    def has_room(self, pending: PendingCall, row: Registration) -> bool:
+        """Return True if the queue takes the call. The calls that free slots may be about to take do not count."""
+        queue, limits = self._rpc.queues.by_registration.get(row.id), self._limits
+        if queue is None or pending.failed_attempts().queued_at is not None:
+            return True
+        surplus = len(queue.calls) - self._callees.queue_max * len(row.callees)
+        if surplus < 0 or surplus < sum(self._unused(row, callee) for callee in row.callees):
+            return True
+        is_small = len(queue.calls) < limits.calls_waiting_max and queue.bytes < limits.calls_waiting_bytes_max
+        return is_small and self._waits.has_failed_over(pending.call.procedure, row)
+
+    def _unused(self, row: Registration, callee: Callee) -> int:
+        offer = self._offers.active.get((row.id, callee.session))
+        if offer and offer.slots:
+            return offer.slots.free + offer.slots.offered
+        return max(0, callee.concurrency - self._rpc.calls.load(callee))
+
+    def undecided_node(self, pending: PendingCall, row: Registration) -> Owner | None:
+        """Return the node that is likely to refuse the caller's previous call, which this one should not overtake.
+
+        That is so for a callee with a single slot, and for one that its node has recently reported as full.
+        """
+        previous = next((each for each in reversed(pending.caller.calls.values()) if each is not pending), None)
+        callee = previous.target if previous and previous.refusals and previous.refusals.queued_at is None else None
+        if callee is None or callee.owner == self._ledger.owner or callee not in row.callees:
+            return None
+        return callee.owner if callee.concurrency <= max(1, self._rpc.away_callees.long_calls(row, callee)) else None
+
+    def awaited_nodes(self, row: Registration, returning: Owner | None) -> Iterable[Owner]:
+        """Return the nodes for which the queue pauses if the node `returning` may refuse calls: all that may do so.
+
+        With `first` or `last`, it awaits the offers of all nodes, so that the policy can choose among them.
+        """
+        if returning is None:
+            return ()
+        callees: Sequence[Callee] = self._rpc.failovers.reachable(row.callees)
+        if row.policy in SPREADING:
+            callees = [callee for callee in callees if self._rpc.calls.load(callee)]
+        return dict.fromkeys((returning, *(callee.owner for callee in callees)))

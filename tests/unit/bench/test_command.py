@@ -8,7 +8,7 @@ import pytest
 
 from bench import __main__ as command
 from bench import report
-from bench.cases import ALL
+from bench.cases import ALL, BACKENDS
 from bench.errors import BenchError
 from bench.process import Launch, RouterProcess
 from bench.routers import Wampha
@@ -45,6 +45,7 @@ def test_a_router_that_ends_at_its_start_is_told_with_the_end_of_its_log(tmp_pat
 def test_an_unknown_case_or_router_or_transport_is_told_with_those_there_are() -> None:
     for arguments, sentence in (
         (["--cases", "p17"], "No case is called 'p17'; there are p16, "),
+        (["--cases", "p16,backend-*"], "The cases of backends need a run of their own"),
         (["--routers", "nexus"], "No router is called 'nexus'"),
         (["--transports", "wss"], "No transport is called 'wss'; there are ws/json, rawsocket/msgpack"),
     ):
@@ -54,7 +55,8 @@ def test_an_unknown_case_or_router_or_transport_is_told_with_those_there_are() -
 
 def test_the_list_names_every_case(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.run(["--list"]) == 0
-    assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == [case.name for case in ALL]
+    listed = [line.split()[0] for line in capsys.readouterr().out.splitlines()]
+    assert listed == [*(case.name for case in ALL), *BACKENDS]
 
 
 def test_the_readme_has_one_place_for_results() -> None:

@@ -1,0 +1,97 @@
+"""Count how often nodes avoid a healthy callee, under long calls, distance and pauses of the nodes."""
+
+import asyncio
+import contextlib
+import math
+import signal
+import time
+from pathlib import Path
+from random import Random
+from typing import Final, NamedTuple
+
+from bench.backends import parts
+from bench.backends.parts import Arrival, Callee
+from tests.support.nodes import Cluster
+from tests.support.slow_link import SlowLink
+from tests.support.threaded_server import serving
+
+_PROCEDURE: Final = "work"
+_ROUND_TRIP_S: Final = 0.25
+_CALLS_PER_S: Final = 3  # so few that a callee with running calls often sends nothing for seconds
+_WORK_S: Final = (0.02, 0.02, 1.0, 5.0, 10.0, 30.0)
+_PAUSE_S: Final = (0.5, 2.5)  # a longer pause could fence the node, which ends its sessions
+_BETWEEN_PAUSES_S: Final = (5.0, 15.0)
+_CONTROL: Final = [Arrival(0.1 * number, 1, 0.0) for number in range(30)]
+
+
+class Outcome(NamedTuple):
+    calls: int
+    failed: int
+    pauses: int
+    avoided: int
+    lost: int
+    control: int  # the callees that were avoided when a copy really froze; 0 would make `avoided` meaningless
+
+    @property
+    def is_good(self) -> bool:
+        return self.control > 0 and not (self.failed or self.lost)
+
+    def __str__(self) -> str:
+        return (
+            f"{self.calls} calls and {self.pauses} pauses of nodes. A healthy callee was avoided {self.avoided} times, "
+            f"{self.lost} sessions were lost, and {self.failed} calls failed. "
+            f"Control: {self.control} of 4 frozen callees were avoided."
+        )
+
+
+def measure(directory: Path, seed: int, seconds: float) -> Outcome:
+    """Give each node a near and a far callee on each transport. The node `a` is also far from the other nodes."""
+    with parts.nodes(directory) as cluster, _far(cluster.peer_ports["a"]) as port:
+        cluster["a"].settings["cluster"]["advertise"] = address = f"127.0.0.1:{port}"
+        for node in cluster:
+            node.settings["cluster"]["voters"][0]["address"] = address  # both other nodes dial this one
+        outcome = asyncio.run(_run(cluster.start(), Random(seed), seconds))
+        cluster.check_logs()
+    return outcome
+
+
+async def _run(cluster: Cluster, chance: Random, seconds: float) -> Outcome:
+    times = sorted(chance.uniform(0, seconds) for _ in range(int(_CALLS_PER_S * seconds)))
+    arrivals = [Arrival(at_s, chance.randrange(3), chance.choice(_WORK_S)) for at_s in times]
+    async with contextlib.AsyncExitStack() as stack:
+        copies = []
+        for node in cluster:
+            ports = node.port, stack.enter_context(_far(node.port))
+            callees = [Callee(port, _PROCEDURE, None, each) for port in ports for each in ("websocket", "rawsocket")]
+            copies.append(await stack.enter_async_context(parts.copy(callees, slots=1000)))
+        callers = await parts.WampCallers(_PROCEDURE).join(cluster, stack)
+        calls = parts.play(callers, arrivals, 2 * max(_WORK_S))
+        durations, pauses = await asyncio.gather(calls, _pause_nodes(cluster, chance, seconds))
+        avoided = _avoided(cluster)
+        copies[0].process.send_signal(signal.SIGSTOP)
+        await parts.play(callers, _CONTROL, timeout_s=4)
+        control, lost = _avoided(cluster) - avoided, 0
+        for each in copies:
+            each.process.kill()
+            lost += (await each.process.communicate())[0].splitlines().count(b"lost")
+    return Outcome(len(durations), durations.count(math.inf), pauses, avoided, lost, control)
+
+
+async def _pause_nodes(cluster: Cluster, chance: Random, seconds: float) -> int:
+    end, pauses = time.monotonic() + seconds, 0
+    while time.monotonic() < end:
+        await asyncio.sleep(chance.uniform(*_BETWEEN_PAUSES_S))
+        node = chance.choice(list(cluster))
+        node.pause()
+        await asyncio.sleep(chance.uniform(*_PAUSE_S))
+        node.resume()
+        pauses += 1
+    return pauses
+
+
+def _avoided(cluster: Cluster) -> int:
+    return sum(node.status()["counters"].get("callees_avoided", 0) for node in cluster)
+
+
+def _far(port: int) -> contextlib.AbstractContextManager[int]:
+    return serving(SlowLink(port, math.inf, _ROUND_TRIP_S / 2).serve)

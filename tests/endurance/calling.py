@@ -11,6 +11,7 @@ from tests.endurance.verdict import Excuse, Verdict
 
 CANCELED: Final = "wamp.error.canceled"
 UNAVAILABLE: Final = "wamp.error.unavailable"
+CRASHED: Final = "wamp.error.runtime_error"
 CLOSED: Final = "connection closed"  # clients without a package record this in place of an error
 
 CALLER_DIED: Final = Excuse("failover", "Calls from that node | They get no answer, and may have run.")

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import json
 import math
 import os
 import random
 import re
-import subprocess
-import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -19,13 +16,15 @@ from typing import Final
 
 from tests.endurance import faults
 from tests.endurance.cluster import FeatureCluster
+from tests.endurance.copies import COUNT, Copies
+from tests.endurance.features.backends import unused
 from tests.endurance.features.every import FEATURES, check, unseen_effects
+from tests.endurance.load import spawn
 from tests.endurance.records import Fault, Recorder, Run
 from tests.endurance.verdict import Verdict, Violation
 from tests.support.nodes import START_S, error_lines, eventually
 from wampha.ledger.timing import Timing
 
-_ROOT: Final = Path(__file__).parents[2]
 _HEAL_S: Final = 60.0
 _CALM_S: Final = 2.0  # between two faults
 _ANSWER_S: Final = 45.0  # a request is answered within this time, so the checks of a running load lag by it
@@ -47,6 +46,8 @@ class Driver:
         self._realm: Final = "tenants.acme" if seed % 2 else "shop"
         self._death_s: Final = Timing.of(election_timeout_s).silence_s
         self._cluster: Final = FeatureCluster(directory, FEATURES, self._realm, election_timeout_s)
+        self._plan: Final = {"addresses": self._cluster.addresses, "realm": self._realm, "death_s": self._death_s}
+        self._copies: Final = Copies(self._cluster.clients, directory, self._plan)
         self._record: Final = Recorder(directory)
         self._logged_bytes: Final[dict[str, int]] = defaultdict(int)  # node -> bytes of its log that were read
         self._checked_until = -math.inf
@@ -84,14 +85,11 @@ class Driver:
     @contextlib.contextmanager
     def _load(self) -> Iterator[Callable[[], object]]:
         """Run the clients during the block. The yielded function starts their sending, and then stops it."""
-        plan = {"addresses": self._cluster.addresses, "realm": self._realm, "death_s": self._death_s}
-        command = [sys.executable, "-m", "tests.endurance.load", str(self._directory), json.dumps(plan)]
-        paths = {"PYTHONPATH": f"{_ROOT}:{_ROOT / 'clients/python/src'}"}
-        with self._cluster.clients.inside(), (self._directory / "load.log").open("wb") as log:
-            self._process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=log, stderr=log, bufsize=0, env=os.environ | paths
-            )
-        with self._process as process:
+        with self._cluster.clients.inside():
+            self._process = spawn("load", self._directory, self._plan)
+        with self._process as process, contextlib.closing(self._copies):
+            for _ in range(COUNT):
+                self._copies.start()
             pipe = process.stdin
             assert pipe
             yield lambda: pipe.write(b"\n")
@@ -99,14 +97,17 @@ class Driver:
     def _inject(self, number: int, kind: str) -> bool:
         """Inject a fault, and wait until its effects are over. Return False if they last."""
         fault = Fault(number, kind, "", time.monotonic())
-        injector = faults.Injector(self._cluster, fault, random.Random(f"{self._seed} {number}"), self._death_s)
+        chance = random.Random(f"{self._seed} {number}")
+        injector = faults.Injector(self._cluster, self._copies, fault, chance, self._death_s)
         try:
             faults.KINDS[kind](injector)
         except AssertionError as error:
             self._record("operator", "error", detail=str(error))
         removed = time.monotonic()
         time.sleep(1)  # a node needs a moment to notice that it was fenced
-        is_healthy = self._wait_for(lambda: self._cluster.problems() or self._unready_clients(), "did not heal")
+        is_healthy = self._wait_for(
+            lambda: self._cluster.problems() or self._unready_clients() or unused(self.run, fault), "did not heal"
+        )
         self._read_logs(fault, injector.silenced)
         fault.end = time.monotonic()
         self._record("operator", "fault", detail=dataclasses.asdict(fault))
@@ -135,6 +136,7 @@ class Driver:
         attached = {(each.who, each.uri) for each in run.all("attached")}
         return [
             *([] if run.all("started") else ["the load is starting"]),
+            *self._copies.absent(run),
             *(
                 f"{who} is absent"
                 for who in run.steady()

@@ -19,6 +19,7 @@ from tests.chaos.namespaces import run
 from tests.chaos.nemesis import Nemesis
 from tests.chaos.nodes import HostNode
 from tests.endurance.cluster import MONITORING_PORT, WORKERS, FeatureCluster
+from tests.endurance.copies import Copies
 from tests.endurance.distance import delayed
 from tests.endurance.records import Fault
 from tests.support import warm
@@ -32,10 +33,13 @@ _WAMPHA: Final = str(Path(sys.executable).with_name("wampha"))
 class Injector:
     """The injector of one fault. It describes the fault in `fault`."""
 
-    def __init__(self, cluster: FeatureCluster, fault: Fault, chance: random.Random, death_s: float) -> None:
+    def __init__(
+        self, cluster: FeatureCluster, copies: Copies, fault: Fault, chance: random.Random, death_s: float
+    ) -> None:
         """A node that is silent for `death_s` is declared dead."""
         self.silenced = 0  # number of the node's workers that may be fenced
         self._cluster: Final = cluster
+        self._copies: Final = copies
         self._nemesis: Final = Nemesis(cluster)
         self._fault: Final = fault
         self._chance: Final = chance
@@ -123,7 +127,48 @@ class Injector:
             assert round_trip_ms / 1000 <= self._round_trip_s() < math.inf, "the distance has no effect"
             self._last(5.0, 10.0)
 
+    # ---- a copy of the backend
+
+    def freeze_copy(self) -> None:
+        with self._signaled(self._copy(), signal.SIGSTOP, signal.SIGCONT):
+            self._last(9.0, 12.0)
+
+    def flap_copy(self) -> None:
+        """Freeze a copy again and again, for about as long as the router needs to notice, but less than `silence_s`."""
+        copy = self._copy()
+        for _ in range(5):
+            time.sleep(self._chance.uniform(0.5, 1.0))
+            with self._signaled(copy, signal.SIGSTOP, signal.SIGCONT):
+                time.sleep(self._chance.uniform(0.5, 2.5))
+
+    def crash_copy(self) -> None:
+        with self._signaled(self._copy(), signal.SIGUSR1, signal.SIGUSR2):
+            self._last(15.0, 20.0)
+
+    def kill_copy(self) -> None:
+        self._copies.end(self._copy(), signal.SIGKILL)
+        self._last(0.0, 2.0)
+        self._copies.start()
+
+    def deploy_copy(self) -> None:
+        copy = self._copy()
+        self._copies.start()
+        assert (status := self._copies.end(copy, signal.SIGTERM)) == 0, f"{copy} exited with {status}; see copies.log"
+
     # ---- helpers
+
+    def _copy(self) -> str:
+        self._fault.copy = self._fault.text = self._chance.choice(list(self._copies.processes))
+        return self._fault.copy
+
+    @contextlib.contextmanager
+    def _signaled(self, copy: str, begin: int, end: int) -> Iterator[None]:
+        self._copies.processes[copy].send_signal(begin)
+        try:
+            yield
+        finally:
+            self._fault.lifted = time.monotonic()
+            self._copies.processes[copy].send_signal(end)
 
     def _hit(self, node: HostNode, *, dead: bool = False, planned: bool = False) -> HostNode:
         fault = self._fault
@@ -187,6 +232,7 @@ KINDS: Final[dict[str, Callable[[Injector], None]]] = {
         *(Injector.kill, Injector.kill_worker, Injector.pause, Injector.pause_worker),
         *(Injector.restart, Injector.drain, Injector.reload, Injector.isolate, Injector.isolate_one_way),
         *(Injector.cut, Injector.cut_one_way, Injector.reset, Injector.far),
+        *(Injector.freeze_copy, Injector.flap_copy, Injector.crash_copy, Injector.kill_copy, Injector.deploy_copy),
     )
 }
 

@@ -23,13 +23,14 @@ from tests.endurance.records import FILE, Recorder
 
 TOKEN_SECRET: Final = "only inside the test's own network namespaces"
 TOKEN_S: Final = 120
+_ROOT: Final = Path(__file__).parents[2]
 
 
 class Load:
     """The state that all clients share."""
 
-    def __init__(self, directory: Path, addresses: dict[str, str], realm: str, death_s: float) -> None:
-        """A node that is silent for `death_s` is declared dead."""
+    def __init__(self, directory: Path, addresses: dict[str, str], realm: str, death_s: float, first: int = 0) -> None:
+        """A node that is silent for `death_s` is declared dead. `first` shifts the nodes of `route`."""
         self.directory: Final = directory
         self.addresses: Final = addresses  # node -> IP address
         self.nodes: Final = list(addresses)
@@ -40,7 +41,7 @@ class Load:
         self.javascript: Final[list[dict[str, Any]]] = []  # the plans for `packages.mjs`
         self._seen: Final[set[str]] = set()
         self._tasks: Final[list[asyncio.Task[None]]] = []
-        self._placed = 0
+        self._placed = first
 
     def token(self, name: str, lasts_s: float = TOKEN_S, **claims: Any) -> str:
         claims |= {"iss": "endurance", "aud": "wampha", "sub": name, "exp": int(time.time() + lasts_s)}
@@ -89,6 +90,14 @@ class Load:
             await asyncio.sleep(period_s)
             if self.sending:
                 yield (number := number + 1)
+
+
+def spawn(module: str, directory: Path, plan: dict[str, Any]) -> subprocess.Popen[bytes]:
+    """Run a module of this package with the arguments of a `Load`. Its output goes to `MODULE.log`."""
+    command = [sys.executable, "-m", f"tests.endurance.{module}", str(directory), json.dumps(plan)]
+    environment = os.environ | {"PYTHONPATH": f"{_ROOT}:{_ROOT / 'clients/python/src'}"}
+    with (directory / f"{module}.log").open("ab") as log:
+        return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, bufsize=0, env=environment)
 
 
 async def _main(directory: Path, plan: dict[str, Any]) -> None:

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from tests.endurance.calling import CLOSED
+from tests.endurance.calling import CANCELED, CLOSED, CRASHED
 from tests.endurance.connections import CLAIMED, ENDED, Link, Way, WebSocketLink, connect
 from tests.endurance.load import Load
 from tests.endurance.records import OWN
@@ -77,6 +77,7 @@ class Client:
         self._nodes: Final = itertools.cycle(load.route())
         self._requests: Final = itertools.count(1)
         self._replies: Final[dict[int, Callable[[list[Any] | None], None]]] = {}  # request -> handler of its answer
+        self._answered: Final[set[int]] = set()  # requests
         self._resume: dict[str, Any] = {}
         self._received = 0  # messages since WELCOME
         self._cookie = ""
@@ -234,6 +235,9 @@ class Client:
             self.revoked()
         elif message[0] in wamp.REPLIES or message[0] == wamp.ERROR:
             request = message[2] if message[0] == wamp.ERROR else message[1]
+            if request in self._answered:
+                self.load.record(self.name, "error", detail=f"got a second answer: {message}")
+            self._answered.add(request)
             self._replies.pop(request, lambda _: None)(message)
 
 
@@ -281,7 +285,7 @@ class Caller(Client):
                 self.load.record(self.name, "done", *call, detail=reply[3][0])
                 return
             error, message = (reply[4], reply[5:]) if reply else (CLOSED, "")
-            may_have_run = error in (CLOSED, "wamp.error.canceled")
+            may_have_run = error in (CLOSED, CANCELED, CRASHED)
             detail = {"error": error, "message": message, "may_have_run": may_have_run}
             self.load.record(self.name, "failed", *call, detail=detail)
 

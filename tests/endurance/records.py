@@ -71,6 +71,8 @@ class Fault:
     planned: bool = False  # the node was drained
     dead: bool = False  # the node or one of its workers was killed, or has logged that it was fenced
     guarded: bool = False  # the node was silent for so long that its guard killed the component with `run: one`
+    copy: str = ""  # the copy of the backend that was hit
+    lifted: float = math.inf  # the time at which that copy began to work again
 
     def overlaps(self, begin: float, end: float) -> bool:
         return self.begin <= end and begin <= self.end

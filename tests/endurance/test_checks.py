@@ -6,11 +6,14 @@ import itertools
 import sys
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
-from tests.endurance import faults
-from tests.endurance.calling import CANCELED, UNAVAILABLE
+from tests.endurance import faults, raw
+from tests.endurance.calling import CANCELED, CRASHED, UNAVAILABLE
+from tests.endurance.features.backends import BALANCED, CAUTIOUS, PLAIN, QUEUED, REPEATABLE
+from tests.endurance.features.backends import OPTIONS as POOL
 from tests.endurance.features.every import check, unseen_effects
 from tests.endurance.records import OWN, Record, Run
 from tests.endurance.verdict import Excuse
@@ -29,7 +32,7 @@ STREAMS = (
     "checked.good.",
     "private.guest.",
 )
-PROCEDURES = ("calls.plain", "calls.shared", "served.queued", "hosted.one")
+PROCEDURES = ("calls.plain", "calls.shared", "served.queued", "hosted.one", *POOL)
 HARMLESS = [{"kind": "cut"}, {"kind": "reset"}, {"kind": "far"}, {"kind": "pause", "node": "b"}]
 DEATH = {"kind": "kill", "node": "b", "dead": True}
 STOP = {"kind": "restart", "node": "b", "planned": True}
@@ -175,7 +178,51 @@ def overtaken(kind: str, late: float) -> Records:
     return [*will("done", None, 19.5), *sent, fault({"kind": kind}, 18, 25)]
 
 
+def pool_call(uri: str, sent: float, answered: float, *copies: str, error: str = "", crash: bool = False) -> Records:
+    call = (uri, f"caller at {sent}", 1)
+    what, detail = ("failed", {"error": error, "may_have_run": True}) if error else ("done", 1)
+    records = [R(sent, "x", "sent", *call), R(answered, "x", what, *call, detail)]
+    for copy in copies:
+        records += [R(0, copy, "wants", uri), R(answered, copy, "got", *call, "crash" if crash else None)]
+    return records
+
+
+def hit(kind: str, *calls: Records, back: float = 41) -> Records:
+    """Return a fault of the copy `one` from 30 s to 40 s, after which that copy gets calls from `back` on."""
+    later = [pool_call(uri, back, back + 0.1, "one") for uri in POOL]
+    return [fault({"kind": f"{kind}-copy", "copy": "one", "lifted": 40}, 30, 50), *itertools.chain(*calls, *later)]
+
+
+def crashes(count: int) -> Records:
+    return hit("crash", *(pool_call(BALANCED, 31 + n / 10, 39, "one", error=CRASHED, crash=True) for n in range(count)))
+
+
+LOST, TWICE = pool_call(PLAIN, 29.5, 30.1, "one", error=CANCELED), pool_call(REPEATABLE, 30, 35, "one", "two")
+SILENCED = [
+    *(R(0, f"one{CAUTIOUS}", *each) for each in (["ends-by-itself"], ["wants", REPEATABLE], ["up", "a"])),
+    R(40, f"one{CAUTIOUS}", "down"),
+]
+
 CASES: list[tuple[str, Records, Records]] = [  # the violation, records without it, and records with it
+    ("frozen copy used", *(hit("freeze", pool_call(PLAIN, sent, 41, "one")) for sent in (32, 35))),
+    ("copy still avoided", hit("freeze"), hit("freeze", back=46)),
+    ("copy still avoided", hit("flap"), hit("flap", back=46)),
+    ("not repeated", hit("freeze", TWICE), hit("freeze", pool_call(REPEATABLE, 30, 41, "one"))),
+    (
+        "queued at a frozen copy",
+        *(hit("freeze", pool_call(QUEUED, 30, 41, "one"), pool_call(QUEUED, 31, end, "two")) for end in (32, 41)),
+    ),
+    ("crashing copy used", crashes(5), crashes(35)),
+    (f"{BALANCED} failed", crashes(1), hit("crash", pool_call(BALANCED, 31, 32, "two", error=CRASHED))),
+    *((f"{PLAIN} failed", hit("kill", LOST), hit(kind, LOST)) for kind in ("deploy", "freeze", "flap", "crash")),
+    (f"{PLAIN} failed", hit("kill", LOST), hit("kill", pool_call(PLAIN, 29.5, 30.1, "two", error=CANCELED))),
+    (f"{PLAIN} failed", hit("kill", LOST), hit("kill", pool_call(PLAIN, 33, 34, error=CANCELED))),
+    (f"{PLAIN} doubled", hit("kill", TWICE), hit("kill", pool_call(PLAIN, 30, 35, "one", "two"))),
+    (f"{PLAIN} unanswered", hit("kill", LOST), hit("kill", LOST[:1])),
+    (f"{REPEATABLE} failed", hit("kill", LOST), hit("kill", pool_call(REPEATABLE, 30, 31, "one", error=CANCELED))),
+    (f"{REPEATABLE} doubled", hit("kill", TWICE), hit("deploy", TWICE)),
+    (f"{REPEATABLE} doubled", hit("kill", TWICE), hit("kill", pool_call(REPEATABLE, 30, 35, "two", "three"))),
+    ("disconnected", hit("freeze", SILENCED), hit("flap", SILENCED)),
     ("stale retained value", retained(3), retained(2)),
     ("false leave", lists(BOTH, BOTH, ["ann"]), lists(BOTH, ["ann"])),
     ("false leave", lists(BOTH, BOTH, ["ann"]), lists(BOTH, ["bob"], ["ann"])),
@@ -211,6 +258,16 @@ CASES: list[tuple[str, Records, Records]] = [  # the violation, records without 
 def test_each_other_promise_can_be_broken(kind: str, right: Records, wrong: Records) -> None:
     assert violations(right) == set()
     assert violations(wrong) == {kind}
+
+
+def test_a_client_without_a_library_records_a_second_answer() -> None:
+    load = Mock(sending=False, route=lambda: ["a"])
+    client = raw.Client(load, "x", Mock())
+    client._link = Mock(receive=lambda _: [50, 1, {}])
+    client._step()
+    assert not load.record.called
+    client._step()
+    assert load.record.call_args.args == ("x", "error")
 
 
 def test_the_checks_of_a_running_load_find_each_violation_once() -> None:

@@ -12,11 +12,11 @@ from tests.endurance.driver import Driver
 pytestmark = pytest.mark.chaos
 
 
-def test_all_features_keep_their_promises_through_a_restart_a_cut_and_a_kill(tmp_path: Path) -> None:
+def test_all_features_keep_their_promises_through_a_restart_a_cut_a_deployment_and_a_kill(tmp_path: Path) -> None:
     driver = Driver(tmp_path, seed=1, election_timeout_s=2)  # so that a busy machine fences no node
-    verdict = driver.drive(["restart", "cut", "kill"])
+    verdict = driver.drive(["restart", "cut", "deploy-copy", "kill"])
 
     assert verdict.violations == []
-    assert [fault.dead for fault in driver.run.faults] == [False, False, True]
+    assert [fault.dead for fault in driver.run.faults] == [False, False, False, True]
     assert any(kind == "disconnected" for kind, _ in verdict.excused), "no fault has hit a client"
     assert all(verdict.checked.values()) and len(verdict.checked) > 20

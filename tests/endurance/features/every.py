@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.endurance.feature import Feature
 from tests.endurance.features import (
+    backends,
     bridge,
     calls,
     components,
@@ -38,6 +39,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
     presence.Presence(),
     calls.PackageCalls(),
     registrations.Registrations(),
+    backends.Backends(),
     components.Components(),
     resumable.ResumableSessions(),
     transports.Transports(),

@@ -115,7 +115,7 @@ class WampVisitor(Visitor):
         if code == EVENT:
             self._on_event(self._topics.get(message[1], ""), *message[4])
         elif code == INVOCATION:
-            protocol.send([70, message[1], {}])
+            self._on_invocation(protocol, message)
         elif code == _CHALLENGE:
             protocol.send([5, TICKET, {}])
         elif code == WELCOME:
@@ -140,6 +140,9 @@ class WampVisitor(Visitor):
         if joins == self.joins:
             self.pending = {key: each for key, each in self.pending.items() if key > 0 or each[1] != uri}
             self.ask(code, {}, uri)
+
+    def _on_invocation(self, protocol: ClientProtocol, message: list[Any]) -> None:
+        protocol.send([70, message[1], {}])
 
     def _hello(self) -> dict[str, Any]:
         return {}

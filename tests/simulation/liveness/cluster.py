@@ -154,6 +154,7 @@ class Cluster(World):
         realm = {
             "name": REALM,
             "roles": [{"name": "user", "permissions": [{"uri": "", "match": "prefix", "allow": allowed}]}],
+            "call_queue_max": 1000,
             "resumable_sessions": {"grace_s": 60},
             "history": [{"uri": ORDERED, "limit": 100, "ordered": True}],
             "presence": [{"uri": f"{ROOMS}*", "leave_s": 1}],

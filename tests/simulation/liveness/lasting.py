@@ -15,8 +15,8 @@ from tests.simulation.nodes.network import LAN_S
 from wampha.names.workers import node_of
 
 CUTS = ("cut", "one_way", "data", "control", "isolated", "leaf")  # a leaf keeps its links to only one other node
-KINDS = (*CUTS, "far", "regions", "slow_disk", "hung_disk", "slow_node", "stutter", "down", "hung")
-MIX = (*KINDS, "cut", "cut", "one_way", "data", "control", "leaf", "far", "far")
+KINDS = (*CUTS, "far", "regions", "slow_disk", "hung_disk", "slow_node", "stutter", "down", "hung", "frozen_copy")
+MIX = (*KINDS, "cut", "cut", "one_way", "data", "control", "leaf", "far", "far", "frozen_copy", "frozen_copy")
 ROUND_TRIP_S = (0.002, 0.25)
 STUTTER_EVERY_S = 1.0
 _RETURN_S = 4.0
@@ -55,6 +55,8 @@ class Fault:
 
 def draw_fault(world: Cluster, chance: Random, kind: str, core: list[str]) -> Fault:
     """Return a fault of this kind that hits a whole node outside the core, or a single member."""
+    if kind == "frozen_copy":  # it harms no node, so it may be in the core
+        return Fault(kind, (chance.choice(world.names),))
     victim = chance.choice([name for name in world.names if name not in core])
     if kind.endswith("disk"):
         victim = chance.choice([name for name in world.voters if name not in core])

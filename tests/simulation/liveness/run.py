@@ -95,15 +95,19 @@ def _play(world: Cluster, setting: Setting, draw: Random, *, adapts: bool) -> No
     if delays and adapts:  # as "Distance between nodes" in docs/guide/operations.md says
         world.election_timeout_s = max(world.election_timeout_s, 16 * max(delays))
         world.limits["order_wait_s"] = 2 * world.election_timeout_s
+    frozen = {fault.members[0] for fault in planned if fault.kind == "frozen_copy"}
+    if frozen:  # as with the default limits, a frozen client keeps its session for minutes
+        world.limits["ping_timeout_s"] = 320.0
     world.start_all(certified=is_certified)
     world.until_serving()
-    clients, lasting = Clients(world, core, max(ENTRY_S[0], min([ENTRY_S[1], *delays]))), Lasting(world)
+    clients, lasting = Clients(world, core, max(ENTRY_S[0], min([ENTRY_S[1], *delays])), frozen), Lasting(world)
     world.run(1.0)
 
     passing = PassingFaults(world, None, kinds=setting.passing, rate=draw.choice((0.3, 0.6, 1.0)))  # type: ignore[arg-type]
     early = [fault for fault in planned if fault.kind not in ("down", "hung") and draw.random() < 0.7]
     for fault in early:
         world.timeline.after(draw.uniform(0.0, setting.seconds), lasting.begin, fault)
+    world.timeline.after(setting.seconds / 2, _freeze_copies, lasting, clients)
     world.run(setting.seconds)
     passing.finish()
     for fault in planned:
@@ -119,6 +123,10 @@ def _play(world: Cluster, setting: Setting, draw: Random, *, adapts: bool) -> No
     for pair in itertools.combinations(world.names, 2):  # an open link may still have lost its means of repair
         world.network.reset_lane((*pair, "data"))
     _recover(world, lasting, clients, setting.recovery, 1.0, moves=draw.random() < 0.2)
+
+
+def _freeze_copies(lasting: Lasting, clients: Clients) -> None:
+    clients.backends.set_frozen(lasting.hit_by("frozen_copy"))
 
 
 def _jolt(world: Cluster, lasting: Lasting, fault: Fault, draw: Random) -> None:
@@ -146,6 +154,7 @@ def _recover(
     began, allowed_s = world.timeline.time, recovery_s
     while True:
         lasting.renew()
+        _freeze_copies(lasting, clients)
         world.run(RETRY_S)
         if _waits_for_absent_voter(world, lasting):
             allowed_s = recovery_s + ABSENT_VOTER_S

@@ -7,15 +7,16 @@ Three kinds of failure are excused, and `diagnosis.py` checks that the status sh
   neither has the other's address (protocol rule 183).
 * Two members that do not reach each other in that way need not exchange plain events, calls, users or sessions. An
   MQTT session in memory that moves from or to one of them may get "session present: 0", but must
-  still get its letter.
+  still get its letter. The calls to a shared procedure are checked at the members that reach all its copies.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from tests.simulation.liveness import diagnosis
+from tests.simulation.liveness.backends import Backends, BackendTrial, Findings
 from tests.simulation.liveness.clients import JOBS, LOBBY, PLAIN, Mover, MqttMover, Resident, ResumingMover, Writer
 from tests.simulation.liveness.cluster import ORDERED, ROOMS, Cluster
 from tests.simulation.liveness.lasting import Lasting
@@ -24,7 +25,6 @@ ANSWER_S = 5.0  # for a request, an event or a change of presence
 MOVE_S = 8.0
 LOOK_S = 0.1
 _AWAY_S = 0.2  # a mover is offline for this long, and gets a letter meanwhile
-Findings = Callable[[], Iterable[tuple[str, str]]]  # yields (rule, sentence) for each thing that is still wrong
 
 
 class TrialFailedError(Exception):
@@ -32,15 +32,16 @@ class TrialFailedError(Exception):
 
 
 class Clients:
-    """The whole load: one writer, and for each member one resident and two movers."""
+    """The whole load: one writer, the backends, and for each member one resident and two movers."""
 
-    def __init__(self, world: Cluster, core: list[str], entry_s: float) -> None:
+    def __init__(self, world: Cluster, core: list[str], entry_s: float, frozen: Iterable[str] = ()) -> None:
         self.writer = Writer(world, world.chance.choice(core), entry_s)
         self.residents = {name: Resident(world, name) for name in world.names}
         self.movers: list[list[Mover]] = [
             [kind(world, f"{prefix}{number}", name) for number, name in enumerate(world.names)]
             for kind, prefix in ((ResumingMover, "resuming"), (MqttMover, "mqtt"))
         ]
+        self.backends = Backends(world, core, sorted(frozen))
         self.trials = 0
 
 
@@ -98,6 +99,7 @@ class Trial:
         self._wait(ANSWER_S, lambda: (*self._undelivered(rounds), *self._unanswered(ended), *self._unlisted(room)))
         self._wait(0.0, self._refused)
         self._check_status()
+        self._check_backends()
 
     def _wait(self, seconds: float, findings: Findings) -> None:
         """Run until `findings` yields nothing. Meanwhile, all members must keep their leases and their clients."""
@@ -159,6 +161,13 @@ class Trial:
                 users = watcher.rooms.get(topic, set())
                 if not present <= users <= members:
                     yield "presence", f"{watcher.node} lists {sorted(users)} in {topic}, not {sorted(present)}"
+
+    def _check_backends(self) -> None:
+        backends, reaches = self._clients.backends, self._lasting.reaches
+        copies = [copy for copy in backends.copies if copy.node in self._members]
+        near = [name for name in self._members if all(reaches(name, copy.node) for copy in copies)]
+        if backends.copies[0] in copies and (callers := [each for each in backends.callers if each.node in near]):
+            BackendTrial(self._world, copies, callers, self._wait).run(self._lasting.hit_by("frozen_copy"))
 
     # ---- moves
 

@@ -212,7 +212,7 @@ CASES: list[tuple[str, Records, Records]] = [  # the violation, records without 
         "queued at a frozen copy",
         *(hit("freeze", pool_call(QUEUED, 30, 41, "one"), pool_call(QUEUED, 31, end, "two")) for end in (32, 41)),
     ),
-    ("crashing copy used", crashes(5), crashes(35)),
+    ("crashing copy used", crashes(5), crashes(13)),
     (f"{BALANCED} failed", crashes(1), hit("crash", pool_call(BALANCED, 31, 32, "two", error=CRASHED))),
     *((f"{PLAIN} failed", hit("kill", LOST), hit(kind, LOST)) for kind in ("deploy", "freeze", "flap", "crash")),
     (f"{PLAIN} failed", hit("kill", LOST), hit("kill", pool_call(PLAIN, 29.5, 30.1, "two", error=CANCELED))),

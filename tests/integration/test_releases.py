@@ -14,7 +14,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -34,8 +34,8 @@ from tests.integration.test_client_libraries import (
 )
 from tests.integration.test_kept_events import check_library
 from tests.support import warm
-from tests.support.nodes import META_REALM, START_S, Cluster, NodeProcess, eventually
-from tests.support.releases import LAST, V0_2, V0_5, V0_7, unpacked
+from tests.support.nodes import META_REALM, QUEUED_REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.releases import COMMITS, LAST, V0_2, V0_5, V0_7, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
 from wampha import __version__
 from wampha.cluster.handshake import Refusal
@@ -164,6 +164,27 @@ class Watch:
             assert sorted(event["args"][0] for event in events) == list(range(1, self._stage + 1)), name
 
 
+def check_queued_calls(cluster: Cluster, procedure: str) -> None:
+    """Queue calls from each node for a callee on each node. Each call must run once, whichever release queues it."""
+    with ExitStack() as stack:
+        sessions = [stack.enter_context(node.session(realm=QUEUED_REALM)) for node in (*cluster, *cluster)]
+        callers, callees, ran = sessions[:3], sessions[3:], []
+        for callee in callees:
+            callee.register(procedure, invoke="roundrobin", concurrency=1)
+        calls = [(caller, caller.start(CALL, {}, procedure, [number])) for number, caller in enumerate(3 * callers)]
+
+        def have_all_run() -> bool:
+            for callee in callees:
+                with suppress(TimeoutError):
+                    _, invocation, _, _, args = callee.next(INVOCATION, 0.02)
+                    callee.connection.send([YIELD, invocation, {}, args])
+                    ran.extend(args)
+            return len(ran) >= len(calls)
+
+        eventually(have_all_run, START_S, "all queued calls", lambda: str(ran))
+        assert sorted(ran) == [caller.answer(call)[3][0] for caller, call in calls] == list(range(len(calls)))
+
+
 def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
     """Run the Autobahn|Python exchanges between two nodes. Run only half of them while two nodes are older."""
     script = META[0][1]
@@ -181,20 +202,22 @@ def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
 def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
     release: str, fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
-    cluster, code = fresh_cluster(), unpacked(release, tmp_path / "earlier")
+    number = next(number for number, commit in COMMITS.items() if commit == release)  # nodes act on each other's
+    cluster, code = fresh_cluster(), unpacked(release, tmp_path / "earlier", number)
     use_code(cluster, code)
     for node in cluster:
         node.settings["listeners"][0]["auth"].update(PRINCIPALS)
-    watch, stops = Watch(cluster.start(), release), list[Stop]()
+    watch, stops = Watch(cluster.start(), number), list[Stop]()
     watch.look()
     with roaming(cluster) as crowd:
-        for version, folder in ((__version__, None), (release, code)):
+        for version, folder in ((__version__, None), (number, code)):
             use_code(cluster, folder)  # takes effect at the next start
             for node in cluster:
                 time.sleep(SETTLE_S)
                 stops.append(restart(node))
                 watch.versions[node.name] = version
                 watch.look()
+                check_queued_calls(cluster, f"queued.step{len(stops)}")
                 if folder is None and node.name != "c":
                     converse_between(cluster["c"], node)
         time.sleep(SETTLE_S)

@@ -30,8 +30,8 @@ LAST: Final = list(COMMITS.values())[-1]
 ROOT: Final = Path(__file__).parents[2]
 
 
-def unpacked(commit: str, folder: Path) -> Path:
-    """Unpack a commit's packages into `folder`, with the commit as their version.
+def unpacked(commit: str, folder: Path, version: str = "") -> Path:
+    """Unpack a commit's packages into `folder`, with `version` or else the commit as their version.
 
     Skips the test if the clone does not contain the commit.
     """
@@ -44,7 +44,7 @@ def unpacked(commit: str, folder: Path) -> Path:
     archive = _git("archive", commit, "--", "wampha", "twisted")
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
-    (folder / "wampha" / "__init__.py").write_text(f'"""Of a release."""\n\n__version__ = "{commit}"\n')
+    (folder / "wampha" / "__init__.py").write_text(f'"""Of a release."""\n\n__version__ = "{version or commit}"\n')
     _share_bytecode(commit, folder)
     return folder
 

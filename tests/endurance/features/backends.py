@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import Final
 
 from tests.endurance import raw
@@ -23,7 +23,7 @@ CAUTIOUS: Final = "-repeatable"  # ends the name of a copy's second session, whi
 SILENCE_S: Final = 4.0
 _AVOID_S: Final = 4.0  # the router needs about 2 s after the copy's first unanswered call
 _RETURN_S: Final = 5.0
-_CRASHES_MAX: Final = 30  # of `BALANCED` in one fault
+_CRASHES_MAX: Final = 12  # of one caller's calls of `BALANCED`; each node needs five to notice, and then tries again
 
 COPY_LOST: Final = Excuse("shared", "The call may have run, so it fails with `wamp.error.canceled`")
 UNDELIVERED: Final = Excuse("shared", "A callee that unregisters or leaves by itself causes no such wait.")
@@ -42,7 +42,7 @@ class Backends(Feature):
             Python(load, Plan(f"pool-caller-{node}", node, calls=dict.fromkeys(OPTIONS, False), period_s=0.8))
         caller = raw.Caller(load, "pool-caller", Way())  # a package would hide a refusal or a second answer
         caller.period_s = 0.1
-        caller.call(list(OPTIONS))
+        caller.call([*OPTIONS, BALANCED, BALANCED])
 
     def check(self, run: Run, verdict: Verdict) -> None:
         for uri in OPTIONS:
@@ -73,9 +73,10 @@ def _calls_at(run: Run, fault: Fault) -> list[Message]:
 
 def _check_fault(run: Run, verdict: Verdict, fault: Fault) -> None:
     if fault.kind == "crash-copy":
-        count = sum(call.uri == BALANCED and call.sent < fault.lifted for call in _calls_at(run, fault))
-        if count > _CRASHES_MAX:
-            verdict.broken(fault.begin, "crashing copy used", f"{fault.copy} crashed {count} calls of {BALANCED}")
+        crashed = Counter(each.who for each in _calls_at(run, fault) if each.uri == BALANCED and each.sent < fault.lifted)
+        for who, count in crashed.items():
+            if count > _CRASHES_MAX:
+                verdict.broken(fault.begin, "crashing copy used", f"{fault.copy} crashed {count} calls of {who}")
         return
     for text in unused(run, fault, _RETURN_S):
         verdict.broken(fault.lifted, "copy still avoided", f"{text} within {_RETURN_S:.0f} s")

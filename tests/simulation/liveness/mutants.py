@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 import pytest
@@ -13,6 +14,9 @@ from wampha.cluster.dialer import Contacts
 from wampha.cluster.handshake import Channel
 from wampha.ledger.lease import LeaseBook
 from wampha.observe.status import cluster_status
+from wampha.routing.rpc.away_callees import AwayCallees
+from wampha.routing.rpc.call_queues import CallQueues
+from wampha.routing.rpc.free_slots import FreeSlots
 
 Patch = pytest.MonkeyPatch
 
@@ -64,6 +68,30 @@ def _workers_need_company(patch: Patch) -> None:
     patch.setattr(cluster_status, "merge_cluster_status", only_with_workers)
 
 
+def _no_callee_is_avoided(patch: Patch) -> None:
+    patch.setattr(AwayCallees, "set_unresponsive", lambda *_: None)
+
+
+def _avoided_for_good(patch: Patch) -> None:
+    mark = AwayCallees.set_unresponsive
+    patch.setattr(AwayCallees, "set_unresponsive", lambda self, session, is_on: is_on and mark(self, session, True))
+
+
+def _queues_at_callees(patch: Patch) -> None:
+    patch.setattr(CallQueues, "is_supported", lambda _: False)
+
+
+def _local_calls_first(patch: Patch) -> None:
+    offer = FreeSlots._offer_one
+
+    def prefer_local(self: FreeSlots, registration: int) -> bool:
+        if local := self.demands.get(registration, {}).get(self._ledger.owner):
+            local.since = [0.0] * len(local.since)
+        return offer(self, registration)
+
+    patch.setattr(FreeSlots, "_offer_one", prefer_local)
+
+
 def _small(*lasting: str, observers: int = 0, doubled: int = 0, passing: str = "reset") -> Setting:
     return Setting(
         3,
@@ -78,10 +106,16 @@ def _small(*lasting: str, observers: int = 0, doubled: int = 0, passing: str = "
     )
 
 
+_CALM, _FROZEN = replace(_small(), recovery=0.0), replace(_small("frozen_copy"), recovery=4.0)
+
 MUTANTS = {
     "stuck-data-dialer": Mutant(_stuck_data_dialer, _small(observers=2, passing="slow_return"), 4, ("detour",)),
     "far-node-gets-no-lease": Mutant(_claim_waits_only_for_holders, _small("far"), 1, ("serving",)),
     "cut-link-strands-sessions": Mutant(_no_detours, _small("cut"), 1, ("move",)),
     "detour-is-not-shown": Mutant(_silent_detours, _small("data"), 0, ("status",)),
     "dead-worker-is-not-shown": Mutant(_workers_need_company, _small("down", doubled=1), 0, ("status",)),
+    "frozen-copy-keeps-its-share": Mutant(_no_callee_is_avoided, _FROZEN, 0, ("frozen",)),
+    "woken-copy-gets-no-calls": Mutant(_avoided_for_good, _FROZEN, 0, ("avoided",)),
+    "call-waits-beside-idle-copy": Mutant(_queues_at_callees, _CALM, 0, ("queue",)),
+    "remote-callers-starve": Mutant(_local_calls_first, _CALM, 0, ("queue",)),
 }

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import itertools
 from unittest.mock import patch
 
 import pytest
 
+from tests.simulation.liveness.backends import SHARED
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.lasting import Fault, Lasting
 from tests.simulation.liveness.mutants import MUTANTS, Mutant
 from tests.simulation.liveness.run import Setting, run
-from tests.simulation.liveness.trial import Clients, Trial
+from tests.simulation.liveness.trial import Clients, Trial, TrialFailedError
 from tests.simulation.nodes.run import FoundViolationsError
 from wampha.system.clock import MonotonicClock
 
@@ -36,7 +38,28 @@ def test_a_seed_finds_the_wrong_variant_and_passes_without_it(name: str) -> None
         mutant.apply(patch)
         seed = _first_finding(mutant)
     assert seed is not None
-    run(seed, dataclasses.replace(mutant.setting, recovery=Setting.recovery, durable=0))
+    _passes(seed, mutant.setting)
+
+
+@functools.cache
+def _passes(seed: int, setting: Setting) -> None:
+    run(seed, dataclasses.replace(setting, recovery=Setting.recovery, durable=0))
+
+
+def test_a_lost_answer_a_second_answer_and_a_second_run_are_noticed() -> None:
+    with Cluster(1, voters=3, observers=0, doubled=0, election_timeout_s=0.5, stores=False) as world:
+        world.start_all(certified=False)
+        world.until_serving()
+        clients = Clients(world, world.voters, 0.25)
+        caller, copy = clients.backends.callers[0], clients.backends.copies[0]
+        world.run(1.0)
+        caller.call(SHARED, is_long=True)
+        with pytest.raises(TrialFailedError, match="stuck"):
+            Trial(world, Lasting(world), clients).run(0.5, moves=False)
+        answered = next(request for request, job in caller.calls.items() if job.answer)
+        caller._received(caller._connection, [50, answered, {}])
+        copy._received(copy._connection, [68, 1, 1, {}, [0]])
+    assert [each.rule for each in world.violations] == ["once", "once"]
 
 
 def test_a_seed_with_two_lasting_faults_passes_and_always_gives_the_same_run() -> None:

@@ -9,10 +9,11 @@ from typing import Any
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.lasting import Lasting
 from wampha.names.workers import node_of
-from wampha.observe.status.health import cluster_problems, with_problems
+from wampha.observe.status.health import cluster_notes, cluster_problems, with_problems
 from wampha.status import ClusterReport
 
 _LINK_KINDS = ("link_down", "link_faulty", "link_detour")
+_UNRESPONSIVE = "callee_unresponsive"
 _DELAYS = ("far", "regions", "slow_node", "stutter")
 
 
@@ -30,12 +31,18 @@ def check(
         if lasting.runs(name):
             yield from _check_member(world, lasting, name)
     answering = [name for name in members if lasting.reaches(name, asked)]
-    problems = cluster_problems(report)
+    problems = [each for each in cluster_problems(report) if each["kind"] != _UNRESPONSIVE]
     for problem in problems:
         if not _is_true(world, lasting, answering, problem):
             yield "status", f"{asked} reports without a cause: {problem}"
     for sentence in _unreported(world, lasting, answering, problems):
         yield "status", f"{asked} does not report that {sentence}, but only {problems}"
+    frozen = {node_of(name) for name in lasting.hit_by("frozen_copy")}
+    expected = {node_of(name) for name in lasting.hit_by("frozen_copy") if name in answering}
+    entries = (*cluster_problems(report), *cluster_notes(report))
+    shown = {each["node"] for each in entries if each["kind"] == _UNRESPONSIVE}
+    if not expected <= shown <= frozen:
+        yield "status", f"{asked} reports unresponsive callees at {sorted(shown)}, not at {sorted(expected)}"
 
 
 def check_strangers(world: Cluster, strangers: list[str], leader: str) -> Iterator[tuple[str, str]]:

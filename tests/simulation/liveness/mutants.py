@@ -16,6 +16,7 @@ from wampha.ledger.lease import LeaseBook
 from wampha.observe.status import cluster_status
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.call_queues import CallQueues
+from wampha.routing.rpc.callee_health import CalleeHealth
 from wampha.routing.rpc.free_slots import FreeSlots
 
 Patch = pytest.MonkeyPatch
@@ -77,6 +78,10 @@ def _avoided_for_good(patch: Patch) -> None:
     patch.setattr(AwayCallees, "set_unresponsive", lambda self, session, is_on: is_on and mark(self, session, True))
 
 
+def _silent_about_callees(patch: Patch) -> None:
+    patch.setattr(CalleeHealth, "_problems", lambda _: ())
+
+
 def _queues_at_callees(patch: Patch) -> None:
     patch.setattr(CallQueues, "is_supported", lambda _: False)
 
@@ -116,6 +121,7 @@ MUTANTS = {
     "dead-worker-is-not-shown": Mutant(_workers_need_company, _small("down", doubled=1), 0, ("status",)),
     "frozen-copy-keeps-its-share": Mutant(_no_callee_is_avoided, _FROZEN, 0, ("frozen",)),
     "woken-copy-gets-no-calls": Mutant(_avoided_for_good, _FROZEN, 0, ("avoided",)),
+    "frozen-copy-is-not-shown": Mutant(_silent_about_callees, _FROZEN, 0, ("status",)),
     "call-waits-beside-idle-copy": Mutant(_queues_at_callees, _CALM, 0, ("queue",)),
     "remote-callers-starve": Mutant(_local_calls_first, _CALM, 0, ("queue",)),
 }

@@ -98,8 +98,8 @@ class Trial:
         ended = self._world.timeline.time
         self._wait(ANSWER_S, lambda: (*self._undelivered(rounds), *self._unanswered(ended), *self._unlisted(room)))
         self._wait(0.0, self._refused)
-        self._check_status()
         self._check_backends()
+        self._check_status()
 
     def _wait(self, seconds: float, findings: Findings) -> None:
         """Run until `findings` yields nothing. Meanwhile, all members must keep their leases and their clients."""

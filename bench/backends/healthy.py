@@ -5,6 +5,7 @@ import contextlib
 import math
 import signal
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
@@ -17,11 +18,11 @@ from tests.support.threaded_server import serving
 
 _PROCEDURE: Final = "work"
 _ROUND_TRIP_S: Final = 0.25
-_CALLS_PER_S: Final = 3  # so few that a callee with running calls often sends nothing for seconds
+_CALLS_PER_S: Final = 1.5  # so few that a callee with running calls often sends nothing for seconds
 _WORK_S: Final = (0.02, 0.02, 1.0, 5.0, 10.0, 30.0)
 _PAUSE_S: Final = (0.5, 2.5)  # a longer pause could fence the node, which ends its sessions
 _BETWEEN_PAUSES_S: Final = (5.0, 15.0)
-_CONTROL: Final = [Arrival(0.1 * number, 1, 0.0) for number in range(30)]
+_CONTROL: Final = [Arrival(0.5 * number, 1, 0.0) for number in range(60)]  # without pings, a node learns to wait long
 
 
 class Outcome(NamedTuple):
@@ -40,29 +41,38 @@ class Outcome(NamedTuple):
         return (
             f"{self.calls} calls and {self.pauses} pauses of nodes. A healthy callee was avoided {self.avoided} times, "
             f"{self.lost} sessions were lost, and {self.failed} calls failed. "
-            f"Control: {self.control} of 4 frozen callees were avoided."
+            f"Control: {self.control} of 2 frozen callees were avoided."
         )
 
 
-def measure(directory: Path, seed: int, seconds: float) -> Outcome:
-    """Give each node a near and a far callee on each transport. The node `a` is also far from the other nodes."""
+async def measure(directory: Path, seed: int, seconds: float) -> dict[str, Outcome]:
+    """Run a cluster for each transport at the same time, because the counter does not name the callee."""
+    with contextlib.ExitStack() as stack:
+        clusters = {each: stack.enter_context(_cluster(directory / each)) for each in ("websocket", "rawsocket")}
+        runs = (_run(cluster, transport, Random(seed), seconds) for transport, cluster in clusters.items())
+        return dict(zip(clusters, await asyncio.gather(*runs), strict=True))
+
+
+@contextlib.contextmanager
+def _cluster(directory: Path) -> Iterator[Cluster]:
+    """Run three nodes, of which `a` is far from the others."""
     with parts.nodes(directory) as cluster, _far(cluster.peer_ports["a"]) as port:
         cluster["a"].settings["cluster"]["advertise"] = address = f"127.0.0.1:{port}"
         for node in cluster:
             node.settings["cluster"]["voters"][0]["address"] = address  # both other nodes dial this one
-        outcome = asyncio.run(_run(cluster.start(), Random(seed), seconds))
+        yield cluster.start()
         cluster.check_logs()
-    return outcome
 
 
-async def _run(cluster: Cluster, chance: Random, seconds: float) -> Outcome:
+async def _run(cluster: Cluster, transport: str, chance: Random, seconds: float) -> Outcome:
+    """Give each node a near and a far callee."""
     times = sorted(chance.uniform(0, seconds) for _ in range(int(_CALLS_PER_S * seconds)))
     arrivals = [Arrival(at_s, chance.randrange(3), chance.choice(_WORK_S)) for at_s in times]
     async with contextlib.AsyncExitStack() as stack:
         copies = []
         for node in cluster:
             ports = node.port, stack.enter_context(_far(node.port))
-            callees = [Callee(port, _PROCEDURE, None, each) for port in ports for each in ("websocket", "rawsocket")]
+            callees = [Callee(port, _PROCEDURE, None, transport) for port in ports]
             copies.append(await stack.enter_async_context(parts.copy(callees, slots=1000)))
         callers = await parts.WampCallers(_PROCEDURE).join(cluster, stack)
         calls = parts.play(callers, arrivals, 2 * max(_WORK_S))

@@ -1,5 +1,6 @@
 """Run the chosen cases, and print their results."""
 
+import asyncio
 import shutil
 import subprocess
 import sys
@@ -24,9 +25,9 @@ def run(names: Sequence[str], runs: Path, seeds: range, healthy_s: float) -> tup
     for name in names:
         shutil.rmtree(runs / name, ignore_errors=True)
         if name == HEALTHY_BACKENDS:
-            outcome = healthy.measure(runs / name, seeds[0], healthy_s)
-            samples[name] = outcome._asdict()
-            lines.append((f"\n`{name}`: {outcome}", outcome.is_good))
+            outcomes = asyncio.run(healthy.measure(runs / name, seeds[0], healthy_s)).items()
+            samples[name] = {transport: each._asdict() for transport, each in outcomes}
+            lines += [(f"\n`{name}`, {transport}: {each}", each.is_good) for transport, each in outcomes]
         else:
             case = compared.COMPARISONS[name]
             samples[name] = compared.measure(case, runs / name, seeds)

@@ -26,7 +26,7 @@ POLICIES = {"p0": "roundrobin", "p1": "first", "p2": "last", "p3": "random", "p4
 REPEATABLE = ("p0", "p3")  # these procedures may be repeated
 CALLEES = 11
 FEATURES = {role: (*names, "call_reroute", "registration_revocation") for role, names in EVERYTHING.items()}
-WAITED: dict[str, int] = {}  # token of a call that has waited for a failover -> the confirmed log index at that time
+WAITED: dict[str, int] = {}  # token of a call that has waited for a failover -> the log index at which that began
 
 
 @pytest.fixture(autouse=True)
@@ -34,7 +34,10 @@ def record_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     begin = WaitPolicy.begin
 
     def recording(policy, pending, *more):
-        WAITED.setdefault(pending.call.payload.args()[0], policy._ledger.safe)
+        WAITED.setdefault(
+            pending.call.payload.args()[0],
+            min([policy._ledger.safe, *(each.index for each in policy._failovers.outages.values())]),
+        )
         begin(policy, pending, *more)
 
     WAITED.clear()

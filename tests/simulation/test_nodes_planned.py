@@ -162,7 +162,9 @@ CASES = {
     "far leader": Case(shared=True, far="home", hits_leader=True),
     "far node is drained": Case("drain", far="home"),
     "queue outlasts the drain": Case(shared=True, concurrency=1, work_s=0.4, answer_s=1.0, seconds=1.2),
-    "own queue outlasts the drain": Case(shared=True, concurrency=1, one_queue=False, work_s=0.4, answer_s=1.0, seconds=1.2),
+    "own queue outlasts the drain": Case(
+        shared=True, concurrency=1, one_queue=False, work_s=0.4, answer_s=1.0, seconds=1.2
+    ),
     "only callee has a queue": Case(far="other", concurrency=1, work_s=0.4, answer_s=1.0, seconds=1.2),
     "no time to answer": Case(shared=True, far="home", answer_s=0.0, work_s=0.0),
     "node returns before the backend": Case(away_s=3.0, seconds=4.0),

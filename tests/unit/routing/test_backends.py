@@ -257,11 +257,10 @@ def test_least_busy_skips_a_copy_whose_handlers_hang_even_if_its_calls_time_out(
 
 
 def test_least_busy_prefers_a_busy_copy_to_one_whose_calls_time_out():
-    shop = Shop("bc", least_busy=True)
-    shop.shares(8, "a", stuck={0, 1})
-    shop.work(shop.copies[1])
-    shop.callers["a"].cancel(2)
-    assert shop.shares(200, "a", stuck={1}, timeout=500)[1] <= 2
+    shop = Shop("b", least_busy=True)
+    shop.shares(4, "a", stuck={0})
+    shop.add("c")
+    assert shop.shares(200, "a", stuck={1}, timeout=500)[1] <= 15  # by its running calls alone, it would get 80
 
 
 def test_least_busy_counts_the_long_calls_of_other_nodes():

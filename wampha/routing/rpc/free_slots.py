@@ -64,6 +64,9 @@ class _Demand:
     offered: int = 0  # unanswered offers
     has_spare: bool = False  # one of those has spare slots
 
+    def wants_offer(self) -> bool:
+        return self.offered < len(self.since) and not self.has_spare
+
     def update(self, waiting: Waiting, now: float) -> None:
         self.since, self.unwanted = [now - age_s for age_s in waiting.ages_s], waiting.unwanted
 
@@ -104,7 +107,7 @@ class FreeSlots(Part):
             self._offering.remove(registration)
 
     def _offer_one(self, registration: int) -> bool:
-        demands = [each for each in self.demands.get(registration, {}).values() if each.offered < len(each.since)]
+        demands = [each for each in self.demands.get(registration, {}).values() if each.wants_offer()]
         row = self._ledger.tables.registered(demands[0].realm, registration) if demands else None
         free = () if row is None else self._host.free_slots(demands[0].realm, row)
         for demand in sorted(demands, key=lambda each: each.since[each.offered]):
@@ -119,7 +122,7 @@ class FreeSlots(Part):
         demand.offered += 1
         slots.offered += 1
         spare = 0
-        if demand.offered == len(demand.since) and not demand.has_spare and demand.source != self._ledger.owner:
+        if demand.offered == len(demand.since) and demand.source != self._ledger.owner:
             spare = max(0, slots.free - 1) // sum(bool(each.since) for each in self.demands[registration].values())
             demand.has_spare = spare > 0
         done = partial(self._on_answered, demand, slots, spare)

@@ -17,7 +17,8 @@ PROBLEMS_MAX: Final = 10  # shown per kind, which keeps a node's status small
 MESSAGE_CHARACTERS_MAX: Final = 600  # a message can quote a peer or a file name
 # The kinds that are notes. The alert WamphaProblem must exclude them too.
 NOTES: Final = frozenset(
-    ("event_too_large", "event_too_large_for_link", "link_behind", "single_machine", "slow_clients")
+    {"event_too_large", "event_too_large_for_link", "link_behind", "single_machine", "slow_clients"}
+    | {"authenticator_overloaded", "callee_crashing", "callee_unresponsive"}  # these have their own alerts
 )
 
 

@@ -238,6 +238,14 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_auth_failures_total", "0+15x60", method="ticket")],
     ),
     "WamphaCallsFailing": (calls(success=200, no_such_procedure=100), calls(success=200, error=5, canceled=100)),
+    "WamphaCalleeAvoided": (
+        [series("wampha_problems", "1x60", kind="callee_unresponsive")],
+        [series("wampha_problems", "1x4", kind="callee_crashing")],
+    ),
+    "WamphaAuthenticatorOverloaded": (
+        [series("wampha_problems", "1x60", kind="authenticator_overloaded")],
+        [series("wampha_problems", "1x4", kind="authenticator_overloaded")],
+    ),
     "WamphaProblem": (
         [series("wampha_problems", "1x60", kind="link_refused")],
         [
@@ -294,6 +302,7 @@ LASTING: Final[dict[str, tuple[str, dict[str, int]]]] = {
     "link_down": ("WamphaLinkDown", {"wampha_link_up": 0}),
     "link_faulty": ("WamphaLinkDown", {"wampha_link_up": 0}),
     "link_detour": ("WamphaLinkDetour", {}),
+    "callee_crashing": ("WamphaCalleeAvoided", {}),
 }
 
 

@@ -154,8 +154,7 @@ class Limits(BaseModel):
         1000,
         ge=0,
         description="maximum number of logins that wait for unregistered authenticators; further clients are "
-        "rejected and can retry. Each login keeps its HELLO in memory, and the authenticator gets all of them at "
-        "once when it registers",
+        "rejected and can retry. Each login keeps its HELLO in memory",
     )
     goodbye_timeout_s: float = Field(
         5.0,

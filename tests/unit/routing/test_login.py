@@ -184,7 +184,7 @@ def test_no_hash_is_computed_for_a_client_that_left_while_queued(node: Node) -> 
     guest.say("geheim")
     guest.client_handler.lost()
     ((work, _),) = later.jobs
-    assert work() is None
+    assert work().value is None
 
 
 def test_a_full_work_queue_refuses_logins_temporarily(node: Node) -> None:

@@ -204,7 +204,8 @@ def test_guessing_from_many_addresses_is_slow_and_locks_no_other_address_out(nod
 
     def guesses() -> int:
         devices = [Device(node, by, "wrong", at=at) for at in range(50) for _ in range(10)]
-        calculate(node, later)
+        while later.jobs:
+            calculate(node, later)
         node.clock.advance(0.05)
         assert not later.jobs
         return states(devices)["Abort"]

@@ -10,10 +10,14 @@ After a restart, clients reconnect in any order, so a procedure may be needed a 
 A login stays queued for `authenticator_wait_s`, or until the login times out: a rejected client would only reconnect
 and wait again. A session's message stays queued for `authenticator_timeout_s`. After that, `ProcedureResult.final` is
 False, and the client may retry.
+
+Before each attempt, a call waits for room in its procedure's `Window`. It fails in the same way once it can no longer
+end in time. Password hashes and MQTT's decoders and encoders have windows too.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
@@ -33,10 +37,13 @@ from wampha.errors import (
 )
 from wampha.names.uri import is_reserved
 from wampha.routing.access.internal_session import InternalSessions
+from wampha.routing.access.local_procedures import LocalProcedure
+from wampha.routing.access.window import Window
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import NO_SUCH_REALM
 from wampha.routing.runtime.parts import Part
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.state.tables import Callee
 
 # These errors say nothing about the client. They come from the router, or from a procedure whose own call failed.
 UNAVAILABLE: Final = frozenset(
@@ -60,7 +67,14 @@ UNAVAILABLE: Final = frozenset(
 # the oldest queued call at this interval.
 _RETRY_S: Final = 0.5
 _LOSSES_MAX: Final = 2  # if one call loses more callees than this, assume that it crashes them
+_FIRST_RATE: Final = 13  # calls per second that a procedure is assumed to answer, until its answers show more
+_HASHES_MAX: Final = 32  # in the thread pool, which must keep room for reloads and operators' logins
+_BACKLOG_MAX: Final = 20_000  # calls that wait for one window; one for each connection by default
+_NOTE_S: Final = 30.0  # how long the status shows an overload
+HASH: Final = CallProcedure("", "the password check", ())  # stands for a procedure in the call of a password hash
+OVERLOADED: Final = ProcedureResult(error=Unavailable.uri, final=False, cause="it is overloaded, so was not called")
 _Procedure = tuple[str, str]  # realm, URI
+_Window = Window["AuthCall"]
 _OnResult = Callable[[ProcedureResult], None]
 
 
@@ -70,14 +84,21 @@ class AuthCall:
 
     ask: CallProcedure
     _on_result: _OnResult
-    is_login: bool = attrs.field(default=False, kw_only=True)  # a login withdraws its call when it times out
+    deadline: float = attrs.field(default=math.inf, kw_only=True)  # only a login has one, and then withdraws its call
+    since: float = attrs.field(default=math.inf, kw_only=True)  # when it began to wait, if that was before `ask`
+    run: LocalProcedure | None = attrs.field(default=None, kw_only=True)  # runs in place of the procedure
     may_wait: bool = attrs.field(default=True, kw_only=True)  # queue the call if no callee takes it
     open: bool = attrs.field(init=False, default=True)
+    is_abandoned: bool = attrs.field(init=False, default=False)  # its client has left, or was refused
     error: str = attrs.field(init=False, default="")  # the URI of the error that last queued the call
     losses: int = attrs.field(init=False, default=0)  # callees that were lost during this call
     seen: int = attrs.field(init=False, default=0)  # the log index of the newest callee at the last attempt
     timer: StallTolerantTimer | None = attrs.field(init=False, default=None)  # starts when the call is first queued
     queues: Sequence[dict[AuthCall, None]] = attrs.field(init=False, default=())  # the queues that the call is in
+
+    @property
+    def is_login(self) -> bool:
+        return self.deadline < math.inf
 
     @property
     def cause(self) -> str:
@@ -91,7 +112,7 @@ class AuthCall:
     def withdraw(self) -> None:
         """End the call without running `on_result`. The procedure is not canceled. Does nothing if it has ended."""
         self.open = False
-        self._on_result = _ignore  # breaks the reference cycle with the caller
+        self._on_result, self.run = _ignore, None  # breaks the reference cycle with the caller
         self.dequeue()
         if self.timer is not None:
             self.timer.cancel()
@@ -133,16 +154,28 @@ class AuthCalls(Part):
         self._counters: Final = ports.counters
         self._internal_sessions: Final = internal_sessions
         self._by_procedure: Final[dict[_Procedure, _Queue]] = {}
+        self._windows: Final[dict[_Procedure, _Window]] = {}  # of the procedures in use
         self._logins: Final[dict[AuthCall, None]] = {}  # the queued logins of all procedures
         self._resetting = False  # during `reset`, failed calls are not retried
         self._retry_at = 0.0  # when `ticked` retries next
 
     def ask(self, call: AuthCall) -> None:
         """Call the authenticator or authorizer. The call's `on_result` may run before this returns."""
-        call.seen = self._newest_callee(_procedure(call))
         if is_reserved(call.ask.procedure):  # no callee can ever register it
             call.may_wait = False
-        self._internal_sessions.ask(call.ask, partial(self._answered, call))
+            # A plug-in's own queue knows the deadline of a message. A call without arguments only waits for token keys.
+            if not (call.is_login and call.ask.args):
+                self._internal_sessions.ask(call.ask, partial(self._answered, call))
+                return
+        call.since = min(call.since, self._clock.now())
+        window = self._windows.get(_procedure(call)) or self._add_window(call)
+        if len(window.waiting) >= _BACKLOG_MAX or (call.is_login and self._is_too_late(window, call)):
+            self._shed(call)
+        elif window.waiting or not window.has_room:
+            self._counters.add("questions_waited", not call.error)
+            call.queues, window.waiting[call] = (window.waiting,), None
+        else:
+            self._start(window, call)
 
     def retry(self, serving: bool = False) -> None:
         """Retry the queued calls of procedures that have a new callee. Called when the replicated log advances.
@@ -158,7 +191,12 @@ class AuthCalls(Part):
                 self._by_procedure.pop(procedure, None)
 
     def ticked(self) -> None:
-        """Every `_RETRY_S`, retry the oldest queued call of each procedure that has a callee."""
+        """Expire the calls that wait for a window. Every `_RETRY_S`, retry each procedure's oldest queued call."""
+        for procedure, window in list(self._windows.items()):
+            if window.waiting:
+                self._advance(window)
+            elif window.is_idle(self._clock.now(), is_registered=bool(self._callees(procedure))):
+                del self._windows[procedure]
         if self._by_procedure and (now := self._clock.now()) >= self._retry_at:
             self._retry_at = now + _RETRY_S
             for procedure in list(self._by_procedure):
@@ -169,23 +207,90 @@ class AuthCalls(Part):
         """Fail all running and queued calls as unavailable. Called when the cluster has declared this node dead."""
         self._resetting = True
         self._internal_sessions.reset()
-        for queue in self._by_procedure.values():
+        queues: list[_Queue | _Window] = [*self._by_procedure.values(), *self._windows.values()]
+        for queue in queues:
             for call in list(queue.waiting):
                 call.answer(ProcedureResult(error=Unavailable.uri, final=False))
         self._by_procedure.clear()
+        self._windows.clear()
         self._resetting = False
+
+    # ---- overload
+
+    def _add_window(self, call: AuthCall) -> _Window:
+        if call.ask is HASH:
+            window = _Window(_HASHES_MAX, self._limits.hello_timeout_s / 2, _HASHES_MAX)
+        else:
+            share = _FIRST_RATE * self._timeout_s / max(1, len(self._ledger.tables.up))
+            declared = sum(callee.concurrency for callee in self._callees(_procedure(call)))
+            window = _Window(max(share, declared), self._timeout_s)
+        return self._windows.setdefault(_procedure(call), window)
+
+    def _is_too_late(self, window: _Window, call: AuthCall) -> bool:
+        now = self._clock.now()
+        if call.is_login:
+            return window.is_too_late(now - call.since, call.deadline - now)
+        return not window.has_room and now - call.since >= self._timeout_s
+
+    def _advance(self, window: _Window) -> None:
+        """Start or refuse the oldest call that waits for a window, if it is due, and then schedule the next one."""
+        if not window.waiting or not self._ledger.serving():
+            return
+        if self._is_too_late(window, call := next(iter(window.waiting))):
+            self._shed(call)
+        elif window.has_room:
+            call.dequeue()
+            self._start(window, call)
+        else:
+            return
+        self._work.call(self, partial(self._advance, window))
+
+    def _start(self, window: _Window, call: AuthCall) -> None:
+        now, call.seen = self._clock.now(), self._newest_callee(_procedure(call))
+        window.start(now, now - call.since)
+        ended = partial(self._ended, window, call, now, window.answers)
+        (call.run or self._internal_sessions.ask)(call.ask, ended)
+
+    def _ended(self, window: _Window, call: AuthCall, began: float, answers: int, result: ProcedureResult) -> None:
+        now = self._clock.now()
+        window.running -= 1
+        if result.error == TimedOut.uri or (call.is_abandoned and window.abandoned(began - call.since, now - began)):
+            window.wasted(now)
+            if window.waiting:
+                self._report_overload(call.ask)
+        elif _is_answer(result):
+            window.answered(now, now - began, answers)
+        if window.waiting:
+            self._work.call(self, partial(self._advance, window))
+        self._answered(call, result)
+
+    def _shed(self, call: AuthCall) -> None:
+        self._counters.add("overload_refusals")
+        self._report_overload(call.ask)
+        if call.error:  # it was retried for a callee's free slot, which the next call can have
+            self._work.call(self, partial(self._retry_oldest, _procedure(call)))
+        call.answer(OVERLOADED)
+
+    def _report_overload(self, ask: CallProcedure) -> None:
+        name = ask.procedure if ask is HASH else f"{ask.procedure} in realm {ask.realm}"
+        remedy = "add nodes or processors" if ask is HASH else "make it faster or run more copies"
+        message = f"{name} is overloaded, so some requests are refused; if this lasts, {remedy}"
+        self._counters.problems.report("authenticator_overloaded", message, name, for_s=_NOTE_S)
+
+    # ---- unavailable procedures
 
     def _newest_callee(self, procedure: _Procedure) -> int:
         """Return the log index that added the procedure's newest callee, or 0 if it has none.
 
         Count only the callees that every node that may be serving already knows (protocol rule 22).
         """
+        safe = self._ledger.safe
+        return next((callee.index for callee in reversed(self._callees(procedure)) if callee.index <= safe), 0)
+
+    def _callees(self, procedure: _Procedure) -> Sequence[Callee]:
         rows = self._ledger.tables.registrations.get(procedure[0])
         registration = None if rows is None else rows.first(procedure[1])
-        if registration is None:
-            return 0
-        safe = self._ledger.safe
-        return next((callee.index for callee in reversed(registration.callees) if callee.index <= safe), 0)
+        return () if registration is None else registration.callees
 
     def _answered(self, call: AuthCall, result: ProcedureResult) -> None:
         if _is_answer(result) and _procedure(call) in self._by_procedure:

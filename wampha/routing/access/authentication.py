@@ -54,7 +54,7 @@ class Authentication:
         self._cookies: Final = cookies
         self._outbox: Final = ports.outbox
         self._timeout_s: Final = ports.limits.authenticator_timeout_s
-        self._clock: Final = ports.clock
+        self.clock: Final = ports.clock
         self._wall_ms: Final = ports.clock.wall_ms
         self._counters: Final = ports.counters
         self._audit: Final = ports.audit
@@ -146,7 +146,7 @@ class Authentication:
             auth_calls=self.questions,
             outbox=self._outbox,
             timeout_s=self._timeout_s,
-            clock=self._clock,
+            clock=self.clock,
             counters=self._counters,
             audit=self._audit,
         )

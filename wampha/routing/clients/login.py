@@ -13,6 +13,7 @@ from wampha.auth.steps import (
     Compute,
     Grant,
     LoginRequest,
+    ProcedureResult,
     SendChallenge,
     Step,
     Steps,
@@ -20,7 +21,7 @@ from wampha.auth.steps import (
 )
 from wampha.auth.ticket import METHOD as TICKET
 from wampha.errors import LoginDenied, LoginFailed, ProtocolViolation, SessionRefused, SessionUnavailable, Unavailable
-from wampha.routing.access.auth_calls import AuthCall
+from wampha.routing.access.auth_calls import HASH, OVERLOADED, AuthCall
 from wampha.routing.access.login_limits import Attempt
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.sessions.session import Connection
@@ -59,6 +60,9 @@ class Login:
         self._steps: Final = self._log_in()
         self._awaits_answer = False
         self._question: AuthCall | None = None  # the pending call to an authenticator
+        self._hash: AuthCall | None = None  # the latest password hash
+        self._since = self._authentication.clock.now()  # when the client's last message arrived
+        self._deadline: Final = self._since + session_manager.login_left_s(connection)
         self._attempt: Attempt | None = None  # while credentials are checked
         self._awaited_place: AwaitPlace | None = None
         self._finished = False
@@ -177,7 +181,7 @@ class Login:
         """Continue with the client's AUTHENTICATE. Raises ProtocolViolation if no CHALLENGE is pending."""
         if not self._awaits_answer:
             raise ProtocolViolation("Received AUTHENTICATE without a pending CHALLENGE.")
-        self._awaits_answer = False
+        self._awaits_answer, self._since = False, self._authentication.clock.now()
         self._advance(answer)
 
     def expire(self) -> None:
@@ -198,13 +202,16 @@ class Login:
         """
         self._finished = True
         question, attempt = self._question, self._attempt
+        calls = [call for call in (question, self._hash) if call is not None]
+        for call in calls:
+            call.is_abandoned = True
         if question is not None and attempt is not None and attempt.places and not question.queues:
             question.may_wait = False
             return
         self._steps.close()
         self._question = None
-        if question is not None:
-            question.withdraw()
+        for call in calls:
+            call.withdraw()
 
     def _advance(self, answer: Any) -> None:
         """Pass a step's result to the login and start the next step. Stop the login if the client has left."""
@@ -242,9 +249,26 @@ class Login:
             if step.early:
                 self._limits.start_early(self._attempt, partial(self._resume, step))
         elif isinstance(step, CallProcedure):
-            self._question = AuthCall(step, self._advance, is_login=True)
+            self._question = AuthCall(step, self._advance, since=self._since, deadline=self._deadline)
             self._authentication.questions.ask(self._question)
-        elif not self._authentication.workers.run(lambda: None if self._finished else step.run(), self._advance):
+        else:
+            run = partial(self._compute, step)
+            self._hash = AuthCall(HASH, self._computed, since=self._since, deadline=self._deadline, run=run)
+            self._authentication.questions.ask(self._hash)
+
+    def _compute(self, step: Compute, _: CallProcedure, done: Callable[[ProcedureResult], None]) -> None:
+        def work() -> ProcedureResult:
+            with suppress(MemoryError):  # without a result, the hash would keep its slot in the window
+                return ProcedureResult(None if self._finished else step.run())
+            return OVERLOADED
+
+        if not self._authentication.workers.run(work, done):
+            done(OVERLOADED)
+
+    def _computed(self, result: ProcedureResult) -> None:
+        if result.final:
+            self._advance(result.value)
+        else:
             self.stop()
             self._refuse(SessionUnavailable(Unavailable.uri, "Too many logins are in progress; try again later."))
 

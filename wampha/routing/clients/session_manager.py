@@ -165,6 +165,9 @@ class SessionManager(Part):
         self._newcomers.pop(connection, None)
         self._newcomers[connection] = self._run_s + self._limits.hello_timeout_s
 
+    def login_left_s(self, connection: Connection) -> float:
+        return self._newcomers.get(connection, self._run_s + self._limits.hello_timeout_s) - self._run_s
+
     def hashing_deadline(self, connection: Connection) -> Cancellable:
         """Replace the HELLO timeout with a longer one, because the client must compute a slow password hash."""
         self._newcomers.pop(connection, None)

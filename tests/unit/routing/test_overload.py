@@ -1,0 +1,283 @@
+"""An overload of an authenticator or of the password check passes by itself, and others are not slowed down."""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import math
+import random
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from autobahn.wamp import message as autobahn
+
+from tests.support.core import Cluster, Node, Peer, RecorderClient, hello
+from tests.unit.routing.test_auth_calls import YES, authenticator
+from tests.unit.routing.test_internal_session import AUTHENTICATOR, listener_auth
+from tests.unit.routing.test_login import LISTENER_AUTH
+from wampha.auth.steps import CallProcedure, ProcedureResult
+from wampha.limits import Limits
+from wampha.messages.model import Abort, Invocation, Welcome
+from wampha.names.peer import ClientAddress
+from wampha.problems import NOTES, Problems
+from wampha.routing.access import auth_calls
+from wampha.state.commands import Owner
+
+STEP_S = 0.05
+
+
+class Storm:
+    """Clients that log in at several nodes, and retry 1 to 3 s after a refusal."""
+
+    def __init__(self, nodes: int = 1, **limits: Any) -> None:
+        self.cluster = Cluster(*"abcdefghijkl"[:nodes], limits=Limits(**limits))
+        self.nodes = list(self.cluster.nodes.values())
+        self.random = random.Random(1)
+        self.auth = listener_auth()
+        self.patience_s = math.inf  # of a client, for each attempt
+        self.name = ""  # if set, all clients have this name and one address
+        self.now = 0.0
+        self.admitted = self.refused = 0
+        self._events: list[tuple[float, int, Callable[[], None]]] = []
+        self._numbers = itertools.count()
+        self._opening: dict[int, tuple[RecorderClient, Any, float]] = {}
+
+    def after(self, seconds: float, event: Callable[[], None]) -> None:
+        heapq.heappush(self._events, (self.now + seconds, next(self._numbers), event))
+
+    def callee(self, **options: Any) -> Peer:
+        peer = self.nodes[0].join()
+        peer.register(AUTHENTICATOR, invoke="roundrobin", **options)
+        self.cluster.settle()
+        return peer
+
+    def blocking(self, check_s: float, batch: int = 100, **options: Any) -> None:
+        """Add a callee that ignores INTERRUPT. Like Twisted, it sends the answers to one read together."""
+        peer, unread = self.callee(**options), list[int]()
+
+        def answer(requests: list[int]) -> None:
+            for request in requests:
+                peer.result(request, YES)
+            unread.extend(invocations(peer))
+            requests, unread[:batch] = unread[:batch], []
+            self.after(len(requests) * check_s or STEP_S, partial(answer, requests))
+
+        answer([])
+
+    def concurrent(self, shortest_s: float, longest_s: float) -> None:
+        peer = self.callee()
+
+        def read() -> None:
+            for request in invocations(peer):
+                self.after(self.random.uniform(shortest_s, longest_s), partial(peer.result, request, YES))
+            self.after(STEP_S, read)
+
+        read()
+
+    def run(self, clients: int, within_s: float = 0.0, limit_s: float = 100.0) -> float:
+        """Let clients arrive evenly within that time. Return the seconds until all are in, or `limit_s`."""
+        began, self.admitted = self.now, 0
+        for number in range(clients):
+            self.after(within_s * number / clients, partial(self._connect, number))
+        while (self.admitted < clients or not clients) and self.now < began + limit_s:
+            end = self.now + STEP_S
+            while self._events and self._events[0][0] <= end:
+                self.now, _, event = heapq.heappop(self._events)
+                event()
+            self.now = end
+            self.cluster.settle()
+            for node in self.nodes:
+                node.tick(STEP_S)
+            self.cluster.settle()
+            self._observe()
+        assert not self.count("authentications_failed") and not self.count("authentications_throttled")
+        return self.now - began
+
+    def count(self, counter: str) -> int:
+        return sum(node.counters[counter] for node in self.nodes)
+
+    def _connect(self, number: int) -> None:
+        client = RecorderClient()
+        if not self.name:
+            client.peer = ClientAddress("tcp4", f"10.0.{number // 250}.{number % 250}")
+        handler = self.random.choice(self.nodes).router.connected(client, self.auth)
+        handler.receive(hello(authmethods=["ticket"], authid=self.name or "eva"))
+        client.take()
+        handler.receive(autobahn.Authenticate("geheim"))
+        self._opening[number] = client, handler, self.now + self.patience_s
+
+    def _observe(self) -> None:
+        for number, (client, handler, leaves_at) in list(self._opening.items()):
+            if client.sent or self.now >= leaves_at:
+                del self._opening[number]
+                kinds = {type(message) for message in client.sent}
+                assert Abort not in kinds, "a refusal for overload is temporary"
+                if Welcome in kinds:
+                    self.admitted += 1
+                else:
+                    handler.lost()
+                    self.refused += 1
+                    self.after(self.random.uniform(1, 3), partial(self._connect, number))
+
+
+class SlowPool:
+    """A pool with one thread, in which each hash takes 0.2 s."""
+
+    def __init__(self, storm: Storm, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.most = 0  # tasks at once
+        self._storm, self._has_hashed = storm, False
+        self._tasks: list[tuple[Callable[[], Any], Callable[[Any], None]]] = []
+        monkeypatch.setattr("wampha.auth.ticket.verify", self._verify)
+        monkeypatch.setattr(storm.nodes[0].router.session_manager.authentication, "workers", self)
+        storm.auth = LISTENER_AUTH
+        self._work()
+
+    def run(self, work: Callable[[], Any], done: Callable[[Any], None]) -> bool:
+        self._tasks.append((work, done))
+        self.most = max(self.most, len(self._tasks))
+        return True
+
+    def _verify(self, *_: object) -> bool:
+        self._has_hashed = True
+        return True
+
+    def _work(self) -> None:
+        took_s, self._has_hashed = STEP_S, False
+        if self._tasks:
+            work, done = self._tasks.pop(0)
+            result = work()
+            self._storm.after(took_s := 0.2 * self._has_hashed, partial(done, result))
+        self._storm.after(took_s, self._work)
+
+
+def invocations(peer: Peer) -> list[int]:
+    return [message.request for message in peer.take() if isinstance(message, Invocation)]
+
+
+def decode(node: Node, results: list[ProcedureResult], count: int = 1) -> None:
+    """Call the procedure as MQTT calls a decoder or encoder."""
+    for _ in range(count):
+        node.router.call_internally(CallProcedure("realm1", AUTHENTICATOR, ()), results.append)
+
+
+@pytest.mark.parametrize(("nodes", "batch", "limit_s"), [(1, 1, 25), (1, 100, 45), (3, 100, 45), (6, 1, 45)])
+def test_a_storm_of_logins_passes(nodes: int, batch: int, limit_s: float) -> None:
+    storm = Storm(nodes)
+    storm.blocking(0.05, batch)
+    assert storm.run(400, within_s=3) < limit_s
+
+
+def test_a_storm_passes_although_the_first_window_is_far_too_large() -> None:
+    storm = Storm()
+    storm.blocking(0.3)
+    assert storm.run(100, within_s=3) < 80
+
+
+def test_the_status_names_the_authenticator_until_the_overload_has_passed() -> None:
+    storm = Storm()
+    storm.blocking(0.05, 1)
+    (node,) = storm.nodes
+    node.counters.problems = Problems(node.clock.now)  # type: ignore[misc]
+    storm.run(300)
+    (note,) = node.counters.problems.current()
+    assert note.kind in NOTES and f"{AUTHENTICATOR} in realm realm1 is overloaded" in note.message
+    assert storm.count("overload_refusals") == storm.refused > 0
+    node.run(31)
+    assert not node.counters.problems.current() and not node.router._clients.auth_calls._windows
+
+
+@pytest.mark.parametrize("name", ["", "eva"])
+@pytest.mark.parametrize("patience_s", [math.inf, 4])
+def test_no_hash_starts_for_a_login_that_is_about_to_end(
+    monkeypatch: pytest.MonkeyPatch, name: str, patience_s: float
+) -> None:
+    storm = Storm()
+    storm.name, storm.patience_s, pool = name, patience_s, SlowPool(storm, monkeypatch)
+    assert storm.run(200, within_s=3) < 200 * 0.2 / 0.8
+    assert pool.most <= 32
+
+
+def test_a_hash_without_memory_is_a_temporary_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.auth.ticket.verify", Mock(side_effect=[*[MemoryError] * 40, *[True] * 40]))
+    storm = Storm()
+    storm.auth = LISTENER_AUTH
+    assert storm.run(40) < 4
+
+
+def test_a_fast_authenticator_refuses_no_client_even_if_logins_may_not_wait() -> None:
+    storm = Storm(logins_waiting_max=0)
+    storm.blocking(0.001)
+    assert storm.run(1000) < 1.3
+
+
+@pytest.mark.parametrize(("shortest_s", "longest_s"), [(1, 1), (0.1, 3), (4.5, 4.5)])
+def test_a_concurrent_authenticator_keeps_up_with_steady_logins(shortest_s: float, longest_s: float) -> None:
+    storm = Storm()
+    storm.concurrent(shortest_s, longest_s)
+    assert storm.run(400, within_s=10) < 10.2 + longest_s
+
+
+def test_only_the_first_burst_at_a_concurrent_authenticator_takes_a_further_round() -> None:
+    storm = Storm()
+    storm.concurrent(1, 1)
+    assert storm.run(500) < 2.3
+    storm.nodes[0].tick(3600)
+    assert storm.run(500) < 1.2
+
+
+def test_a_declared_concurrency_is_used_from_the_start(node: Node) -> None:
+    peer = authenticator(node, concurrency=300)
+    decode(node, [], 300)
+    assert len(invocations(peer)) == 300
+
+
+def test_a_frozen_copy_leaves_room_for_the_others() -> None:
+    storm = Storm(3)
+    storm.callee()
+    storm.blocking(0.001)
+    storm.blocking(0.001)
+    storm.run(600, within_s=4, limit_s=4.5)
+    assert storm.admitted >= 390
+
+
+def test_calls_that_have_timed_out_keep_their_slots_until_the_callee_answers_again(node: Node) -> None:
+    peer, results = authenticator(node), list[ProcedureResult]()
+    for _ in range(20):
+        decode(node, results, 100)
+        node.run(1)
+    node.run(10.1)
+    assert len(invocations(peer)) < 75
+    assert len(results) == 2000 and not any(result.final for result in results)
+    decode(node, results := [], 100)
+    for _ in range(3):
+        for request in invocations(peer):
+            peer.result(request, YES)
+        node.tick()
+    assert [result.value for result in results] == ["user"] * 100
+
+
+def test_a_decoder_at_twice_its_rate_still_answers_at_its_rate() -> None:
+    storm, results = Storm(), list[ProcedureResult]()
+    storm.blocking(0.05)
+    for step in range(600):
+        storm.after(step * STEP_S, partial(decode, storm.nodes[0], results, 2))
+    storm.run(0, limit_s=30)
+    assert sum(result.error is None for result in results) > 0.8 * 600
+
+
+def test_the_calls_that_wait_for_a_window_are_limited(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(auth_calls, "_BACKLOG_MAX", 30)
+    peer, results = authenticator(node), list[ProcedureResult]()
+    decode(node, results, 100)
+    assert (len(invocations(peer)), len(results), node.counters["overload_refusals"]) == (65, 5, 5)
+
+
+def test_rule_4_a_fence_ends_the_calls_that_wait_for_a_window(node: Node) -> None:
+    authenticator(node)
+    decode(node, results := list[ProcedureResult](), 100)
+    node.ledger.owner = Owner(node.owner.name, 99)
+    node.router.fenced("the node was declared dead")
+    assert [result.final for result in results] == [False] * 100

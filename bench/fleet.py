@@ -7,11 +7,13 @@ loses its connection tries the next port. One process holds thousands, because a
 from __future__ import annotations
 
 import json
+import random
 import select
 import socket
 import ssl
 import struct
 import time
+from bisect import insort
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import suppress
@@ -28,6 +30,7 @@ _LOGINS_MAX: Final = 32  # in progress at once
 _EVENTS_MAX: Final = 16  # likewise
 _LOGIN_S: Final = 60.0
 _RETRY_S: Final = 1.0
+_CLOSE: Final = b"\x88"  # the first byte of a WebSocket close frame
 _BIND_ADDRESS_NO_PORT: Final = 24  # of Linux
 _END: Final = b"THE-END"  # of an event's payload
 _EVENTS: Final = select.EPOLLIN | select.EPOLLOUT | select.EPOLLET
@@ -93,6 +96,18 @@ def websocket(realm: str) -> Dialect:
         ping=b"\x89\0",
         pong=b"\x8a\x80\0\0\0\0",
         farewells=(_frame(6, {}, "wamp.close.normal"), b"\x88\x80\0\0\0\0", _frame(99), _frame(16, 3)[:-2]),
+    )
+
+
+def with_ticket(ticket: str) -> Dialect:
+    """Return WebSocket with a ticket login as user0, user1 and so on, and no subscriptions."""
+    details = {"roles": {"subscriber": {}}, "authmethods": ["ticket"]}
+    return WEBSOCKET._replace(
+        login=lambda number: (
+            (_UPGRADE, b" 101 "),
+            (_frame(1, "realm1", {**details, "authid": f"user{number}"}), b"[4,"),
+            (_frame(5, ticket, {}), b"[2,"),
+        )
     )
 
 
@@ -163,7 +178,7 @@ class Client:
             except (BlockingIOError, ssl.SSLWantReadError):
                 yield
                 continue
-            if not more:
+            if not more or (dialect.ping == WEBSOCKET.ping and more.startswith(_CLOSE)):
                 raise ConnectionResetError
             if dialect.ping and dialect.ping in more:
                 self.socket.sendall(dialect.pong)
@@ -185,6 +200,8 @@ class Fleet:
         self.up: Final[dict[int, Client]] = {}  # by descriptor
         self.lost: Final[Counter[int]] = Counter()
         self.refused = 0  # attempts
+        self.logins_max = _LOGINS_MAX
+        self.retry_spread_s = 0.0  # the most that is added to the pause before a retry
         self._opening: Final[dict[int, Client]] = {}
         self._waiting: Final[deque[Client]] = deque()
         self._retries: Final[deque[tuple[float, Client]] | None] = deque() if retries else None
@@ -256,9 +273,9 @@ class Fleet:
     def _start(self, now: float) -> None:
         while self._retries and self._retries[0][0] <= now:
             self._waiting.append(self._retries.popleft()[1])
-        for descriptor in [key for key, client in self._opening.items() if now > client.began + _LOGIN_S]:
-            self._fail(descriptor)
-        while self._waiting and len(self._opening) < _LOGINS_MAX:
+        while self._opening and now > self._opening[oldest := next(iter(self._opening))].began + _LOGIN_S:
+            self._fail(oldest)
+        while self._waiting and len(self._opening) < self.logins_max:
             client = self._waiting.popleft()
             client.attempts, client.began = client.attempts + 1, now
             connection = client.socket = socket.socket()
@@ -300,4 +317,5 @@ class Fleet:
         else:
             self.refused += 1
         if self._retries is not None:
-            self._retries.append((time.monotonic() + _RETRY_S, client))
+            due = time.monotonic() + _RETRY_S + random.uniform(0, self.retry_spread_s)
+            insort(self._retries, (due, client), key=lambda each: each[0])

@@ -219,7 +219,7 @@ class AuthCalls(Part):
 
     def _add_window(self, call: AuthCall) -> _Window:
         if call.ask is HASH:
-            window = _Window(_HASHES_MAX, self._limits.hello_timeout_s / 2, _HASHES_MAX)
+            window = _Window(_HASHES_MAX, self._limits.hello_timeout_s / 4, _HASHES_MAX)
         else:
             share = _FIRST_RATE * self._timeout_s / max(1, len(self._ledger.tables.up))
             declared = sum(callee.concurrency for callee in self._callees(_procedure(call)))

@@ -17,7 +17,7 @@ _GROWTH: Final = 8  # the factor by which a window grows within the duration of 
 _RISK_S: Final = 25.0  # many answers allow a larger factor, if a blocking callee would get at most this much work
 _AIM: Final = 0.6  # the part of a call's spare time that it may spend in the callee's queue
 _CAUTIOUS_AIM_S: Final = 2.0  # the duration to aim for after wasted work, since clients have timeouts of their own
-_MARGIN: Final = 1.25  # a call starts only with this multiple of the usual duration left
+_MARGIN_S: Final = 1.5  # a call starts only with its usual duration left, and at most this much more
 _BRIEF_S: Final = 1.0  # a call that has waited less always starts, so a wrong estimate gets corrected
 _SLOW_S: Final = 0.1  # with longer calls, clients would notice a window that must grow again
 _MEMORY_S: Final = 30.0  # how long a window remembers high load
@@ -54,7 +54,8 @@ class Window(Generic[_Call]):
 
     def is_too_late(self, waited_s: float, left_s: float) -> bool:
         """Return True if a call that has waited this long would probably end after its client has given up."""
-        return waited_s > _BRIEF_S and (waited_s > self._patience_s or max(left_s, 0) < _MARGIN * self._usual_s)
+        needed_s = min(4 * self._usual_s, self._usual_s + _MARGIN_S)
+        return waited_s > _BRIEF_S and (waited_s > self._patience_s or max(left_s, 0) < needed_s)
 
     def start(self, now: float, waited_s: float) -> None:
         if now >= self._busy_until:

@@ -165,13 +165,16 @@ class Watch:
 
 
 def check_queued_calls(cluster: Cluster, procedure: str) -> None:
-    """Queue calls from each node for a callee on each node. Each call must run once, whichever release queues it."""
+    """Queue calls from each node for a callee on each node. Each call must run once, whichever release queues it.
+
+    Each call has its own caller, because the queues of 0.9.0 can refuse a call that a later one has overtaken.
+    """
     with ExitStack() as stack:
-        sessions = [stack.enter_context(node.session(realm=QUEUED_REALM)) for node in (*cluster, *cluster)]
-        callers, callees, ran = sessions[:3], sessions[3:], []
+        sessions = [stack.enter_context(node.session(realm=QUEUED_REALM)) for node in 4 * [*cluster]]
+        callees, callers, ran = sessions[:3], sessions[3:], []
         for callee in callees:
             callee.register(procedure, invoke="roundrobin", concurrency=1)
-        calls = [(caller, caller.start(CALL, {}, procedure, [number])) for number, caller in enumerate(3 * callers)]
+        calls = [(caller, caller.start(CALL, {}, procedure, [number])) for number, caller in enumerate(callers)]
 
         def have_all_run() -> bool:
             for callee in callees:

@@ -34,6 +34,12 @@ class Job:
     answer: str = ""  # "result", or an error
     finish: Callable[[], None] | None = None
 
+    @property
+    def is_overtaken(self) -> bool:
+        """Return True if a later call of the same caller and procedure has started."""
+        later = itertools.takewhile(lambda job: job is not self, reversed(self.caller.calls.values()))
+        return any(job.copy and job.procedure == self.procedure for job in later)
+
     def release(self) -> None:
         """Let a long call end, now or as soon as it starts."""
         if self.is_long and self.finish:
@@ -146,11 +152,12 @@ class BackendTrial:
         self._world, self._copies, self._callers, self._wait = world, copies, callers, wait
         self._awake = [copy for copy in copies if not copy.process.stopped]
 
-    def run(self, frozen: set[str]) -> None:
+    def run(self, frozen: set[str], *, is_slow: bool) -> None:
+        """With `is_slow`, an overtaken call may wait for one particular copy, as docs/guide/shared.md says."""
         self._wait(0.0, lambda: self._unready(frozen))
         self._share()
         self._finish_earlier_calls()
-        self._queue()
+        self._queue(is_slow)
 
     def _unready(self, frozen: set[str]) -> Iterator[tuple[str, str]]:
         for client in (*self._copies, *self._callers):
@@ -179,7 +186,7 @@ class BackendTrial:
 
         self._wait(ANSWER_S, stuck)
 
-    def _queue(self) -> None:
+    def _queue(self, is_slow: bool) -> None:
         """Occupy all copies, queue a call at each member, and free one copy. Its nearest caller keeps calling."""
         chance = self._world.chance
         first, free = chance.choice(self._callers), chance.choice(self._awake)
@@ -191,6 +198,10 @@ class BackendTrial:
                 if all(job.copy is not copy for job in long):
                     yield "queue", f"{copy.name} at {copy.node} is idle, but gets no call of {first.name}"
 
+        def starved() -> Iterator[tuple[str, str]]:
+            due = [job for job in jobs if not (is_slow and job.is_overtaken)]
+            return _unanswered("queue", due, f", although {free.name} at {free.node} takes calls")
+
         try:
             self._wait(ANSWER_S, idle)
             greedy.is_greedy = True
@@ -198,13 +209,12 @@ class BackendTrial:
             jobs += [caller.call(QUEUED) for caller in self._callers]
             self._world.run(chance.uniform(0.0, TURN_S))
             next(job for job in long if job.copy is free).release()
-            remark = f", although {free.name} at {free.node} takes calls"
-            self._wait(ANSWER_S + TURN_S * len(jobs), lambda: _unanswered("queue", jobs, remark))
+            self._wait(ANSWER_S + TURN_S * len(jobs), starved)
         finally:
             greedy.is_greedy = False
             for job in long:
                 job.release()
-        self._wait(ANSWER_S, lambda: _unanswered("queue", long))
+        self._wait(ANSWER_S, lambda: _unanswered("queue", long + jobs))
 
 
 def _unanswered(rule: str, jobs: list[Job], remark: str = "") -> Iterator[tuple[str, str]]:

@@ -167,7 +167,8 @@ class Trial:
         copies = [copy for copy in backends.copies if copy.node in self._members]
         near = [name for name in self._members if all(reaches(name, copy.node) for copy in copies)]
         if backends.copies[0] in copies and (callers := [each for each in backends.callers if each.node in near]):
-            BackendTrial(self._world, copies, callers, self._wait).run(self._lasting.hit_by("frozen_copy"))
+            trial, hit_by = BackendTrial(self._world, copies, callers, self._wait), self._lasting.hit_by
+            trial.run(hit_by("frozen_copy"), is_slow=bool(hit_by("far", "regions", "stutter")))
 
     # ---- moves
 

@@ -152,20 +152,21 @@ class BackendTrial:
         self._world, self._copies, self._callers, self._wait = world, copies, callers, wait
         self._awake = [copy for copy in copies if not copy.process.stopped]
 
-    def run(self, frozen: set[str], *, is_slow: bool) -> None:
+    def run(self, *, is_slow: bool) -> None:
         """With `is_slow`, an overtaken call may wait for one particular copy, as docs/guide/shared.md says."""
-        self._wait(0.0, lambda: self._unready(frozen))
+        if not self._callers:
+            return
         self._share()
         self._finish_earlier_calls()
         self._queue(is_slow)
 
-    def _unready(self, frozen: set[str]) -> Iterator[tuple[str, str]]:
+    def unready(self, frozen: set[str]) -> Iterator[tuple[str, str]]:
         for client in (*self._copies, *self._callers):
             if not client.is_ready:
                 yield "answer", f"{client.name} has no session at {client.node}, or has not registered"
         running = {copy.node for copy in self._copies} - {copy.node for copy in self._copies if copy.process.stopped}
         for member in sorted(frozen & running):
-            yield "frozen", f"the frozen copy at {member} has lost its session"
+            yield "frozen", f"the copy at {member} has a new session, and is not frozen yet"
 
     def _share(self) -> None:
         """Each caller's calls must reach every copy that runs, and no frozen one."""

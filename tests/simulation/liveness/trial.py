@@ -85,6 +85,8 @@ class Trial:
     def run(self, seconds: float, *, moves: bool) -> None:
         """Watch the load for at least `seconds`. With `moves`, move a session of each kind out of each member."""
         self._wait(0.0, self._unready)
+        backends, hit_by = self._backend_trial(), self._lasting.hit_by
+        self._wait(0.0, lambda: backends.unready(hit_by("frozen_copy")))
         first = {resident: resident.number + 1 for resident in self._residents}
         room = f"{ROOMS}{self._number}"
         for resident in self._residents:
@@ -98,7 +100,7 @@ class Trial:
         ended = self._world.timeline.time
         self._wait(ANSWER_S, lambda: (*self._undelivered(rounds), *self._unanswered(ended), *self._unlisted(room)))
         self._wait(0.0, self._refused)
-        self._check_backends()
+        backends.run(is_slow=bool(hit_by("far", "regions", "stutter")))
         self._check_status()
 
     def _wait(self, seconds: float, findings: Findings) -> None:
@@ -162,13 +164,12 @@ class Trial:
                 if not present <= users <= members:
                     yield "presence", f"{watcher.node} lists {sorted(users)} in {topic}, not {sorted(present)}"
 
-    def _check_backends(self) -> None:
+    def _backend_trial(self) -> BackendTrial:
         backends, reaches = self._clients.backends, self._lasting.reaches
         copies = [copy for copy in backends.copies if copy.node in self._members]
         near = [name for name in self._members if all(reaches(name, copy.node) for copy in copies)]
-        if backends.copies[0] in copies and (callers := [each for each in backends.callers if each.node in near]):
-            trial, hit_by = BackendTrial(self._world, copies, callers, self._wait), self._lasting.hit_by
-            trial.run(hit_by("frozen_copy"), is_slow=bool(hit_by("far", "regions", "stutter")))
+        callers = [each for each in backends.callers if each.node in near and backends.copies[0] in copies]
+        return BackendTrial(self._world, copies, callers, self._wait)
 
     # ---- moves
 

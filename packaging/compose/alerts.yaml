@@ -202,8 +202,22 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of all calls fail"
           action: Open the dashboard's Failures view, which names the procedures and errors. The outcome no_such_procedure usually means that a backend is down.
+      - alert: WamphaCalleeAvoided
+        expr: wampha_problems{job="wampha", kind=~"callee_unresponsive|callee_crashing"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports a faulty callee ({{ $labels.kind }})"
+          action: Run wampha status, or open the dashboard. Both name the callee. Read that backend's log, and restart it if it hangs.
+      - alert: WamphaAuthenticatorOverloaded
+        expr: wampha_problems{job="wampha", kind="authenticator_overloaded"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses logins or messages that cannot be checked in time"
+          action: Run wampha status, or open the dashboard. Both name the procedure or the password check. Make it faster, or run more copies.
       - alert: WamphaProblem
-        expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|link_behind|event_too_large|event_too_large_for_link|single_machine"} > 0
+        expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

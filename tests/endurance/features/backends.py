@@ -73,7 +73,9 @@ def _calls_at(run: Run, fault: Fault) -> list[Message]:
 
 def _check_fault(run: Run, verdict: Verdict, fault: Fault) -> None:
     if fault.kind == "crash-copy":
-        crashed = Counter(each.who for each in _calls_at(run, fault) if each.uri == BALANCED and each.sent < fault.lifted)
+        crashed = Counter(
+            each.who for each in _calls_at(run, fault) if each.uri == BALANCED and each.sent < fault.lifted
+        )
         for who, count in crashed.items():
             if count > _CRASHES_MAX:
                 verdict.broken(fault.begin, "crashing copy used", f"{fault.copy} crashed {count} calls of {who}")

@@ -411,6 +411,48 @@ def test_a_draining_copy_leaves_the_queue_to_the_others(homes):
     assert [type(each) for each in shop.callers["a"].take()] == [Result] * 6
 
 
+@pytest.mark.parametrize("home", "ab")
+def test_a_draining_single_callee_leaves_its_queue_to_its_successor(home):
+    shop = Shop(home, invoke="single", concurrency=1, queue=10)
+    for _ in range(4):
+        shop.call()
+    shop.copies[0].call("wampha.session.drain")
+    shop.run(0.5)
+    shop.call()
+    assert shop.work(shop.copies[0]) == [1]
+    successor = shop.add("c")
+    shop.run(0.2)
+    assert shop.work(successor) == [2, 3, 4, 5]
+
+
+def test_silence_s_also_ends_a_copy_that_freezes_while_it_drains():
+    shop = Shop("bc", invoke="first", silence_s=2, repeatable=True)
+    shop.call()
+    shop.run(0.5)
+    shop.copies[0].call("wampha.session.drain")
+    shop.freeze(0)
+    shop.run(4)
+    assert shop.work(shop.copies[1]) == [1]
+
+
+def test_the_last_node_serves_its_queue_before_it_stops():
+    shop = Shop("a", concurrency=1, queue=10)
+    for name in "bc":
+        shop.cluster.die(name)
+    for _ in range(5):
+        shop.call()
+    shop.cluster["a"].router.drain(spread_s=0, answer_s=2, done=lambda: None)
+    shop.run(0.5)
+    assert shop.work(shop.copies[0]) == [1, 2, 3, 4, 5]
+
+
+def test_other_copies_take_the_calls_while_a_stopping_node_waits_for_its_components():
+    shop = Shop("bc")
+    shop.cluster["b"].router.session_manager.drain_components(answer_s=2, calls_s=15, done=lambda: None)
+    shop.run(0.05)
+    assert shop.shares(6) == [0, 6]
+
+
 def test_an_idle_copy_gets_the_calls_of_two_procedures_in_order_after_a_long_call():
     shop = Shop("b", concurrency=1, queue=10)
     shop.copies[0].register("q")

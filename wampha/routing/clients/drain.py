@@ -172,6 +172,8 @@ class SessionDrain:
         """
         realm, now = self._realms[session.realm], self._clock.now()
         moves = self._resumes.may_move(session)
+        if not departure.closing and now < departure.deadline and realm.dealer.callees.has_last_backlog(session):
+            return False
         is_callee = not moves and realm.retire(session, max(self._answer_s, _CLOSING_MIN_S) / 2)
         if departure.closing:
             return True
@@ -184,6 +186,8 @@ class SessionDrain:
         # A callee's own calls get no more time, because new calls may be waiting for it to reconnect.
         is_calling = not (is_callee or session.registrations) and departure.has_earlier_calls()
         if (is_serving or is_calling) and now < self._calls_until:
+            if now >= departure.deadline and not session.removals:  # a queued call might no longer end in time
+                realm.offers.finish_retiring(session)
             return False
         busy = busy or bool(session.pending_requests) or departure.has_earlier_calls()
         busy = busy or session.client.has_input() or session.has_waiting_messages()

@@ -415,6 +415,9 @@ class SessionManager(Part):
 
         `SessionDrain` explains the time limits. After those, `done` is called even if calls are left.
         """
+        for session in self.sessions.values():  # the other callees get less time, so their copies take the new calls
+            if session.registrations and session.grant.authmethod != COMPONENT:
+                self.realm_of(session).dealer.callees.mark_away(session)
         hosted = [each for each in self._connections if each.session and each.session.grant.authmethod == COMPONENT]
         self._component_drain = self._make_drain(answer_s, done, closes=False)
         self._component_drain.start(hosted, 0.0, calls_s)

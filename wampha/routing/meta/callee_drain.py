@@ -12,7 +12,8 @@ from wampha.routing.rules.auth_procedures import COMPONENT
 
 _POLL_S: Final = 0.05
 _ANNOUNCE_S: Final = 1.0  # the wait for a silent node
-_DRAIN_MAX_S: Final = 300.0  # calls must not wait forever for a callee that never leaves
+_LEAVE_S: Final = 30.0  # after the answer; calls then stop waiting for a callee that stays connected
+_DRAIN_MAX_S: Final = 300.0  # calls must not wait forever for a callee that never finishes
 
 
 def drain_callee(clock: Clock, realm: Realm, call: MetaCall) -> None:
@@ -34,8 +35,11 @@ def _advance(clock: Clock, realm: Realm, call: MetaCall, deadline: float) -> Non
         call.refuse(Unavailable(f"The session's calls did not finish within {_DRAIN_MAX_S:g} s."))
         return
     is_callee = realm.retire(session, _ANNOUNCE_S)
-    if not (session.registrations or session.pending_requests or session.removals or session.invocations):
-        realm.offers.finish_retiring(session)
-        call.answer()
+    if not (session.registrations or session.pending_requests or session.removals):
+        realm.offers.finish_single(session)
+        if not session.invocations:
+            realm.offers.finish_retiring(session)
+            call.answer()
+            deadline = min(deadline, clock.now() + _LEAVE_S)
     if is_callee or not call.ended:
         clock.call_later(_POLL_S, _advance, clock, realm, call, deadline)

@@ -152,14 +152,14 @@ class CalleeHealth(Part):
         session = watch.session
         if self.watched.get(session) is not watch or not self._ledger.serving():  # without a lease, nothing is read
             return 0
-        cost = 0 if watch.is_derived else watch.derive()
+        cost = watch.derive() if session.registrations and not watch.is_derived else 0  # a drain keeps the settings
         session.client.on_input(partial(self.on_heard, session))
         is_moving = session.moving or (session.departure is not None and not session.departure.overdue)
         if is_moving or (not watch.is_heard and session.client.has_input()):
             self.on_heard(session)
         self._count_long_calls(watch)
         is_unwatchable = watch.is_asked and watch.trip_s is None and not session.invocations
-        if not session.registrations or (watch.is_heard and not session.invocations and watch.limit_s == math.inf):
+        if not session.invocations and (not session.registrations or (watch.is_heard and watch.limit_s == math.inf)):
             self._unwatch(session)
         elif watch.is_heard:
             watch.is_heard, watch.answered = False, session.invoked

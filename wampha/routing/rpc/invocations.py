@@ -23,6 +23,7 @@ from wampha.messages.model import NO_OPTIONS, Error, Invocation, Options, Yield
 from wampha.messages.options import BINARY
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMore, Reply
+from wampha.names.workers import node_of
 from wampha.routing import replies
 from wampha.routing.ports import Ports
 from wampha.routing.replies import error_payload
@@ -259,6 +260,12 @@ class Callees:
             free.sort(key=lambda each: -each[1].free)
         return free[::-1] if row.policy == LAST else free
 
+    def has_last_backlog(self, session: Session) -> bool:
+        """Return True if the session's shared procedures have queued calls, and no other node could ever serve them."""
+        demands = (self._free_slots.demands.get(each, {}).values() for each in session.registrations)
+        has_backlog = any(demand.since for of_row in demands for demand in of_row)
+        return has_backlog and len({node_of(owner.name) for owner in self._ledger.tables.up}) == 1
+
     def _queue_early(self, offer: Offer, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
         """Queue the call and return True if it must wait until the callee has been sent a REGISTERED.
 
@@ -325,7 +332,7 @@ class Callees:
         Do nothing for a session that a running drain has disconnected, because it should resume soon.
         """
         resumes_soon = session.departure is not None and not session.departure.overdue
-        if resumes_soon or not session.invocations:
+        if resumes_soon or not (session.resumable and session.invocations):
             return
         for offer in self._offers.of(session):
             row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)

@@ -563,3 +563,57 @@ def test_without_faults_all_queued_calls_succeed_in_order_however_messages_cross
     shop.run(0.1)
     for node in shop.cluster.nodes.values():
         assert not (node.router._rpc.queues.by_registration or node.router._rpc.free_slots.demands)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_no_queued_call_fails_while_nodes_briefly_lose_their_links_and_leases(seed):
+    chance = random.Random(seed)
+    shop = Shop(chance.choices("abc", k=chance.randint(1, 3)), concurrency=chance.choice([1, 1, 3]), queue=1000)
+    cluster, latest, callers = shop.cluster, Counter(), {}
+    for copy in shop.copies:  # calls of this procedure pass the queued ones
+        copy.register("q", invoke="roundrobin")
+        cluster.settle()
+        copy.take()
+
+    def play(steps, load=0.06):
+        for _ in range(steps):
+            kind, name, copy = chance.random(), chance.choice("abc"), chance.choice(shop.copies)
+            wires = sorted(pair for pair, wire in cluster.wires.items() if wire and cluster.held.isdisjoint(pair))
+            if kind < load and cluster[name].ledger.is_serving:
+                shop.send(callers.setdefault(shop.made + 1, name))
+                shop.callers[name].call("q")
+            elif kind < 0.4 and copy.client.sent:
+                invocation = copy.client.sent.pop(0)
+                for number in invocation.payload.args():
+                    assert number > latest[copy, callers[number]]
+                    latest[copy, callers[number]] = number
+                copy.result(invocation.request)
+            elif kind > 0.95:
+                cluster[name].tick(0.1)
+            elif wires:
+                cluster.carry(*chance.choice(wires), 1)
+
+    def link(node, is_up):
+        for other in cluster.nodes.values():
+            if other is not node:
+                other.router.link_changed(node.owner, is_up)
+                node.router.link_changed(other.owner, is_up)
+
+    for name in chance.choices("abc", k=3):
+        play(300)
+        cluster.hold(name)
+        play(100)
+        suspended = chance.choice(["", name, name, "abc"])
+        for each in suspended:
+            cluster[each].ledger.serve(False)
+        link(cluster[name], chance.random() < 0.3)
+        play(150)
+        cluster.held.clear()
+        link(cluster[name], True)
+        for each in suspended:
+            play(chance.randrange(60))
+            cluster[each].ledger.serve(True)
+    play(4000, load=0)
+    answers = [each for caller in shop.callers.values() for each in caller.take()]
+    assert [(each.request % 2, *each.payload.args()) for each in answers if isinstance(each, Error)] == []
+    assert len(answers) == 2 * shop.made

@@ -181,12 +181,13 @@ class CallDelays(Part):
         )
 
     def has_earlier_calls(self, pending: PendingCall) -> bool:
-        """Return True if earlier calls of this caller and URI are delayed, or its calls may come back undelivered."""
-        delay, procedure = self.by_caller.get(pending.caller), pending.call.procedure
+        """Return True if earlier calls of this caller are about to be routed, or may come back undelivered."""
+        delay = self.by_caller.get(pending.caller)
         if delay is None or delay.wait is not None:
             return delay is not None or self._replacing
         self._revive(delay)
-        return procedure in delay.calls.by_procedure and next(iter(delay.calls.of(procedure))).order < pending.order
+        earlier = (uri for uri in delay.calls.by_procedure if next(iter(delay.calls.of(uri))).order < pending.order)
+        return delay.router is not None and not all(map(delay.router.is_failing_over, earlier))
 
     def has_calls(self, caller: Session, procedure: str) -> bool:
         return caller in self.by_caller and procedure in self.by_caller[caller].calls.by_procedure

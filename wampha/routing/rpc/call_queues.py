@@ -86,12 +86,13 @@ class ProcedureQueue:
 class CallQueues(Part):
     """The queued calls that this node's sessions have made to shared procedures, in all realms."""
 
-    def __init__(self, ports: Ports, queries: ClusterQueries) -> None:
+    def __init__(self, ports: Ports, queries: ClusterQueries, outages: Collection[Owner]) -> None:
         self.by_registration: Final[dict[int, ProcedureQueue]] = {}  # by its id
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
         self._counters: Final = ports.counters
+        self._outages: Final = outages
         self._queries: Final = queries
         self._tick_at = 0.0
         self._is_supported: bool | None = None  # None after the members may have changed
@@ -199,7 +200,8 @@ class CallQueues(Part):
             callee = choice.choose(queue.calls[0], queue.row, sorted(offers, key=attrgetter("index")))
         queue.offers.remove(offers[callee])
         _, spare, answer = offers[callee]
-        can_send = self._ledger.serving() and callee.owner not in self._outbox.behind and callee in queue.row.callees
+        is_reachable = callee.owner not in self._outbox.behind and callee.owner not in self._outages
+        can_send = self._ledger.serving() and is_reachable and callee in queue.row.callees
         for sent in range(1 + spare if can_send and callee.session not in queue.unwanted() else 0):
             if (
                 not queue.calls

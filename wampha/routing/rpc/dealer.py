@@ -163,6 +163,8 @@ class Dealer:
         if not self._ledger.serving():
             self._add_delayed(pending, registration)
             return
+        if self._wait(pending, registration):  # it comes from a queue whose callees fail over
+            return
         error = self.waits.refusal(pending, registration)
         if error is not None:
             self._calls.refuse(pending, error)
@@ -240,6 +242,8 @@ class Dealer:
         self, pending: PendingCall, row: Registration, callee: Callee, *, waits: bool, has_queue: bool
     ) -> None:
         """Send a queued call to `callee`. `Invoke` explains the last two arguments."""
+        if self._outages and self._wait(pending, row):
+            return
         if (error := self.waits.refusal(pending, row)) is not None:
             self._calls.refuse(pending, error)
         elif has_queue and self.delays.has_earlier_calls(pending) and self._delay(pending):
@@ -426,6 +430,7 @@ class Dealer:
                     return True
                 pending.failed_attempts().mark_rest_full(callees)
                 return False
+            waits = waits or self.has_one_queue(registration)  # if it came back, queued calls would overtake it
             if self._attempt(pending, registration, self.choice.choose(pending, registration, free), waits=waits):
                 return True
         self._counters.add("call_attempts_reached")

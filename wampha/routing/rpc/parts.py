@@ -37,5 +37,5 @@ class CallParts(Group):
         self.delays: Final = CallDelays(ports, calls=self.calls, failovers=self.failovers, cluster_queries=queries)
         self.away_callees: Final = AwayCallees(ports, cluster_queries=queries)
         self.health: Final = CalleeHealth(ports, self.away_callees, host)
-        self.queues: Final = CallQueues(ports, queries)
+        self.queues: Final = CallQueues(ports, queries, self.failovers.outages)
         self.free_slots: Final = FreeSlots(ports, queries, host)

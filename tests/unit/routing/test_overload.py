@@ -27,6 +27,7 @@ from wampha.routing.access import auth_calls
 from wampha.state.commands import Owner
 
 STEP_S = 0.05
+HANG_S = 8.0  # beyond the timeout
 
 
 class Storm:
@@ -163,6 +164,31 @@ def decode(node: Node, results: list[ProcedureResult], count: int = 1) -> None:
         node.router.call_internally(CallProcedure("realm1", AUTHENTICATOR, ()), results.append)
 
 
+def needless_failures(duration: Callable[[float], float], outage_s: float, copies: int = 1, **options: Any) -> int:
+    """Make 20 calls a second to concurrent callees. Count the calls that fail although a callee would answer in time.
+
+    `duration` maps a random number from 0 to 1 to a call's seconds. In the outage, all calls hang.
+    """
+    storm, results = Storm(), list[ProcedureResult]()
+    decode(storm.nodes[0], [])  # the window is older than the callees, as after a restart
+    peers = [storm.callee(**options) for _ in range(copies)]
+
+    def step() -> None:
+        took_s = HANG_S if 10 < storm.now < 10 + outage_s else duration(storm.random.random())
+        ask = CallProcedure("realm1", AUTHENTICATOR, (took_s,))
+        storm.nodes[0].router.call_internally(ask, (results if took_s < HANG_S else []).append)
+        for peer in peers:
+            for message in peer.take():
+                if isinstance(message, Invocation):
+                    storm.after(sum(message.payload.args()), partial(peer.result, message.request, YES))
+        storm.after(STEP_S, step)
+
+    step()
+    storm.run(0, limit_s=60 + outage_s)
+    assert len(results) > 250
+    return sum(result.error is not None for result in results)
+
+
 @pytest.mark.parametrize(("nodes", "batch", "limit_s"), [(1, 1, 25), (1, 100, 45), (3, 100, 45), (6, 1, 45)])
 def test_a_storm_of_logins_passes(nodes: int, batch: int, limit_s: float) -> None:
     storm = Storm(nodes)
@@ -232,6 +258,35 @@ def test_a_declared_concurrency_is_used_from_the_start(node: Node) -> None:
     peer = authenticator(node, concurrency=300)
     decode(node, [], 300)
     assert len(invocations(peer)) == 300
+
+
+@pytest.mark.parametrize("usual_s", [1.5, 2.2, 4])
+def test_a_few_instant_answers_do_not_make_the_others_count_as_queued(usual_s: float) -> None:
+    assert needless_failures(lambda chance: usual_s * (chance > 0.02), outage_s=10) == 0
+
+
+def test_calls_of_varying_duration_do_not_count_as_queued() -> None:
+    assert needless_failures(lambda chance: 0.05 + 4.45 * chance, outage_s=10) == 0
+
+
+@pytest.mark.parametrize(("share", "copies"), [(0.5, 1), (0.7, 1), (0.7, 3)])
+def test_calls_that_hang_leave_room_for_those_that_overtake_them(share: float, copies: int) -> None:
+    assert needless_failures(lambda chance: HANG_S * (chance < share), outage_s=0, copies=copies) == 0
+
+
+def test_a_window_grows_again_after_a_long_outage() -> None:
+    assert needless_failures(lambda chance: 2.2 * (chance > 0.02), outage_s=60) < 15 * 20
+
+
+def test_a_declared_concurrency_outlasts_an_outage() -> None:
+    assert needless_failures(lambda _: 2.2, outage_s=60, concurrency=200) == 0
+
+
+def test_a_faster_copy_does_not_hide_the_queues_of_the_others() -> None:
+    storm = Storm()
+    for check_s in (0.1, 0.2, 0.2):
+        storm.blocking(check_s, 1)
+    assert storm.run(500, within_s=3) < 45
 
 
 def test_a_frozen_copy_leaves_room_for_the_others() -> None:

@@ -38,7 +38,7 @@ from wampha.errors import (
 from wampha.names.uri import is_reserved
 from wampha.routing.access.internal_session import InternalSessions
 from wampha.routing.access.local_procedures import LocalProcedure
-from wampha.routing.access.window import Window
+from wampha.routing.access.window import Start, Window
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import NO_SUCH_REALM
 from wampha.routing.runtime.parts import Part
@@ -193,9 +193,11 @@ class AuthCalls(Part):
     def ticked(self) -> None:
         """Expire the calls that wait for a window. Every `_RETRY_S`, retry each procedure's oldest queued call."""
         for procedure, window in list(self._windows.items()):
+            callees = self._callees(procedure)
+            window.callees, window.declared = len(callees) or 1, sum(callee.concurrency for callee in callees)
             if window.waiting:
                 self._advance(window)
-            elif window.is_idle(self._clock.now(), is_registered=bool(self._callees(procedure))):
+            elif window.is_idle(self._clock.now(), is_registered=bool(callees)):
                 del self._windows[procedure]
         if self._by_procedure and (now := self._clock.now()) >= self._retry_at:
             self._retry_at = now + _RETRY_S
@@ -247,19 +249,18 @@ class AuthCalls(Part):
 
     def _start(self, window: _Window, call: AuthCall) -> None:
         now, call.seen = self._clock.now(), self._newest_callee(_procedure(call))
-        window.start(now, now - call.since)
-        ended = partial(self._ended, window, call, now, window.answers)
+        ended = partial(self._ended, window, call, window.start(now, now - call.since))
         (call.run or self._internal_sessions.ask)(call.ask, ended)
 
-    def _ended(self, window: _Window, call: AuthCall, began: float, answers: int, result: ProcedureResult) -> None:
-        now = self._clock.now()
+    def _ended(self, window: _Window, call: AuthCall, start: Start, result: ProcedureResult) -> None:
+        now, began = self._clock.now(), start.at
         window.running -= 1
         if result.error == TimedOut.uri or (call.is_abandoned and window.abandoned(began - call.since, now - began)):
-            window.wasted(now)
+            window.wasted(now, start)
             if window.waiting:
                 self._report_overload(call.ask)
         elif _is_answer(result):
-            window.answered(now, now - began, answers)
+            window.answered(now, start)
         if window.waiting:
             self._work.call(self, partial(self._advance, window))
         self._answered(call, result)

@@ -617,3 +617,15 @@ def test_no_queued_call_fails_while_nodes_briefly_lose_their_links_and_leases(se
     answers = [each for caller in shop.callers.values() for each in caller.take()]
     assert [(each.request % 2, *each.payload.args()) for each in answers if isinstance(each, Error)] == []
     assert len(answers) == 2 * shop.made
+
+
+def test_a_call_to_a_paused_node_reaches_the_callee_that_replaces_its_own():
+    shop = Shop("b", invoke="single")
+    shop.cluster.hold("b")
+    shop.call()
+    successor = shop.add("c", force_reregister=True)
+    shop.run(2.8)  # the link has not broken yet
+    shop.call()
+    shop.cluster.held.clear()
+    shop.run(0.5)
+    assert shop.work(successor) == [1, 2]

@@ -39,6 +39,7 @@ from wampha.state.commands import Owner
 from wampha.state.tables import Registration
 
 _RETURN_S: Final = 2.0  # the longest wait for a node that lags behind; its lease has ended by then
+_SILENT_S: Final = 4.0  # the same for a caller's calls; a paused node's link has broken by then
 _RELEASED_MAX: Final = 500  # calls in one portion
 _RELEASED_BYTES_MAX: Final = 512 * 1024  # half of what a new callee's node queues before REGISTERED
 _PAUSE_S: Final = 0.01  # between two such portions, so that links and callees can keep up
@@ -259,7 +260,7 @@ class CallDelays(Part):
 
     def _wait_of(self, delay: _Delay) -> _ReturnWait:
         if delay.wait is None:
-            delay.wait = _ReturnWait(self._clock.now() + _RETURN_S)
+            delay.wait = _ReturnWait(self._clock.now() + _SILENT_S)
         return delay.wait
 
     def reset(self) -> None:
@@ -291,7 +292,7 @@ class CallDelays(Part):
         """Route the delayed calls that need not wait any longer.
 
         For the other calls, ask the replaced callees' nodes again how far they have applied the log. The wait for those
-        nodes ends after `_RETURN_S` with a link.
+        nodes ends after `_SILENT_S`, or `_RETURN_S` after a broken link has resumed.
         """
         if self._is_pausing:
             self._is_pausing = False

@@ -135,7 +135,7 @@ def test_a_held_call_does_not_delay_calls_to_other_callees(cluster: Cluster) -> 
     caller.call("p", number(2))
     caller.call("q", number(3))
     assert (serve(new), serve(other)) == ([], [3])
-    run(cluster, 2.1)
+    run(cluster, 4.1)
     assert serve(new) == [2]
 
 

@@ -425,6 +425,21 @@ def test_a_draining_single_callee_leaves_its_queue_to_its_successor(home):
     assert shop.work(successor) == [2, 3, 4, 5]
 
 
+@pytest.mark.parametrize("wait_s", [0, 10], ids=["calls cannot wait", "the successor has later calls"])
+def test_a_draining_single_callee_keeps_a_queue_that_no_successor_can_take(wait_s):
+    shop = Shop("b", invoke="single", concurrency=1, queue=10, wait_s=wait_s)
+    for _ in range(4):
+        shop.call()
+    shop.copies[0].call("wampha.session.drain")
+    while shop.cluster["a"].ledger.tables.registration("realm1", "exact", "p"):
+        shop.run(0.05)
+    if wait_s:
+        shop.add("c")
+        shop.send()
+    shop.run(0.5)
+    assert shop.work(shop.copies[0]) == [1, 2, 3, 4]
+
+
 def test_silence_s_also_ends_a_copy_that_freezes_while_it_drains():
     shop = Shop("bc", invoke="first", silence_s=2, repeatable=True)
     shop.call()
@@ -435,14 +450,15 @@ def test_silence_s_also_ends_a_copy_that_freezes_while_it_drains():
     assert shop.work(shop.copies[1]) == [1]
 
 
-def test_the_last_node_serves_its_queue_before_it_stops():
-    shop = Shop("a", concurrency=1, queue=10)
+@pytest.mark.parametrize("invoke", ["single", "roundrobin"])
+def test_the_last_node_serves_its_queue_before_it_stops(invoke):
+    shop = Shop("a", invoke=invoke, concurrency=1, queue=10)
     for name in "bc":
         shop.cluster.die(name)
     for _ in range(5):
         shop.call()
-    shop.cluster["a"].router.drain(spread_s=0, answer_s=2, done=lambda: None)
-    shop.run(0.5)
+    shop.cluster["a"].router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+    shop.run(5)
     assert shop.work(shop.copies[0]) == [1, 2, 3, 4, 5]
 
 

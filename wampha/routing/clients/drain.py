@@ -172,7 +172,8 @@ class SessionDrain:
         """
         realm, now = self._realms[session.realm], self._clock.now()
         moves = self._resumes.may_move(session)
-        if not departure.closing and now < departure.deadline and realm.dealer.callees.has_last_backlog(session):
+        serves_queue = now < max(departure.deadline, self._calls_until - self._answer_s)  # so its calls can still end
+        if serves_queue and not departure.closing and realm.dealer.callees.has_last_backlog(session):
             return False
         is_callee = not moves and realm.retire(session, max(self._answer_s, _CLOSING_MIN_S) / 2)
         if departure.closing:
@@ -186,7 +187,7 @@ class SessionDrain:
         # A callee's own calls get no more time, because new calls may be waiting for it to reconnect.
         is_calling = not (is_callee or session.registrations) and departure.has_earlier_calls()
         if (is_serving or is_calling) and now < self._calls_until:
-            if now >= departure.deadline and not session.removals:  # a queued call might no longer end in time
+            if not (serves_queue or session.removals):
                 realm.offers.finish_retiring(session)
             return False
         busy = busy or bool(session.pending_requests) or departure.has_earlier_calls()

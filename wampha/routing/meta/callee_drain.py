@@ -36,7 +36,7 @@ def _advance(clock: Clock, realm: Realm, call: MetaCall, deadline: float) -> Non
         return
     is_callee = realm.retire(session, _ANNOUNCE_S)
     if not (session.registrations or session.pending_requests or session.removals):
-        realm.offers.finish_single(session)
+        realm.offers.finish_single(session, realm.dealer.waits)
         if not session.invocations:
             realm.offers.finish_retiring(session)
             call.answer()

@@ -77,6 +77,7 @@ class Callees:
         self._calls: Final = rpc.calls
         self._away: Final = rpc.away_callees
         self._free_slots: Final = rpc.free_slots
+        self._reachable: Final = rpc.failovers.reachable
         self._health: Final = rpc.health
         self._watched: Final = rpc.health.watched
         self.offers_of: Final = offers.of
@@ -252,7 +253,7 @@ class Callees:
     def free_slots(self, row: Registration) -> list[tuple[int, ConcurrencySlots]]:
         """Return the session ids and slots of the local callees that should get a queued call now, best first."""
         free = []
-        for callee in self._away.responsive(row, self._away.present(row) or row.callees):
+        for callee in self._away.responsive(row, self._reachable(self._away.present(row)) or row.callees):
             offer = self._active.get((row.id, callee.session))
             if offer and offer.slots and not (offer.slots.full or offer.slots.queue or offer.session in self.early):
                 free.append((callee.session, offer.slots))
@@ -332,7 +333,8 @@ class Callees:
         Do nothing for a session that a running drain has disconnected, because it should resume soon.
         """
         resumes_soon = session.departure is not None and not session.departure.overdue
-        if resumes_soon or not (session.resumable and session.invocations):
+        is_serving = session.departure is None and session.connection is not None
+        if resumes_soon or is_serving or not session.invocations:
             return
         for offer in self._offers.of(session):
             row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)

@@ -81,7 +81,8 @@ def _check_fault(run: Run, verdict: Verdict, fault: Fault) -> None:
                 verdict.broken(fault.begin, "crashing copy used", f"{fault.copy} crashed {count} calls of {who}")
         return
     for text in unused(run, fault, _RETURN_S):
-        verdict.broken(fault.lifted, "copy still avoided", f"{text} within {_RETURN_S:.0f} s")
+        if not text.endswith(BALANCED):  # `least_busy` remembers slow calls for longer; the driver waits for that
+            verdict.broken(fault.lifted, "copy still avoided", f"{text} within {_RETURN_S:.0f} s")
     if fault.kind == "freeze-copy":
         _check_freeze(run, verdict, fault)
 

@@ -62,10 +62,8 @@ OTHERS := $(addprefix --ignore=,$(PURE))
 SKIPPED := .pytest_cache/skipped
 RUN_TESTS := $(BIN)/python -m pytest --skipped=$(SKIPPED) $(if $(CI),--durations=15)
 
-# Failed tests from OTHERS are recorded here and run again alone. After 40 failures the run stops: shared code is probably
-# broken, and each further test would wait for a timeout.
-FAILED := .pytest_cache/others
-RUN_OTHERS := $(RUN_TESTS) -o cache_dir=$(FAILED) --maxfail 40
+# After 40 failures the run stops: shared code is probably broken, and each further test would wait for a timeout.
+RUN_OTHERS := $(RUN_TESTS) --maxfail 40
 
 # In `make tools test`, the tools are installed at the same time as the packages, and only `others` waits for them.
 # With another target, as in `make clean test`, the steps run in sequence.
@@ -98,11 +96,9 @@ test-images: $(if $(filter tools,$(MAKECMDGOALS)),debian-tools)
 	@$(PYTHON) -S -c 'from tests.helm.images import prebuild; prebuild()' 2>/dev/null || true
 
 others: before-tests test-images .venv-websocket/.ready $(filter tools,$(MAKECMDGOALS))
-	@rm -rf $(FAILED)
 	@$(RUN_OTHERS) -m alone $(OTHERS); alone=$$?; \
 	$(RUN_OTHERS) --numprocesses 6 --dist loadfile --no-loadscope-reorder \
-		-m "not alone and not benchmark" $(OTHERS); \
-	$(BIN)/python -m tests.again $(FAILED) $$alone $$?
+		-m "not alone and not benchmark" $(OTHERS) && exit $$alone
 
 quick: lint-python ## run Python's lint and type checks, the quick tests and one real cluster (needs only Python)
 	$(BIN)/python -m pytest --quiet --numprocesses 2 --dist worksteal -m "not slow" \

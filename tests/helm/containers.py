@@ -23,7 +23,6 @@ from typing import Any, Final
 
 from tests.chaos.namespaces import PREFIX, Host, clear_away, run
 from tests.chaos.namespaces import why_impossible as why_no_namespaces
-from tests.support import lost_leases
 
 TOOLS: Final = ("podman", "runc", "conmon", "mmdebstrap", "iptables")
 NETAVARK: Final = Path("/usr/lib/podman")  # contains netavark and aardvark-dns
@@ -182,7 +181,6 @@ class Container:
             text=True,
             check=False,
         )
-        lost_leases.note(self.name, ran.stdout)
         return ran.stdout
 
     def exec(self, *command: str, check: bool = True) -> str:

@@ -11,7 +11,6 @@ from typing import Final
 
 import pytest
 
-from tests.support import lost_leases
 from tests.support.nodes import Cluster, NodeProcess, eventually
 from tests.support.rawclients import RawSocketClient, raw_frame
 from tests.support.wampclient import (
@@ -49,7 +48,6 @@ def alone(cluster: Cluster, node: NodeProcess) -> Iterator[None]:
 def suspended(node: NodeProcess) -> None:
     """Wait until the node has noticed that it has no lease."""
     node.wait_for_log(f"{node.name} is suspended", SUSPENDED_S)
-    assert lost_leases.signs(node.name, node.log()), "`make test` no longer recognizes a lost lease"
 
 
 def at_end(client: socket.socket, within_s: float = REFUSED_S) -> bool:

@@ -18,7 +18,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import IO, Any, Final, Generic, Self, TypeVar
 
-from tests.support import lost_leases, warm
+from tests.support import warm
 from tests.support.ports import free_ports
 from tests.support.wampclient import ConnectionEndedError, Session
 
@@ -159,7 +159,6 @@ class NodeProcess:
         self._launched = self.log_path.stat().st_size if self.log_path.exists() else 0
         arguments = self.arguments or ["-n", "--pidfile=", "wampha", "-c", str(config)]
         with self.log_path.open("ab") as log:
-            lost_leases.follow(self.log_path)
             self._process = self._fork(arguments, log) if self._can_fork() else self._spawn(arguments, log)
         return self
 
@@ -276,7 +275,6 @@ class NodeProcess:
 
     def ask_to_end(self) -> None:
         """Send SIGTERM if the process is alive, even if it is paused."""
-        lost_leases.unfollow(self.log_path)
         if self.running():
             os.kill(self.pid, signal.SIGTERM)
             self.resume()
@@ -372,8 +370,6 @@ class Cluster(Nodes[NodeProcess]):
 
     def tear_down(self) -> None:
         """Stop all processes, including paused ones. One voter gets SIGKILL, because it cannot leave alone."""
-        for node in self:
-            lost_leases.unfollow(node.log_path)
         running = [node for node in self if node.running()]
         last = next((node for node in reversed(running) if node.name in self.voters), None)
         for node in running:

@@ -27,12 +27,13 @@ import pytest
 from tests.chaos.namespaces import end_on_signals
 from tests.chaos.nodes import HostNode
 from tests.chaos.results import Figure, Report, options
-from tests.endurance import scenarios
 from tests.endurance.driver import Driver
+from tests.endurance.scenario import small
+from tests.endurance.scenarios.nodes import ROLES, node_loss
 from tests.support.releases import FIRST, ROOT, unpacked
 from wampha import __version__
 
-(ROW,) = scenarios.node_loss(scenarios.small)
+(ROW,) = node_loss(small)
 SETTLE_S: Final = 10.0  # wait for startup work to end before measuring idle nodes
 TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 
@@ -40,9 +41,7 @@ TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 class Side(Driver):
     """Three voters that run the packages in `code`, and report `version` to their clients."""
 
-    def __init__(
-        self, folder: Path, name: str, version: str, code: Path, kinds: Sequence[str] = scenarios.ROLES
-    ) -> None:
+    def __init__(self, folder: Path, name: str, version: str, code: Path, kinds: Sequence[str] = ROLES) -> None:
         folder.mkdir()
         super().__init__(folder, ROW.only(*kinds))
         self.name, self.version = name, version
@@ -128,7 +127,7 @@ def main() -> None:
     parser = options(__doc__)
     parser.add_argument("commit", nargs="?", default=FIRST, help=f"the earlier code ({FIRST})")
     parser.add_argument("--times", type=int, default=30, help="how many faults of each kind in each cluster (30)")
-    parser.add_argument("--kinds", nargs="+", choices=scenarios.ROLES, default=scenarios.ROLES)
+    parser.add_argument("--kinds", nargs="+", choices=ROLES, default=ROLES)
     parser.add_argument(
         "--idle", type=float, default=60.0, metavar="SECONDS", help="how long nobody wants anything (60)"
     )

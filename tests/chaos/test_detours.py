@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.endurance.driver import Driver
-from tests.endurance.scenarios import detours, small
+from tests.endurance.scenario import small
+from tests.endurance.scenarios.nodes import detours
 
 
 @pytest.mark.fault(8)

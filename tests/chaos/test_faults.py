@@ -17,7 +17,8 @@ from tests.chaos.probes import Acknowledgements, Publishes, Returns, Stream
 from tests.chaos.results import Report
 from tests.endurance.cluster import faketime
 from tests.endurance.driver import Driver
-from tests.endurance.scenarios import SCENARIOS, small
+from tests.endurance.scenario import small
+from tests.endurance.scenarios import SCENARIOS
 
 
 def play(name: str, *cases: str, row: int = 0) -> None:

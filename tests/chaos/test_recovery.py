@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.endurance.driver import Driver
-from tests.endurance.scenarios import recovery, small
+from tests.endurance.scenario import small
+from tests.endurance.scenarios.nodes import recovery
 
 
 def test_followers_miss_nothing_in_a_failover_and_are_told_of_a_stop_of_all_nodes(tmp_path: Path) -> None:

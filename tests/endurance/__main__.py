@@ -22,11 +22,13 @@ from pathlib import Path
 
 from tests.chaos import results
 from tests.chaos.namespaces import end_on_signals, why_impossible
-from tests.endurance import faults, scenarios
+from tests.endurance import faults
 from tests.endurance.driver import Driver, print_violations
 from tests.endurance.features.every import check
 from tests.endurance.records import Run
-from tests.endurance.scenario import Row
+from tests.endurance.scenario import Row, full, small
+from tests.endurance.scenarios import SCENARIOS
+from tests.endurance.scenarios.nodes import endurance
 from tests.endurance.verdict import Verdict
 
 
@@ -50,9 +52,9 @@ def rows(options: argparse.Namespace) -> Iterator[Row]:
     """Yield the rows that the options ask for."""
     if not options.scenario:
         kinds = itertools.islice(faults.schedule(options.seed, options.only or [*faults.KINDS]), options.faults or 300)
-        yield scenarios.endurance(kinds, options.election_timeout or 1.0)
+        yield endurance(kinds, options.election_timeout or 1.0)
         return
-    for row in scenarios.SCENARIOS[options.scenario](scenarios.small if options.small else scenarios.full):
+    for row in SCENARIOS[options.scenario](small if options.small else full):
         steps = [
             step
             for step in row.steps
@@ -66,7 +68,7 @@ def rows(options: argparse.Namespace) -> Iterator[Row]:
 
 def main() -> None:
     parser = results.options(__doc__)
-    parser.add_argument("scenario", nargs="?", choices=scenarios.SCENARIOS, help="see `scenarios.py`")
+    parser.add_argument("scenario", nargs="?", choices=SCENARIOS, help="see `scenarios/`")
     parser.add_argument("--small", action="store_true", help="run the scenario's small size")
     parser.add_argument("--faults", type=int, help="how many in each cluster (without a scenario: 300, for an hour)")
     parser.add_argument("--seed", type=int, default=1)

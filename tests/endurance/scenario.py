@@ -1,8 +1,8 @@
-"""The parts of a scenario. `scenarios.py` has the scenarios, and `driver.py` runs one row."""
+"""The parts of a scenario. `scenarios/` has the scenarios, and `driver.py` runs one row."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
@@ -61,3 +61,15 @@ class Row:
         """Return the row with the steps of these cases."""
         assert set(cases) <= {step.case for step in self.steps}
         return replace(self, steps=[step for step in self.steps if step.case in cases])
+
+
+Rows = Iterator[Row]
+Size = Callable[[Any, Any], Any]  # `small` or `full`
+
+
+def small(value: Any, _: Any) -> Any:
+    return value
+
+
+def full(_: Any, value: Any) -> Any:
+    return value

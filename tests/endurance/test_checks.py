@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.endurance import faults, raw, scenarios
+from tests.endurance import faults, raw, scenario, scenarios
 from tests.endurance.calling import CANCELED, CRASHED, UNAVAILABLE
 from tests.endurance.features.backends import BALANCED, CAUTIOUS, PLAIN, QUEUED, REPEATABLE
 from tests.endurance.features.backends import OPTIONS as POOL
@@ -348,8 +348,8 @@ def test_figures_are_summarized_by_case_and_compared_with_their_goals() -> None:
     assert [(each.value, each.kept) for each in y.figures] == [(2, False), (4, False)]
 
 
-@pytest.mark.parametrize("size", [scenarios.small, scenarios.full])
-def test_each_scenario_has_a_name_in_the_table_and_only_known_faults(size: scenarios.Size) -> None:
+@pytest.mark.parametrize("size", [scenario.small, scenario.full])
+def test_each_scenario_has_a_name_in_the_table_and_only_known_faults(size: scenario.Size) -> None:
     table = programs.read(Path(__file__).parents[1] / "faults.toml")
     for name, rows in scenarios.SCENARIOS.items():
         assert table[name].run == f"tests.endurance {name}"

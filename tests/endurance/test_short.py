@@ -8,7 +8,7 @@ import pytest
 
 from tests.chaos.conftest import _permitted, namespaces_are_permitted  # noqa: F401 - fixtures
 from tests.endurance.driver import Driver
-from tests.endurance.scenarios import endurance
+from tests.endurance.scenarios.nodes import endurance
 
 pytestmark = [pytest.mark.chaos, pytest.mark.javascript]
 

@@ -1,17 +1,17 @@
-"""The scenarios. Each function yields its rows, and `size(small, full)` picks one of two values."""
+"""Scenarios in which nodes, links or backends fail."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from tests.chaos.proxy import Weather
 from tests.endurance.features import backends, calls, durable, long_calls, sessions
 from tests.endurance.features.every import FEATURES
 from tests.endurance.infrastructure import DELAY_S, Surroundings
-from tests.endurance.scenario import AtLeast, Goals, Row, Setup, Step
+from tests.endurance.scenario import AtLeast, Goals, Row, Rows, Setup, Size, Step
 from tests.endurance.watches import detours as links
 from tests.endurance.watches.crowd import FreshClients, RandomClients
 from tests.endurance.watches.failover import Failover
@@ -24,19 +24,8 @@ from tests.endurance.watches.survivors import QuickDrain, Survivors, Workers
 from tests.endurance.watches.visitors import Visitors
 from tests.support.nodes import CALLS_S
 
-Size = Callable[[Any, Any], Any]
-Rows = Iterator[Row]
-
 ROLES: Final = ("leader", "follower")
 _PAUSE: Final = {"longest pause of publishing": 0.2}
-
-
-def small(value: Any, _: Any) -> Any:
-    return value
-
-
-def full(_: Any, value: Any) -> Any:
-    return value
 
 
 def endurance(kinds: Iterable[str], election_timeout_s: float = 1.0) -> Row:
@@ -256,10 +245,7 @@ def mqtt_durable(size: Size) -> Rows:
     yield Row(setup, workloads, [*steps, Step("restart", "all"), Step("kill", "all")])
 
 
-SCENARIOS: Final[dict[str, Callable[[Size], Rows]]] = {
-    each.__name__.replace("_", "-"): each
-    for each in (
-        *(kills, node_loss, workers, availability, partitions, pauses, weather, restarts, clocks, components, mixture),
-        *(infrastructure, detours, recovery, backend_failover, mqtt_durable),
-    )
-}
+ALL: Final = (
+    *(kills, node_loss, workers, availability, partitions, pauses, weather, restarts, clocks, components, mixture),
+    *(infrastructure, detours, recovery, backend_failover, mqtt_durable),
+)

@@ -11,47 +11,17 @@ import select
 import socket
 import sys
 import time
-from collections import Counter
 from collections.abc import Callable, Sequence
-from functools import cache
 from itertools import chain
-from types import FrameType
-from typing import Any
 
 from bench.costs import mqtt_operations, stored_counts
 from bench.costs.operations import Operation, TurnedNode, operations
+from bench.costs.parts import Tracer
 from bench.rig.command import new_parser, run_program
 from wampha.mqtt import connection as mqtt_connection
 from wampha.observe.status import reactor_lag
 
-PART_MIN = 0.04  # smaller shares are not listed
 ROUNDS = 100  # the fastest round counts
-PARTS = {
-    "transport": "transport",
-    "system/sockets.py": "transport",
-    "system/twisted_internals.py": "transport",
-    "mqtt": "MQTT",
-    "messages": "parsing and encoding",
-    "routing/pubsub": "broker",
-    "routing/rpc": "dealer",
-    "routing/sessions": "sessions",
-    "routing/clients": "sessions",
-    "routing/rules": "names and permissions",
-    "routing/access": "names and permissions",
-    "names": "names and permissions",
-    "routing/reconciler.py": "the replicated route",
-    "state": "the replicated route",
-    "ledger": "the replicated route",
-}
-
-
-@cache
-def part_of(file: str) -> str:
-    """Return the part of a node that a source file belongs to."""
-    _, ours, place = file.rpartition("/wampha/")
-    if not ours:
-        return "libraries"
-    return next((part for beginning, part in PARTS.items() if place.startswith(beginning)), "other")
 
 
 class Bytecodes:
@@ -60,31 +30,22 @@ class Bytecodes:
     heading = "| | bytecodes | most of them |\n| --- | --- | --- |"
 
     def __init__(self) -> None:
-        self._counts: Counter[str] = Counter()
+        self._tracer = Tracer()
 
     def measure(self, do: Callable[[], object]) -> None:
         """Run `do` and add its bytecodes."""
-        sys.settrace(self._step)
+        sys.settrace(self._tracer)
         try:
             do()
         finally:
             sys.settrace(None)
 
-    def _step(self, frame: FrameType, event: str, _: Any) -> Any:
-        if event == "call":
-            frame.f_trace_opcodes, frame.f_trace_lines = True, False
-        elif event == "opcode":
-            self._counts[part_of(frame.f_code.co_filename)] += 1
-        return self._step
-
     def row(self, operation: Operation) -> str:
         """Run the operation once."""
         operation.prepare()
-        self._counts.clear()
+        self._tracer = Tracer()
         operation.do()
-        total = self._counts.total()
-        parts = ", ".join(f"{part} {n / total:.0%}" for part, n in self._counts.most_common() if n >= PART_MIN * total)
-        return f"| {operation.name} | {total / operation.times:,.0f} | {parts} |"
+        return self._tracer.row(operation.name, operation.times)
 
 
 class Times:
@@ -146,12 +107,11 @@ def run(argv: Sequence[str]) -> int:
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="rounds for --times")
     parser.add_argument("--stored", action="store_true", help="count for stored events on three nodes")
     parser.add_argument("--mqtt", action="store_true", help="accept MQTT clients, and add their operations")
-    parser.add_argument("--functions", type=int, default=0, metavar="N", help="with --stored, also list N functions")
     options = parser.parse_args(argv)
     if not options.times:  # counting slows the node down, and it would treat its iterations and packets as long ones
         reactor_lag._SHORT_S = mqtt_connection._CHEAP_S = math.inf  # type: ignore[misc]
     if options.stored:
-        print(*stored_counts.rows(options.functions), sep="\n")
+        print(*stored_counts.rows(), sep="\n")
         return 0
     meter = Times(options.rounds) if options.times else Bytecodes()
     print(meter.heading)

@@ -1,1 +1,1 @@
-"""The cases `backend-*` of `python -m bench`: calls to three copies of a backend, compared with HAProxy."""
+"""Calls to faulty and healthy backends, and rooms with an authorizer."""

@@ -7,15 +7,14 @@ import signal
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from random import Random
 from typing import Any, Final
 
 from bench.backends import parts
 from bench.backends.parts import Arrival, Callee
-from bench.rig.cluster import three_nodes
 from bench.rig.command import Report
-from tests.support.nodes import Cluster
+from bench.rig.process import Server, running
+from bench.rig.routers import Wampha
 
 PEER: Final = "haproxy"
 _COPIES: Final = 3
@@ -86,21 +85,21 @@ COMPARISONS: Final = {
 }
 
 
-def measure(case: Comparison, directory: Path, seeds: range) -> list[Round]:
-    """Run one round for each seed, with new copies and a new HAProxy."""
+def measure(case: Comparison, count: int) -> list[Round]:
+    """Run rounds with the seeds 1, 2 and so on, each with new copies and a new HAProxy."""
     procedures = [{"uri": each.procedure, **each.settings} for each in case.variants if each.settings]
     rounds = []
-    with three_nodes(directory, procedures=procedures, call_queue_max=1000) as cluster:
-        cluster.start()
-        for seed in seeds:
-            rounds.append(asyncio.run(_round(case, cluster, directory, seed)))
+    with running(Wampha(log="text").cluster(procedures=procedures, call_queue_max=1000)) as cluster:
+        for seed in range(1, count + 1):
+            rounds.append(asyncio.run(_round(case, cluster, seed)))
             figures = ", ".join(f"{name} {case.figure(each):.0f}" for name, each in rounds[-1].items())
-            print(f"{directory.name}, seed {seed}, {len(rounds[-1][PEER])} calls: {figures}", file=sys.stderr)
-        cluster.check_logs()
+            print(f"seed {seed}, {len(rounds[-1][PEER])} calls: {figures}", file=sys.stderr)
+        for node in cluster:
+            node.check_log()
     return rounds
 
 
-async def _round(case: Comparison, cluster: Cluster, directory: Path, seed: int) -> Round:
+async def _round(case: Comparison, cluster: Sequence[Server], seed: int) -> Round:
     chance, victim, copies = Random(seed), seed % _COPIES, []
     arrivals = list(case.arrivals(chance))
     async with contextlib.AsyncExitStack() as stack:
@@ -108,8 +107,8 @@ async def _round(case: Comparison, cluster: Cluster, directory: Path, seed: int)
             callees = [Callee(node.port, each.procedure, case.concurrency) for each in case.variants]
             slowdown = case.slowdown if number == victim else 1
             copies.append(await stack.enter_async_context(parts.copy(callees, slowdown)))
-        peer = parts.haproxy(directory, copies, case.balance, case.concurrency or 0)
-        systems: dict[str, parts.Callers] = {PEER: await stack.enter_async_context(peer)}
+        peer = parts.haproxy(copies, case.balance, case.concurrency or 0)
+        systems: dict[str, parts.Callers] = {PEER: stack.enter_context(peer)}
         for variant in case.variants:
             systems[variant.procedure] = await parts.WampCallers(variant.procedure).join(cluster, stack)
         await asyncio.gather(*(parts.play(each, _WARM_UP, case.timeout_s) for each in systems.values()))

@@ -7,19 +7,18 @@ import json
 import math
 import sys
 import time
-from collections.abc import AsyncIterator, Sequence
-from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol
+from collections.abc import AsyncIterator, Iterator, Sequence
+from typing import Final, NamedTuple, Protocol
 
 from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import ConnectionClosed
 from websockets.typing import Subprotocol
 
-from bench.rig.brokers import require
+from bench.rig.brokers import answers, require
 from bench.rig.errors import BenchError
+from bench.rig.process import Peer, Server, running
 from bench.rig.routers import REPOSITORY
-from tests.support.nodes import REALM, START_S, Cluster
-from tests.support.ports import free_ports
+from tests.support.nodes import REALM, START_S
 from tests.support.wampclient import CALL, ERROR, HELLO, RESULT
 
 _HAPROXY: Final = """
@@ -72,7 +71,7 @@ class WampCallers:
         self._requests: Final = itertools.count(1)
         self._procedure: Final = procedure
 
-    async def join(self, cluster: Cluster, stack: contextlib.AsyncExitStack) -> "WampCallers":
+    async def join(self, cluster: Sequence[Server], stack: contextlib.AsyncExitStack) -> "WampCallers":
         for node in cluster:
             opening = connect(node.url, subprotocols=[Subprotocol("wamp.2.json")], compression=None, proxy=None)
             self._connections.append(connection := await stack.enter_async_context(opening))
@@ -137,35 +136,26 @@ async def copy(callees: Sequence[Callee], slowdown: float = 1, slots: int = 1) -
     """Run a copy whose callees each work on `slots` calls at a time."""
     plan = {"realm": REALM, "callees": [each._asdict() for each in callees], "slowdown": slowdown, "slots": slots}
     command, pipe = (sys.executable, "-m", "bench.backends.copy", json.dumps(plan)), asyncio.subprocess.PIPE
-    async with _running(*command, cwd=REPOSITORY, stdin=pipe, stdout=pipe) as process:
+    process = await asyncio.create_subprocess_exec(*command, cwd=REPOSITORY, stdin=pipe, stdout=pipe)
+    try:
         assert process.stdout
         line = await asyncio.wait_for(process.stdout.readline(), START_S)
         if not line.strip().isdigit():
             raise BenchError("A copy of the backend could not register. See its error above.")
         yield Copy(process, int(line))
-
-
-@contextlib.asynccontextmanager
-async def haproxy(directory: Path, copies: Sequence[Copy], balance: str, maxconn: int) -> AsyncIterator[HttpCallers]:
-    """Run HAProxy with HTTP checks at its default intervals. A `maxconn` of 0 is no limit."""
-    (port,), config = free_ports(1), directory / "haproxy.cfg"
-    servers = (f"    server copy{number} 127.0.0.1:{each.http_port}\n" for number, each in enumerate(copies))
-    config.write_text(_HAPROXY.format(port=port, balance=balance, maxconn=maxconn) + "".join(servers))
-    with (directory / "haproxy.log").open("ab") as log, HttpCallers(port) as callers:
-        async with _running(require("haproxy"), "-db", "-f", str(config), stdout=log, stderr=log) as process:
-            deadline = time.monotonic() + START_S
-            while math.inf in await play(callers, [Arrival(0.1, 0, 0)], START_S):
-                if process.returncode is not None or time.monotonic() > deadline:
-                    raise BenchError(f"HAProxy does not serve. See {log.name}.")
-            yield callers
-
-
-@contextlib.asynccontextmanager
-async def _running(*command: str, **options: Any) -> AsyncIterator[asyncio.subprocess.Process]:
-    process = await asyncio.create_subprocess_exec(*command, **options)
-    try:
-        yield process
     finally:
         if process.returncode is None:
             process.kill()
         await process.wait()
+
+
+@contextlib.contextmanager
+def haproxy(copies: Sequence[Copy], balance: str, maxconn: int) -> Iterator[HttpCallers]:
+    """Run HAProxy with HTTP checks at its default intervals. A `maxconn` of 0 is no limit."""
+    peer = Peer("haproxy", lambda port: answers(port, b"GET /0 HTTP/1.1\r\nHost: localhost\r\n\r\n", b"HTTP/1.1 200"))
+    servers = (f"    server copy{number} 127.0.0.1:{each.http_port}\n" for number, each in enumerate(copies))
+    settings = _HAPROXY.format(port=peer.port, balance=balance, maxconn=maxconn) + "".join(servers)
+    (peer.directory / "haproxy.cfg").write_text(settings)
+    peer.command = [require("haproxy"), "-db", "-f", "haproxy.cfg"]
+    with running([peer]), HttpCallers(peer.port) as callers:
+        yield callers

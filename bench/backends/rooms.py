@@ -5,16 +5,15 @@ import itertools
 import secrets
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from pathlib import Path
+from collections.abc import Sequence
 from typing import Any, Final
 
 import jwt
 
-from bench.rig.cluster import three_nodes
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
-from bench.rig.routers import REPOSITORY
+from bench.rig.process import running
+from bench.rig.routers import REPOSITORY, Wampha
 from tests.support.nodes import ALL_RIGHTS, REALM
 
 GOALS_S: Final = {300: 1.0, 3000: 10.0}  # rooms -> the time until all are ready
@@ -25,35 +24,34 @@ _WAYS: Final = ("at login", "when connected")
 _AUTHORIZER: Final = "rooms.authorize"
 
 
-def measure(directory: Path, rounds: int) -> dict[str, list[float]]:
-    """Return the seconds that each round took, by number of rooms and way."""
+def measure(rounds: int, report: Report) -> None:
+    """Report the seconds that each round took, by number of rooms and way."""
     secret, roles = secrets.token_hex(32), [ALL_RIGHTS, {"name": "member", "authorizer": _AUTHORIZER}]
-    with three_nodes(directory, roles=roles, history=[{"uri": "room.*", "ordered": True}]) as cluster:
-        for node in cluster:
-            node.settings["tokens"] = {
-                "users": {"issuer": "app", "audience": "app", "role": "member", "secret": secret}
-            }
-            auth = {"anonymous": {"role": ALL_RIGHTS["name"]}, "ticket": {"tokens": ["users"]}}
-            node.settings["listeners"][0]["auth"] = auth
-        cluster.start()
-        return asyncio.run(_measure(cluster["a"].url, cluster["b"].url, secret, rounds))
+    nodes = Wampha(log="text").cluster(roles=roles, history=[{"uri": "room.*", "ordered": True}])
+    for node in nodes:
+        node.configure(tokens={"users": {"issuer": "app", "audience": "app", "role": "member", "secret": secret}})
+        node.settings["listeners"][0]["auth"]["ticket"] = {"tokens": ["users"]}
+    with running(nodes):
+        samples = asyncio.run(_measure(nodes[0].url, nodes[1].url, secret, rounds))
+    for (count, way), took in samples.items():
+        report.add(f"{count:,} rooms, s", took, case=way, goal=GOALS_S[count])
 
 
-async def _measure(backend_url: str, user_url: str, secret: str, rounds: int) -> dict[str, list[float]]:
+async def _measure(backend_url: str, user_url: str, secret: str, rounds: int) -> dict[tuple[int, str], list[float]]:
     sys.path.insert(0, str(REPOSITORY / "clients/python/src"))
     from wampha_client.asyncio import Client  # noqa: PLC0415 - it is not installed
 
     def token() -> str:
         return jwt.encode({"iss": "app", "aud": "app", "sub": "ann", "exp": int(time.time()) + TOKEN_S}, secret)
 
-    samples: dict[str, list[float]] = {}
+    samples: dict[tuple[int, str], list[float]] = {}
     async with Client([backend_url], realm=REALM) as backend:
         await backend.register(_AUTHORIZER, lambda _: asyncio.sleep(DECISION_S, True)).ready()
         for number, (_, count, way) in enumerate(itertools.product(range(rounds), GOALS_S, _WAYS)):
             topics = [f"room.{number}.{each}" for each in range(count)]  # new ones, which all need the log
             await backend.publish(topics[-1], "hello")
             user = Client([user_url], realm=REALM, token=token, timeout_s=3 * TOKEN_S)
-            samples.setdefault(f"{count} {way}", []).append(await _open(user, topics, way))
+            samples.setdefault((count, way), []).append(await _open(user, topics, way))
     return samples
 
 
@@ -69,12 +67,3 @@ async def _open(user: Any, topics: Sequence[str], way: str) -> float:
         if len(events) != 1 or states != ["connected"]:
             raise BenchError(f"The user got {len(events)} events instead of one, and had the states {states}.")
         return time.monotonic() - began
-
-
-def judge(samples: Mapping[str, Sequence[float]], report: Report) -> bool:
-    """Report the rounds, and return True if all goals are met."""
-    figures = [
-        report.add(f"{count:,} rooms, s", samples[f"{count} {way}"], case=way, goal=goal_s)
-        for (count, goal_s), way in itertools.product(GOALS_S.items(), _WAYS)
-    ]
-    return not any(each.misses_goal for each in figures)

@@ -1,25 +1,23 @@
 """Measure the CPU use of the idle nodes in a cluster of three.
 
-The nodes use the default settings, with monitoring, and have no clients. With another checkout, both clusters run at
-the same time, so that machine noise affects both equally.
+The nodes use the default settings, with monitoring, and have no clients.
 """
 
 import re
 import statistics
-import tempfile
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
 from pathlib import Path
 
-from bench.rig.command import Report, new_parser, run_benchmark
-from bench.rig.process import RouterProcess, start
-from bench.rig.routers import REPOSITORY, Wampha
+from bench.rig.command import SHORT, Report, new_parser, run_benchmark
+from bench.rig.process import Server, running
+from bench.rig.routers import Wampha
 
 SETTLE_S = 15.0  # a node runs its periodic work less often after ten quiet seconds
+MEASURED_S = 60.0
 
 
-def _usage(node: RouterProcess) -> tuple[float, int]:
+def _usage(node: Server) -> tuple[float, int]:
     """Return a node's CPU time so far, and how often its threads went to sleep."""
     threads = "".join(each.read_text() for each in Path(f"/proc/{node.pid}/task").glob("*/status"))
     return node.cpu_s(), sum(map(int, re.findall(r"^voluntary_ctxt_switches:\s*(\d+)", threads, re.MULTILINE)))
@@ -27,27 +25,20 @@ def _usage(node: RouterProcess) -> tuple[float, int]:
 
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
-    parser.add_argument("other", type=Path, nargs="?", help="a checkout of another version")
-    parser.add_argument("--seconds", type=float, default=60.0, help="of the measurement")
-    options = parser.parse_args(argv)
-    checkouts = {"": REPOSITORY} | ({"other": options.other.resolve()} if options.other else {})
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        clusters = {
-            name: start(stack, Wampha(checkout=checkout, monitored=True).launch_cluster(Path(folder, name), 3))
-            for name, checkout in checkouts.items()
-        }
-        time.sleep(SETTLE_S)
-        before = {node: _usage(node) for nodes in clusters.values() for node in nodes}
-        time.sleep(options.seconds)
-        rates = {
-            node: [(now - then) / options.seconds for now, then in zip(_usage(node), usage, strict=True)]
-            for node, usage in before.items()
-        }
-    for name, nodes in clusters.items():
-        shares, wakeups = zip(*(rates[node] for node in nodes), strict=True)
-        report.add("mean of the nodes, % of a core", [100 * statistics.mean(shares)], case=name)
-        report.add("leader, % of a core", [100 * max(shares)], case=name)
-        report.add("wake-ups of a node per second", wakeups, case=name)
+    parser.add_argument("--short", action="store_true", help=SHORT)
+    settle_s, seconds = (0, 1) if parser.parse_args(argv).short else (SETTLE_S, MEASURED_S)
+    with running(Wampha(monitored=True, log="text").cluster()) as nodes:
+        time.sleep(settle_s)
+        before = list(map(_usage, nodes))
+        time.sleep(seconds)
+        rates = [
+            [(now - then) / seconds for now, then in zip(_usage(node), usage, strict=True)]
+            for node, usage in zip(nodes, before, strict=True)
+        ]
+    shares, wakeups = zip(*rates, strict=True)
+    report.add("mean of the nodes, % of a core", [100 * statistics.mean(shares)])
+    report.add("leader, % of a core", [100 * max(shares)])
+    report.add("wake-ups of a node per second", wakeups)
     return 0
 
 

@@ -8,17 +8,15 @@ clusters take turns. Only ratios within one run are meaningful. `--start` times 
 from __future__ import annotations
 
 import statistics
-import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from pathlib import Path
+from contextlib import ExitStack
 
-from bench.rig.cluster import three_nodes
 from bench.rig.command import Report, new_parser, run_benchmark
-from bench.rig.process import cpu_s
-from tests.support.nodes import Cluster, eventually, serves
+from bench.rig.process import Server, cpu_s, running, start
+from bench.rig.routers import Wampha, leader_last
+from tests.support.nodes import eventually
 from tests.support.wampclient import EVENT, PUBLISH, PUBLISHED, Session
 
 ROUNDS = 200
@@ -29,20 +27,17 @@ REALM_MB = 250  # the histories of one realm may total 256 MiB
 WAIT_S = 150.0
 
 
-@contextmanager
-def three_voters(*, data_dir: bool) -> Iterator[Cluster]:
-    """Yield a cluster that is not started yet."""
-    with tempfile.TemporaryDirectory() as folder, three_nodes(Path(folder)) as cluster:
-        for node in cluster:
-            node.settings["node"]["data_dir"] = f"{folder}/{node.name}" if data_dir else None
-        yield cluster
+def three_voters(*, data_dir: bool, **limits: bool) -> list[Server]:
+    """Return a cluster that has not started."""
+    nodes = Wampha(log="text").cluster()
+    return [node.configure(node={"data_dir": "data" if data_dir else None}, limits=limits) for node in nodes]
 
 
 def compare(turns: int, report: Report) -> None:
     found: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
-    with three_voters(data_dir=False) as memory, three_voters(data_dir=True) as disk:
-        for turn, cluster in enumerate((memory.start(), disk.start()) * turns):
-            first, second = (node for node in cluster if node is not cluster.leader())
+    with running(three_voters(data_dir=False)) as memory, running(three_voters(data_dir=True)) as disk:
+        for turn, cluster in enumerate((memory, disk) * turns):
+            first, second, _ = leader_last(cluster)
             for retain in (False, True):
                 with first.session("rawsocket", "msgpack") as publisher, second.session("rawsocket") as subscriber:
                     subscriber.subscribe("bench.topic")
@@ -53,7 +48,7 @@ def compare(turns: int, report: Report) -> None:
 
 
 def measure(
-    cluster: Cluster, publisher: Session, subscriber: Session, options: dict[str, bool]
+    cluster: list[Server], publisher: Session, subscriber: Session, options: dict[str, bool]
 ) -> Iterator[tuple[str, float]]:
     """Time acknowledged publications one by one, then time bursts until their last event arrives."""
     acknowledged = {"acknowledge": True, **options}
@@ -76,18 +71,15 @@ def measure(
 
 def compare_on_disk(turns: int, report: Report) -> None:
     """Measure the rates of one publisher at a follower. Both clusters have `data_dir`, and take turns."""
-    with three_voters(data_dir=True) as default, three_voters(data_dir=True) as on_disk:
-        for node in on_disk:
-            node.settings.setdefault("limits", {})["acknowledge_on_disk"] = True
-        clusters = (default.start(), on_disk.start())
+    with ExitStack() as stack:
+        clusters = [start(stack, three_voters(data_dir=True, acknowledge_on_disk=each)) for each in (False, True)]
         for window, size, count in WINDOWS:
             rates = [acknowledged_per_s(cluster, window, size, count) for cluster in clusters * turns]
             report.add(f"{window} of {size} B in flight, events/s", rates[1::2], "default", rates[::2], case="on disk")
 
 
-def acknowledged_per_s(cluster: Cluster, window: int, size: int, count: int) -> float:
-    follower = next(node for node in cluster if node is not cluster.leader())
-    with follower.session("rawsocket", "msgpack") as publisher:
+def acknowledged_per_s(cluster: list[Server], window: int, size: int, count: int) -> float:
+    with leader_last(cluster)[0].session("rawsocket", "msgpack") as publisher:
         began = time.perf_counter()
         for number in range(count + window):
             if number >= window:
@@ -99,35 +91,24 @@ def acknowledged_per_s(cluster: Cluster, window: int, size: int, count: int) -> 
 
 def time_start(megabytes: int, report: Report) -> None:
     """Store a history, kill all voters, and time their start."""
-    with three_voters(data_dir=True) as cluster:
-        shares = {f"stored{at}": min(REALM_MB, megabytes - at) for at in range(0, megabytes, REALM_MB)}
-        history = [{"uri": "bench.topic", "limit": 100_000, "bytes_max": 1 << 28}]
-        for node in cluster:
-            realms = node.settings["realms"]
-            node.settings["realms"] = [*realms, *({**realms[0], "name": name, "history": history} for name in shares)]
-        first = cluster["a"]
-        section = first.settings.pop("cluster")  # a standalone node stores the events much faster
-        with first.serving():
-            for realm, share in shares.items():
-                with first.session("rawsocket", "msgpack", realm) as session:
-                    for _ in range(share * 1_000_000 // STORED_EVENT_BYTES):
-                        session.publish("bench.topic", ["x" * STORED_EVENT_BYTES])
-        first.settings["cluster"] = section
-        start(cluster)
-        journals = [Path(node.settings["node"]["data_dir"], "journal") for node in cluster]
-        eventually(lambda: all(path.exists() for path in journals), WAIT_S, "all journals")
-        for node in cluster:
-            node.kill()
-        report.add(f"all voters serve again with {megabytes} MB, s", [start(cluster)])
-
-
-def start(cluster: Cluster) -> float:
-    """Start all voters, and return the seconds until all serve."""
+    cluster = three_voters(data_dir=True)
+    shares = {f"stored{at}": min(REALM_MB, megabytes - at) for at in range(0, megabytes, REALM_MB)}
+    history = [{"uri": "bench.topic", "limit": 100_000, "bytes_max": 1 << 28}]
+    for realms in (node.settings["realms"] for node in cluster):
+        realms += [{**realms[0], "name": name, "history": history} for name in shares]
+    first = cluster[0]
+    section = first.settings.pop("cluster")  # a standalone node stores the events much faster
+    with first.serving():
+        for realm, share in shares.items():
+            with first.session("rawsocket", "msgpack", realm) as session:
+                for _ in range(share * 1_000_000 // STORED_EVENT_BYTES):
+                    session.publish("bench.topic", ["x" * STORED_EVENT_BYTES])
+    first.settings["cluster"] = section
+    with running(cluster):
+        eventually(lambda: all((node.directory / "data/journal").exists() for node in cluster), WAIT_S, "all journals")
     began = time.monotonic()
-    for node in cluster:
-        node.launch()
-    eventually(lambda: all(serves(node.port) for node in cluster), WAIT_S, "all voters serve", cluster["a"].log)
-    return time.monotonic() - began
+    with running(cluster):
+        report.add(f"all voters serve again with {megabytes} MB, s", [time.monotonic() - began])
 
 
 def run(argv: Sequence[str], report: Report) -> int:

@@ -12,11 +12,9 @@ rates are per second of the node's processor time, connection included, so the c
 
 import json
 import statistics
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 from typing import Any
 
 import jwt
@@ -25,16 +23,16 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from bench.costs.pair import interval
 from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
-from bench.rig.process import RouterProcess, start
-from bench.rig.routers import REALM, Wampha, edited
+from bench.rig.process import Server, running
+from bench.rig.routers import Wampha
+from tests.support.nodes import REALM
 from tests.support.provider import Provider
 from tests.support.rawclients import RawClient
-from tests.support.wampclient import ABORT, HELLO, ROLES, WELCOME, Connection, connect
+from tests.support.wampclient import ABORT, AUTHENTICATE, CHALLENGE, HELLO, ROLES, WELCOME, Connection, connect
 from wampha.cli.client.authentication import Login
 from wampha.cli.client.target import Credentials
 from wampha.cli.configure.hash import hash_cra_password, hash_scram_password, hash_ticket
 
-CHALLENGE, AUTHENTICATE = 4, 5
 IDLE = 2000
 BEGINNINGS = (b"", b"GET /ws HTTP/1.1\r\nHost: x\r\n", b"\x7f\xf1\0", b"\x7f\xf1\0\0")  # sent by idle connections
 JOE, NOBODY = "joe", "eva"
@@ -53,7 +51,6 @@ def auth() -> dict[str, Any]:
         "wampcra": {"users": {JOE: {**hash_cra_password(password, salt), **role}}},
         "scram": {"principals": {JOE: {**hash_scram_password(password, salt), **role}}},
         "cryptosign": {"principals": {JOE: {"authorized_keys": [key], **role}}},
-        "anonymous": {"role": "anonymous"},  # for the readiness check
     }
 
 
@@ -149,14 +146,14 @@ def issuers() -> tuple[dict[str, Any], dict[str, str]]:
     return {name: {"issuer": name, "authid_prefix": name, **common, **key} for name, key in keys.items()}, tickets
 
 
-def compare_tokens(node: RouterProcess, port: int, tickets: dict[str, str], times: int, report: Report) -> None:
+def compare_tokens(node: Server, tickets: dict[str, str], times: int, report: Report) -> None:
     """Measure the kinds of tickets in turn."""
     spent: dict[str, list[float]] = {kind: [] for kind in tickets}
     for _ in range(ROUNDS):
         for kind, ticket in tickets.items():
             began = node.cpu_s()
             for _ in range(times):
-                with connect(port, "rawsocket") as connection:
+                with connect(node.port, "rawsocket") as connection:
                     if Candidate("ticket", BACKEND, ticket.encode()).log_in(connection)[0] != WELCOME:
                         raise BenchError(f"no WELCOME for {kind}")
             spent[kind].append(node.cpu_s() - began)
@@ -172,26 +169,22 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument("--pairs", type=int, default=2000, help="pairs of refusals per method")
     parser.add_argument("--tokens", action="store_true", help="compare tokens with a fixed ticket")
     wanted = parser.parse_args(argv)
-    if not wanted.tokens:
+    node = Wampha().node()
+    methods = node.settings["listeners"][0]["auth"]
+    if wanted.tokens:
+        tokens, tickets = issuers()
+        methods["ticket"] = {
+            "tokens": list(tokens),
+            "principals": {BACKEND: {"ticket": RIGHT.decode(), "role": "anonymous"}},
+        }
+        with running([node.configure(tokens=tokens)]):
+            compare_tokens(node, tickets, wanted.times, report)
+    else:
+        methods.update(auth())
         patient = {"opening_timeout_s": 300.0, "hello_timeout_s": 300.0}
-        with started(auth(), limits={"identity_failures_max": 0, "address_failures_max": 0, **patient}) as (_, port):
-            measure(port, wanted.times, wanted.pairs)
-        return 0
-    tokens, tickets = issuers()
-    ticket = {"tokens": list(tokens), "principals": {BACKEND: {"ticket": RIGHT.decode(), "role": "anonymous"}}}
-    with started({"ticket": ticket, "anonymous": {"role": "anonymous"}}, tokens=tokens) as (node, port):
-        compare_tokens(node, port, tickets, wanted.times, report)
+        with running([node.configure(limits={"identity_failures_max": 0, "address_failures_max": 0, **patient})]):
+            measure(node.port, wanted.times, wanted.pairs)
     return 0
-
-
-@contextmanager
-def started(methods: dict[str, Any], **sections: Any) -> Iterator[tuple[RouterProcess, int]]:
-    """Run a node with these login methods and further settings. Yield it and its port."""
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        with edited(launch := Wampha().launch(Path(folder))) as settings:
-            settings["listeners"][0]["auth"] = methods
-            settings.update(sections)
-        yield start(stack, [launch])[0], launch.port
 
 
 if __name__ == "__main__":

@@ -3,18 +3,17 @@
 import json
 import re
 import select
-import socket
-import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import count
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import txaio
 from twisted.internet import epollreactor
 
-from bench.rig.routers import REALM, Wampha
-from tests.support.rawclients import ws_frame
+from bench.rig.process import Server
+from bench.rig.routers import Wampha
+from tests.support.nodes import REALM
+from tests.support.rawclients import RawClient, ws_frame
 from tests.support.transports import websocket_request
 from wampha.config.load import load
 from wampha.system.twisted_internals import share_read_buffer, use_boottime, use_fast_polling
@@ -34,14 +33,10 @@ class Operation(NamedTuple):
     prepare: Callable[[], object] = lambda: None  # unmeasured setup before each `do`
 
 
-class Client:
-    """One client, on a plain socket."""
+class Client(RawClient):
+    """A WebSocket client that never waits for the node."""
 
-    def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=5)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-
-    def send(self, *messages: Any) -> None:
+    def say(self, *messages: Any) -> None:
         """Send WAMP messages at once."""
         self.socket.sendall(b"".join(ws_frame(json.dumps(message).encode()) for message in messages))
 
@@ -54,27 +49,35 @@ class Client:
         return b"".join(parts)
 
 
+def start_nodes(servers: Sequence[Server], clock: Callable[[], float] | None = None) -> tuple[Any, list[Any]]:
+    """Start nodes in this process, without `twistd` and its logging. Return their reactor, and the nodes."""
+    txaio.use_twisted()
+    epollreactor.install()
+    from twisted.internet import reactor  # noqa: PLC0415 - there is none before
+
+    from wampha.node.node import Node  # noqa: PLC0415 - needs the reactor
+
+    if clock:
+        reactor.seconds = clock  # type: ignore[attr-defined]
+    else:
+        use_boottime(reactor)
+    use_fast_polling(reactor)
+    share_read_buffer()
+    nodes = [Node(settings=load(each.write()), reactor=reactor) for each in servers]
+    nodes[0].reactor_lag.watch(reactor)
+    for node in nodes:
+        node.start()
+    return reactor, nodes
+
+
 class TurnedNode:
     """A node that runs only when stepped. `iterate` gets a function that runs one iteration's client I/O."""
 
     def __init__(self, iterate: Callable[[Callable[[], object]], object], *, mqtt: bool = False) -> None:
-        txaio.use_twisted()
-        epollreactor.install()
-        from twisted.internet import reactor  # noqa: PLC0415 - there is none before
-
-        from wampha.node.node import Node  # noqa: PLC0415 - needs the reactor
-
-        use_boottime(reactor)
-        use_fast_polling(reactor)
-        share_read_buffer()
-        with tempfile.TemporaryDirectory() as directory:
-            launch = Wampha(mqtt=mqtt).launch(Path(directory))
-            node = Node(settings=load(Path(directory, "wampha.yaml")), reactor=reactor)
-        node.reactor_lag.watch(reactor)
-        node.start()
-        self._reactor: Any = reactor
+        server = Wampha(mqtt=mqtt).node()
+        self._reactor, _ = start_nodes([server])
         self._iterate = iterate
-        self._port = launch.port
+        self._port = server.port
         self._clients: list[Client] = []  # they stay, because one that left would disturb a later row
         self.turn(2)
 
@@ -92,9 +95,9 @@ class TurnedNode:
         """Return `number` clients with open sessions."""
         clients = self.connect(number)
         self.turn()
-        for say in (lambda client: client.socket.sendall(websocket_request()), lambda client: client.send(HELLO)):
+        for step in (lambda client: client.socket.sendall(websocket_request()), lambda client: client.say(HELLO)):
             for client in clients:
-                say(client)
+                step(client)
             self.turn(1 + number // AT_ONCE)
             for client in clients:
                 client.socket.recv(65536)
@@ -104,7 +107,7 @@ class TurnedNode:
 def operations(node: TurnedNode) -> Iterator[Operation]:
     """Yield the operations, one per table row."""
     one, other = node.join(2)
-    other.send([32, 1, {}, "com.topic"], [64, 2, {}, "com.procedure"])
+    other.say([32, 1, {}, "com.topic"], [64, 2, {}, "com.procedure"])
     node.turn()
     publish = [16, 1, {}, "com.topic", TEXT]
     requests = count(1)
@@ -115,29 +118,29 @@ def operations(node: TurnedNode) -> Iterator[Operation]:
         return one.received()
 
     def publish_at_once(message: list[Any] = publish) -> None:
-        one.send(*[message] * MANY)
+        one.say(*[message] * MANY)
         node.turn()
 
     def publish_singly() -> None:
         for _ in range(MANY):
-            one.send(publish)
+            one.say(publish)
             node.turn()
 
     def call(times: int) -> None:
         numbers = [next(requests) for _ in range(times)]
-        one.send(*([48, number, {}, "com.procedure", TEXT] for number in numbers))
+        one.say(*([48, number, {}, "com.procedure", TEXT] for number in numbers))
         node.turn()
         asked = re.findall(rb"\[68,(\d+),", other.received())
-        other.send(*([70, int(number), {}, TEXT] for number in asked))
+        other.say(*([70, int(number), {}, TEXT] for number in asked))
         node.turn()
 
     def subscribe() -> None:
         numbers = [next(requests) for _ in range(MANY)]
-        one.send(*([32, number, {}, f"com.new.{number}"] for number in numbers))
+        one.say(*([32, number, {}, f"com.new.{number}"] for number in numbers))
         node.turn()
 
     def unsubscribe() -> None:
-        one.send(*([34, next(requests), subscription] for subscription in subscribed))
+        one.say(*([34, next(requests), subscription] for subscription in subscribed))
         node.turn()
 
     def remember() -> None:
@@ -146,7 +149,7 @@ def operations(node: TurnedNode) -> Iterator[Operation]:
         subscribed[:] = map(int, re.findall(rb"\[33,\d+,(\d+)\]", one.received()))
 
     subscribed: list[int] = []
-    one.send(publish)
+    one.say(publish)
     call(1)
     yield Operation("an event in a burst", MANY, publish_at_once, read)
     yield Operation("an event by itself", MANY, publish_singly, read)

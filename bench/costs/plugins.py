@@ -8,15 +8,15 @@ accept an order, such as a template from examples/plugins that allows publishing
 """
 
 import statistics
-import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
 from bench.rig.command import Report, new_parser, run_benchmark
-from tests.support.nodes import START_S, NodeProcess, eventually, free_ports
+from bench.rig.process import Server, cpu_s
+from tests.support.nodes import START_S, eventually, free_ports
 from tests.support.plugins import rules
 from tests.support.wampclient import AnsweredError, Session
 
@@ -33,7 +33,7 @@ def create(config, controller=None):
 """
 
 
-def settings(port: int, module: Path) -> dict[str, Any]:
+def settings(port: int) -> dict[str, Any]:
     everything = {"uri": "*", "allow": {"publish": True, "register": True}}
     roles: dict[str, dict[str, Any]] = {
         "realm1": {"permissions": [everything]},  # for the readiness check
@@ -45,22 +45,11 @@ def settings(port: int, module: Path) -> dict[str, Any]:
     backend = {"name": "backend", "permissions": [everything]}
     component = {"name": "rule", "create": "rule.create", "procedure": "com.shop.authorize", "role": "backend"}
     return {
-        "plugins": [{"name": "it", "module": str(module)}],
+        "plugins": [{"name": "it", "module": "it.wasm"}],
         "realms": [{"name": name, "roles": [{"name": "user", **role}, backend]} for name, role in roles.items()],
         "listeners": [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": {"anonymous": {"role": "user"}}}],
         "components": [{**component, "realm": "hosted"}],
     }
-
-
-def family(pid: int) -> Iterator[int]:
-    yield pid
-    for children in Path(f"/proc/{pid}/task").glob("*/children"):
-        for child in children.read_text().split():
-            yield from family(int(child))
-
-
-def cpu_s(pids: list[int]) -> float:
-    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # Linux's id of a process's CPU clock
 
 
 def is_allowed(session: Session) -> bool:
@@ -69,13 +58,13 @@ def is_allowed(session: Session) -> bool:
     return False
 
 
-def measure(node: NodeProcess, rounds: int, count: int) -> dict[str, list[tuple[float, float]]]:
+def measure(node: Server, rounds: int, count: int) -> dict[str, list[tuple[float, float]]]:
     """Return each round's median time and mean CPU time for one event, by case."""
     found: dict[str, list[tuple[float, float]]] = {realm: [] for realm in CASES}
     with ExitStack() as stack:
         sessions = {realm: stack.enter_context(node.session("rawsocket", realm=realm)) for realm in CASES}
         eventually(lambda: is_allowed(sessions["hosted"]), START_S, "the component answers", node.log)
-        pids = list(family(node.pid))
+        pids = node.pids()
         assert len(pids) > 1, "the component has its own process"
         for _ in range(rounds):
             for realm, session in sessions.items():
@@ -93,12 +82,12 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument("module", nargs="?", type=Path)
     parser.add_argument("--rounds", type=int, default=30)
     given = parser.parse_args(argv)
-    with tempfile.TemporaryDirectory() as name:
-        folder, (port,) = Path(name), free_ports(1)
-        (folder / "rule.py").write_text(COMPONENT)
-        (folder / "it.wasm").write_bytes(given.module.read_bytes() if given.module else rules())
-        with NodeProcess(folder, "bench", port, settings(port, folder / "it.wasm")).serving() as node:
-            found = measure(node, given.rounds, 200)
+    (port,) = free_ports(1)
+    node = Server("bench", port, settings(port))
+    (node.directory / "rule.py").write_text(COMPONENT)
+    (node.directory / "it.wasm").write_bytes(given.module.read_bytes() if given.module else rules())
+    with node.serving():
+        found = measure(node, given.rounds, 200)
     for realm, description in CASES.items():
         for case, rounds in zip(("time", "CPU"), zip(*found[realm], strict=True), strict=True):
             report.add(f"{description}, µs", [each * 1e6 for each in rounds], case=case)

@@ -1,7 +1,7 @@
 """Run a script under a sampling CPU profiler: `python -m bench.costs.sampler FILE SCRIPT ARGUMENTS`.
 
 Each kernel tick of CPU time (4 or 10 ms) counts the current Python line. Time in C code counts for the calling line.
-FILE holds the counts so far as JSON: [[file, line, samples], ...].
+FILE holds the counts so far as JSON: [[file, line, function, samples], ...].
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ KEPT_AFTER: Final = 10  # samples between writes of the file
 
 def main(file: Path, script: str) -> None:
     """Run the script as `__main__`, and sample it."""
-    counts: Counter[tuple[str, int]] = Counter()
+    counts: Counter[tuple[str, int, str]] = Counter()
     numbers = itertools.count(1)
     writing = False
 
@@ -30,7 +30,7 @@ def main(file: Path, script: str) -> None:
         nonlocal writing
         if frame is None or writing:  # do not count the sampler's own work
             return
-        counts[frame.f_code.co_filename, frame.f_lineno or 0] += 1
+        counts[frame.f_code.co_filename, frame.f_lineno or 0, frame.f_code.co_qualname] += 1
         if next(numbers) % KEPT_AFTER == 0:
             writing = True
             new = file.with_suffix(".new")

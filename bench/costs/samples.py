@@ -10,18 +10,15 @@ import json
 import linecache
 import re
 import sys
-import tempfile
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from bench.bytecodes import PART_MIN, part_of
+from bench.costs.parts import part_of, shares
 from bench.rig import load
-from bench.rig.command import run_program
-from bench.rig.errors import BenchError
-from bench.rig.process import Launch, RouterProcess, pinning
+from bench.rig.command import SHORT, new_parser, run_program
+from bench.rig.process import Server, running
 from bench.rig.routers import Wampha
 
 LOADS: Final[Mapping[str, tuple[str, Mapping[str, int]]]] = {
@@ -33,67 +30,51 @@ LOADS: Final[Mapping[str, tuple[str, Mapping[str, int]]]] = {
 SAMPLES_MIN: Final = 300  # for each load
 RUNS_MAX: Final = 8
 SYSTEM: Final = "system calls"
-_CALLS: Final = re.compile(r"socket\.(send|recv)\w*\(|_poller\.poll\(|os\.(read|write)\(")
-Shares = dict[str, float]  # part -> its share of the CPU time
+FUNCTIONS: Final = 5  # the most expensive ones are listed
+HEADING: Final = "| | samples | its CPU time | most expensive functions |\n| --- | --- | --- | --- |"
+_CALLS: Final = re.compile(r"socket\.(send|recv)\w*\(|_(poller|established)\.poll\(|os\.(read|write)\(")
+
+Samples = Counter[tuple[str, int, str]]  # by file, line and function
 
 
-def sampled(launch: Launch, file: Path) -> Launch:
-    """Return the same launch settings, with the profiler writing to `file`."""
-    return replace(launch, command=[sys.executable, "-m", "bench.costs.sampler", str(file), *launch.command])
+def sampled(node: Server) -> Server:
+    """Let a node start under the profiler."""
+    node.prefix[:] = [sys.executable, "-m", "bench.costs.sampler", "samples.json"]
+    return node
 
 
-def part(file: str, line: int) -> str:
-    """Return the part of a node that a source line belongs to."""
-    return SYSTEM if _CALLS.search(linecache.getline(file, line)) else part_of(file)
+def read(nodes: Iterable[Server]) -> Samples:
+    """Return the samples that these nodes have written so far."""
+    found = Samples()
+    for file in filter(Path.exists, (node.directory / "samples.json" for node in nodes)):
+        found.update({(name, line, function): count for name, line, function, count in json.loads(file.read_text())})
+    return found
 
 
-def _counts(file: Path) -> Counter[str]:
-    counts: Counter[str] = Counter()
-    for name, line, count in json.loads(file.read_text()) if file.exists() else ():
-        counts[part(name, line)] += count
-    return counts
+def row(what: str, samples: Samples) -> str:
+    """Return the share of each part of a node, and of the most expensive functions."""
+    parts, functions = Counter[str](), Counter[str]()
+    for (file, line, function), count in samples.items():
+        parts[SYSTEM if _CALLS.search(linecache.getline(file, line)) else part_of(file)] += count
+        functions[function] += count
+    most = ", ".join(f"`{name}` {count / parts.total():.0%}" for name, count in functions.most_common(FUNCTIONS))
+    return f"| {what} | {parts.total():,} | {shares(parts)} | {most} |"
 
 
-def profile(seconds: float = 4.0, least: int = SAMPLES_MIN) -> Iterator[tuple[str, Shares]]:
-    """Return each load's CPU shares by part, largest first. Raises BenchError for any fault.
-
-    On a busy machine, a run of `seconds` may give too few samples. The load then runs again.
-    """
-    router_cpu, load_cpu = pinning()
-    program = load.build()
-    with tempfile.TemporaryDirectory() as name:
-        file = Path(name, "samples.json")
-        launch = sampled(Wampha().launch(Path(name)), file)
-        with RouterProcess(launch, router_cpu) as node:
-            node.wait_until_ready()
-            for what, (mode, options) in LOADS.items():
-                before, found = _counts(file), Counter[str]()
-                for _ in range(RUNS_MAX):
-                    reading = load.run(
-                        program,
-                        mode=mode,
-                        transport="ws/json",
-                        port=node.port,
-                        pids=[node.pid],
-                        cpu=load_cpu,
-                        options={**options, "warmup": 0.2, "seconds": seconds},
-                    )
-                    if reading.faults():
-                        raise BenchError(f"{what}: {reading.faults()}")
-                    found = _counts(file) - before
-                    if found.total() >= least:
-                        break
-                if not found:
-                    raise BenchError(f"{what}: the node took too little time for a sample")
-                yield what, {each: count / found.total() for each, count in found.most_common()}
-
-
-def run(_: Sequence[str]) -> int:
-    """Print a row for each load."""
-    print("| | its CPU time |\n| --- | --- |")
-    for what, found in profile():
-        shares = ", ".join(f"{part} {share:.0%}" for part, share in found.items() if share >= PART_MIN)
-        print(f"| {what} | {shares} |", flush=True)
+def run(argv: Sequence[str]) -> int:
+    """Print a row for each load. A load runs again if it gave too few samples, as on a busy machine."""
+    parser = new_parser(__doc__)
+    parser.add_argument("--short", action="store_true", help=SHORT)
+    seconds, least = (0.3, 1) if parser.parse_args(argv).short else (4.0, SAMPLES_MIN)
+    print(HEADING)
+    with running([sampled(Wampha().node())], pinned=True) as nodes:
+        for what, (mode, options) in LOADS.items():
+            before = read(nodes)
+            for _ in range(RUNS_MAX):
+                load.drive(mode, nodes, {**options, "warmup": 0.2, "seconds": seconds})
+                if (found := read(nodes) - before).total() >= least:
+                    break
+            print(row(what, found), flush=True)
     return 0
 
 

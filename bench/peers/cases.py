@@ -1,14 +1,16 @@
 """The cases of `python -m bench`. Unless a title says otherwise, one subscriber gets 16 bytes, with 256 in flight."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatch
+from itertools import product
 
-WS_JSON = "ws/json"
-RAWSOCKET_MSGPACK = "rawsocket/msgpack"
-TRANSPORTS = (WS_JSON, RAWSOCKET_MSGPACK)
+from bench.rig.errors import BenchError
+
+TRANSPORTS = ("ws/json", "rawsocket/msgpack")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class Case:
     """One kind of load.
 
@@ -19,13 +21,12 @@ class Case:
     name: str
     title: str
     mode: str
-    options: Mapping[str, int] = field(default_factory=dict)
+    options: Mapping[str, int]
     receivers_on: int | None = None
 
 
 def _pubsub(name: str, title: str, *, receivers: int = 1, window: int = 256, payload: int = 16) -> Case:
-    options = {"receivers": receivers, "window": window, "payload": payload}
-    return Case(name=name, title=title, mode="pubsub", options=options)
+    return Case(name, title, "pubsub", {"receivers": receivers, "window": window, "payload": payload})
 
 
 # These cases share one router process.
@@ -36,75 +37,32 @@ SHARED = (
     _pubsub("f100", "100 subscribers, 4 in flight", receivers=100, window=4),
     _pubsub("f100w256", "100 subscribers", receivers=100),
     _pubsub("f1000", "1,000 subscribers, 4 in flight", receivers=1000, window=4),
-    Case(
-        name="light",
-        title="1,000 events a second",
-        mode="pubsub",
-        options={"rate": 1000},
-    ),
-    Case(
-        name="rpc1",
-        title="call, 1 in flight",
-        mode="rpc",
-        options={"window": 1},
-    ),
-    Case(
-        name="rpc64",
-        title="call, 64 in flight",
-        mode="rpc",
-        options={"window": 64},
-    ),
-    Case(
-        name="sub64",
-        title="SUBSCRIBE, 64 in flight",
-        mode="subscribe",
-        options={"sessions": 8, "window": 64, "operations": 100_000},
-    ),
-    Case(
-        name="churn64",
-        title="with UNSUBSCRIBE",
-        mode="churn",
-        options={"sessions": 8, "window": 64, "operations": 100_000},
-    ),
+    Case("light", "1,000 events a second", "pubsub", {"rate": 1000}),
+    Case("rpc1", "call, 1 in flight", "rpc", {"window": 1}),
+    Case("rpc64", "call, 64 in flight", "rpc", {"window": 64}),
+    Case("sub64", "SUBSCRIBE, 64 in flight", "subscribe", {"sessions": 8, "window": 64, "operations": 100_000}),
+    Case("churn64", "with UNSUBSCRIBE", "churn", {"sessions": 8, "window": 64, "operations": 100_000}),
 )
 
 # Each measurement gets a fresh router, because it also measures the sessions' memory.
-FRESH = (
-    Case(
-        name="join",
-        title="login, 32 in flight",
-        mode="join",
-        options={"sessions": 2000, "handshakes": 32, "warm-sessions": 500},
-    ),
-)
+FRESH = (Case("join", "login, 32 in flight", "join", {"sessions": 2000, "handshakes": 32, "warm-sessions": 500}),)
 
 # These cases need a cluster of three wampha nodes. Crossbar has no equivalent.
 CLUSTER = (
-    Case(
-        name="local",
-        title="within one of three nodes",
-        mode="pubsub",
-        options={"window": 256},
-        receivers_on=0,
-    ),
-    Case(
-        name="forward",
-        title="between two of three nodes",
-        mode="pubsub",
-        options={"window": 256},
-        receivers_on=1,
-    ),
+    Case("local", "within one of three nodes", "pubsub", {"window": 256}, receivers_on=0),
+    Case("forward", "between two of three nodes", "pubsub", {"window": 256}, receivers_on=1),
 )
 
 ALL = SHARED + FRESH + CLUSTER
 
-# These cases have their own load (`bench/backends/`), and run only if `--cases` asks for them. Name -> title.
-HEALTHY_BACKENDS = "healthy-backends"
-ROOMS = "rooms"
-BACKENDS = {
-    "backend-frozen": "one of three copies freezes, compared with HAProxy's default checks",
-    "backend-long": "one call in 20 takes 50 times longer, compared with HAProxy's maxconn 1",
-    "backend-slow": "one of three copies is ten times slower, compared with HAProxy's leastconn",
-    HEALTHY_BACKENDS: "long calls, distance and pauses of nodes: how often a healthy callee is avoided",
-    ROOMS: "a user opens 300 and 3,000 rooms, and an authorizer needs 30 ms for each",
-}
+
+def chosen(patterns: str, transports: str, cases: Sequence[Case] = ALL) -> list[tuple[Case, str]]:
+    """Return each combination of `--cases` and `--transports`. Raises BenchError for an unknown name."""
+    wanted, names = patterns.split(","), [case.name for case in cases]
+    if unknown := [each for each in wanted if not any(fnmatch(name, each) for name in names)]:
+        raise BenchError(f"No case is called {unknown[0]!r}; there are {', '.join(names)}.")
+    if unknown := [each for each in transports.split(",") if each not in TRANSPORTS]:
+        raise BenchError(f"No transport is called {unknown[0]!r}; there are {', '.join(TRANSPORTS)}.")
+    return list(
+        product((case for case in cases if any(fnmatch(case.name, each) for each in wanted)), transports.split(","))
+    )

@@ -6,23 +6,18 @@ their persistence on. In a cluster, the publisher and the subscriber use differe
 
 from __future__ import annotations
 
-import json
 import selectors
 import socket
-import tempfile
 import time
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
-from pathlib import Path
+from collections.abc import Sequence
 from typing import Final
 
 from bench.rig import brokers
 from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
-from bench.rig.process import Launch, RouterProcess, start
-from bench.rig.routers import Wampha, edited
+from bench.rig.process import Server, running
+from bench.rig.routers import Wampha
 from tests.support import mqtt
-from tests.support.ports import free_ports
 
 WINDOWS: Final = (1, 20)
 GOALS: Final = {(3, 1): 1.5, (3, 20): 0.5, (1, 20): 4}  # (nodes, window) -> ratio
@@ -30,41 +25,20 @@ PAYLOAD_BYTES: Final = 64
 _ATTEMPTS: Final = 20  # NATS refuses clients while it creates its streams
 
 
-def _wampha(directory: Path, nodes: int) -> list[Launch]:
+def _wampha(nodes: int) -> Sequence[Server]:
     broker = Wampha(mqtt=True)
-    launches = broker.launch_cluster(directory, nodes) if nodes > 1 else [broker.launch(directory)]
-    for launch in launches:
-        with edited(launch) as settings:
-            settings["node"]["data_dir"] = str(launch.directory / "data")
-            settings["listeners"][0]["mqtt"] = {"durable_sessions": True}
-            if nodes > 1:
-                settings["cluster"]["election_timeout_s"] = 2
-    return launches
+    servers = broker.cluster(nodes) if nodes > 1 else [broker.node()]
+    for server in servers:
+        server.configure(node={"data_dir": "data"}).settings["listeners"][0]["mqtt"] = {"durable_sessions": True}
+        if nodes > 1:
+            server.configure(cluster={"election_timeout_s": 2})
+    return servers
 
 
-def _mosquitto(directory: Path, _: int) -> list[Launch]:
-    launch = brokers.Mosquitto().launch(directory)
-    with (directory / "mosquitto.conf").open("a") as file:
-        file.write(f"set_tcp_nodelay true\npersistence true\npersistence_location {directory}/\n")
-    return [launch]
-
-
-def _nats(directory: Path, nodes: int) -> list[Launch]:
-    ports, launches = free_ports(3 * nodes), []
-    routes = [f"nats://127.0.0.1:{port}" for port in ports[2::3]]
-    for number, (port, native, peer) in enumerate(zip(ports[::3], ports[1::3], ports[2::3], strict=True)):
-        (own := directory / f"nats{number}").mkdir()
-        settings = {
-            "server_name": own.name,
-            "listen": f"127.0.0.1:{native}",
-            "jetstream": {"store_dir": str(own)},
-            "cluster": {"name": "bench", "listen": f"127.0.0.1:{peer}", "routes": routes},
-            "mqtt": {"listen": f"127.0.0.1:{port}", "stream_replicas": nodes},
-        }
-        (own / "nats.conf").write_text(json.dumps(settings, indent=2))
-        command = [brokers.require("nats-server"), "-c", "nats.conf"]
-        launches.append(Launch("NATS", command, own, port, {}, accepts=brokers.speaks_mqtt))
-    return launches
+def _peer(nodes: int) -> Sequence[Server]:
+    if nodes > 1:
+        return brokers.Nats().jetstream(nodes, mqtt=True)
+    return [brokers.Mosquitto().node("set_tcp_nodelay true", "persistence true")]
 
 
 def _connect(port: int, name: str, *, clean: bool) -> mqtt.Client:
@@ -79,7 +53,7 @@ def _connect(port: int, name: str, *, clean: bool) -> mqtt.Client:
 class Pair:
     """A publisher and a subscriber. A message is in flight until it is acknowledged and has arrived."""
 
-    def __init__(self, servers: Sequence[RouterProcess], window: int) -> None:
+    def __init__(self, servers: Sequence[Server], window: int) -> None:
         self._topic, self._window = f"bench/{window}", window
         self.publisher = _connect(servers[0].port, f"publisher{window}", clean=True).socket
         subscriber = _connect(servers[-1].port, f"subscriber{window}", clean=False)
@@ -113,7 +87,7 @@ class Pair:
         source.sendall(b"".join(answers))
 
 
-def _cpu_us(servers: Sequence[RouterProcess], window: int, seconds: float) -> float:
+def _cpu_us(servers: Sequence[Server], window: int, seconds: float) -> float:
     pair, marks = Pair(servers, window), []
     with pair.publisher, pair.subscriber, selectors.DefaultSelector() as selector:
         for each in (pair.publisher, pair.subscriber):
@@ -128,9 +102,8 @@ def _cpu_us(servers: Sequence[RouterProcess], window: int, seconds: float) -> fl
     return (marks[1][0] - marks[0][0]) / max(1, marks[1][1] - marks[0][1]) * 1e6
 
 
-def _round(launches: Callable[[Path, int], list[Launch]], nodes: int, seconds: float) -> list[float]:
-    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
-        servers = start(stack, launches(Path(directory), nodes))
+def _round(servers: Sequence[Server], seconds: float) -> list[float]:
+    with running(servers):
         return [_cpu_us(servers, window, seconds) for window in WINDOWS]
 
 
@@ -138,12 +111,10 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="rounds of each case")
     parser.add_argument("--seconds", type=float, default=3.0, help="length of a round")
-    parser.add_argument("--nodes", type=int, nargs="+", choices=(1, 3), default=(3, 1))
     options = parser.parse_args(argv)
-    for nodes in options.nodes:
-        size, name, peer = ("three nodes", "NATS", _nats) if nodes > 1 else ("one node", "Mosquitto", _mosquitto)
-        report.software.append((brokers.Nats() if nodes > 1 else brokers.Mosquitto()).version())
-        rounds = [[_round(each, nodes, options.seconds) for each in (peer, _wampha)] for _ in range(options.rounds)]
+    report.software.extend(each.version() for each in brokers.REFERENCES)
+    for nodes, size, name in ((3, "three nodes", "NATS"), (1, "one node", "Mosquitto")):
+        rounds = [[_round(each(nodes), options.seconds) for each in (_peer, _wampha)] for _ in range(options.rounds)]
         for place, window in enumerate(WINDOWS):
             theirs, ours = ([each[side][place] for each in rounds] for side in (0, 1))
             report.add(f"{size}, {window} in flight, µs", ours, name, theirs, goal=GOALS.get((nodes, window)))

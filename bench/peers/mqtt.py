@@ -6,18 +6,15 @@ duplicated, reordered or damaged.
 
 from __future__ import annotations
 
-import argparse
-import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from fnmatch import fnmatch
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from bench.rig import brokers, load
 from bench.rig.command import Report, new_parser, run_benchmark
-from bench.rig.process import RouterProcess, pinning, start
-from bench.rig.routers import PYTHON, Wampha
+from bench.rig.process import Server, start
+from bench.rig.routers import Wampha
 
 DEVICES: Final = 2000
 IN_FLIGHT: Final = 20  # both brokers' Receive Maximum
@@ -56,91 +53,53 @@ CASES: Final = (
 )
 
 
-class Bench:
-    """The load generator, and the brokers that it measures. Each of the two has one core, if there are two."""
+Brokers = Sequence[Sequence[Server]]  # the processes of Mosquitto, and those of Wampha
 
-    def __init__(self, directory: Path, options: argparse.Namespace, report: Report) -> None:
-        self.brokers: Final = (brokers.Mosquitto(), *(Wampha(each, mqtt=True) for each in options.python))
-        self._report: Final = report
-        self._directory: Final = directory
-        self._options: Final = options
-        self._program: Final = load.build()
-        self._broker_cpu, self._load_cpu = (None, None) if options.unpinned else pinning()
 
-    def start(self, stack: ExitStack, nodes: int = 1) -> list[list[RouterProcess]]:
-        """Start each broker's processes. Mosquitto has no cluster."""
-        started = []
-        for broker in self.brokers:
-            directory = Path(tempfile.mkdtemp(dir=self._directory))
-            if nodes > 1 and isinstance(broker, Wampha):
-                launches = broker.launch_cluster(directory, nodes)
-            else:
-                launches = [broker.launch(directory)]
-            started.append(start(stack, launches, self._broker_cpu))
-        return started
+def _start(stack: ExitStack, nodes: int = 1) -> Brokers:
+    """Start both brokers on one core. Mosquitto has no cluster."""
+    wampha = Wampha(mqtt=True)
+    ours = wampha.cluster(nodes) if nodes > 1 else [wampha.node()]
+    return [start(stack, each, pinned=True) for each in ([brokers.Mosquitto().node()], ours)]
 
-    def _read(self, case: Case, processes: Sequence[RouterProcess], mode: str = "pubsub") -> load.Reading:
-        seconds = self._options.seconds
-        reading = load.run(
-            self._program,
-            mode=mode,
-            transport=case.transport,
-            port=processes[0].port,
-            receivers_port=processes[-1].port,
-            pids=[each.pid for each in processes],
-            cpu=self._load_cpu,
-            options={"payload": 64, "seconds": seconds, "warmup": seconds / 4, **case.options},
-        )
+
+def _read(case: Case, started: Brokers, mode: str, seconds: float, report: Report) -> Iterator[load.Reading]:
+    """Run a case on each broker in turn."""
+    options = {"payload": 64, "seconds": seconds, "warmup": seconds / 4, **case.options}
+    for servers in started:
+        reading = load.drive(mode, servers, options, case.transport, receivers=servers[-1], strict=False)
         if reading.faults() or not reading.operations:
-            self._report.fault(f"{case.name}, {processes[0].name}: {reading.faults() or 'no messages'}")
-        return reading
-
-    def messages(self, case: Case, started: Sequence[Sequence[RouterProcess]]) -> None:
-        rounds = [[self._read(case, each).cpu_us() for each in started] for _ in range(self._options.rounds)]
-        self._add(f"{case.name}, µs", rounds)
-
-    def devices(self) -> None:
-        """Measure new connections. They need new brokers, which have no free memory to reuse."""
-        case = Case("a device", {"sessions": DEVICES, "subscriptions": 2})
-        with ExitStack() as stack:
-            readings = [self._read(case, each, "join") for each in self.start(stack)]
-        self._add("a device connects, µs", [[each.cpu_us() for each in readings]])
-        self._add(
-            "an idle device, KiB", [[(each.rss_end_kib[0] - each.rss_start_kib[0]) / DEVICES for each in readings]]
-        )
-
-    def _add(self, name: str, rounds: Sequence[Sequence[float]]) -> None:
-        theirs, *others = zip(*rounds, strict=True)
-        for python, ours in zip(self._options.python, others, strict=True):
-            self._report.add(name, ours, "Mosquitto", theirs, case=str(python) if len(others) > 1 else "")
+            report.fault(f"{case.name}, {servers[0].product}: {reading.faults() or 'no messages'}")
+        yield reading
 
 
-def _parse(argv: Sequence[str]) -> argparse.Namespace:
+def _devices(seconds: float, report: Report) -> None:
+    """Measure new connections. They need new brokers, which have no free memory to reuse."""
+    case = Case("a device", {"sessions": DEVICES, "subscriptions": 2})
+    with ExitStack() as stack:
+        theirs, ours = readings = list(_read(case, _start(stack), "join", seconds, report))
+    report.add("a device connects, µs", [ours.cpu_us()], "Mosquitto", [theirs.cpu_us()])
+    other_kib, kib = ((each.rss_end_kib[0] - each.rss_start_kib[0]) / DEVICES for each in readings)
+    report.add("an idle device, KiB", [kib], "Mosquitto", [other_kib])
+
+
+def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="rounds of each case")
     parser.add_argument("--seconds", type=float, default=0.4, help="length of a round")
     parser.add_argument("--cases", nargs="+", default=["*"], metavar="PATTERN", help="such as 'burst*' or 'devices'")
-    parser.add_argument("--unpinned", action="store_true", help="let the system choose the cores")
-    parser.add_argument(
-        "--python", nargs="+", type=Path, default=[PYTHON], help="interpreters for wampha, a column each"
-    )
-    return parser.parse_args(argv)
-
-
-def run(argv: Sequence[str], report: Report) -> int:
-    options = _parse(argv)
+    options = parser.parse_args(argv)
     report.software.append(brokers.Mosquitto().version())
-    options.python = [each.absolute() for each in options.python]
     wanted = [case for case in CASES if any(fnmatch(case.name, each) for each in options.cases)]
-    with tempfile.TemporaryDirectory() as directory:
-        bench = Bench(Path(directory), options, report)
-        for nodes in sorted({case.nodes for case in wanted}):
-            with ExitStack() as stack:
-                started = bench.start(stack, nodes)
-                for case in (case for case in wanted if case.nodes == nodes):
-                    bench.messages(case, started)
-        if any(fnmatch("devices", each) for each in options.cases):
-            bench.devices()
+    for nodes in sorted({case.nodes for case in wanted}):
+        with ExitStack() as stack:
+            started = _start(stack, nodes)
+            for case in (case for case in wanted if case.nodes == nodes):
+                rounds = (_read(case, started, "pubsub", options.seconds, report) for _ in range(options.rounds))
+                theirs, ours = zip(*([each.cpu_us() for each in readings] for readings in rounds), strict=True)
+                report.add(f"{case.name}, µs", ours, "Mosquitto", theirs)
+    if any(fnmatch("devices", each) for each in options.cases):
+        _devices(options.seconds, report)
     return 0
 
 

@@ -9,14 +9,12 @@ queue with a work queue, each with one worker.
 from __future__ import annotations
 
 import argparse
-import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack
-from pathlib import Path
+from itertools import product
 from typing import Final
 
-from bench.costs import stored_profile
-from bench.costs.samples import sampled
+from bench.costs import samples
 from bench.peers import restarts
 from bench.peers.stored_load import (
     IN_FLIGHT,
@@ -31,11 +29,9 @@ from bench.peers.stored_load import (
     WampWorker,
 )
 from bench.rig import brokers
-from bench.rig.command import Report, new_parser, run_benchmark
-from bench.rig.process import Launch, start
-from bench.rig.routers import REPOSITORY, Wampha
-from tests.support.ports import free_ports
-from tests.support.wampclient import CALL, REGISTER, REGISTERED, RESULT, SUBSCRIBE, SUBSCRIBED
+from bench.rig.command import SHORT, Report, new_parser, run_benchmark
+from bench.rig.process import Server, start
+from bench.rig.routers import Wampha, leader_last
 
 NODES: Final = 3
 HISTORY: Final = {"uri": STORED, "limit": STORED_MAX, "bytes_max": 1 << 26}
@@ -49,55 +45,35 @@ LOADS: Final = (
 )
 
 
-def _launches(router: Wampha, directory: Path, options: argparse.Namespace) -> list[Launch]:
-    history = [{**HISTORY, "ordered": True} if options.ordered else HISTORY]
+def _nodes(options: argparse.Namespace) -> list[Server]:
+    router = Wampha(monitored=True, log="text")
     if options.jobs:
-        return router.launch_cluster(directory, NODES, queues=[QUEUE])
-    if options.standalone:
-        return [router.launch(directory, history=history)]
-    return router.launch_cluster(directory, NODES, history)
+        return router.cluster(NODES, queues=[QUEUE])
+    return [router.node(history=[HISTORY])] if options.standalone else router.cluster(NODES, history=[HISTORY])
 
 
-def wampha_group(stack: ExitStack, name: str, launches: Sequence[Launch], *, jobs: bool = False) -> Group:
+def wampha_group(stack: ExitStack, servers: list[Server], *, jobs: bool) -> Group:
     """Start the nodes. Connect the publisher to a follower, and a subscriber to each other node, or one worker."""
-    servers = start(stack, launches)
-    clients = [(WampWorker if jobs else WampClient)(server.port) for server in (servers * NODES)[:NODES]]
-    for client in clients:
-        stack.callback(client.socket.close)
-    nodes = clients[0].ask(RESULT, CALL, 1, {}, "wampha.cluster.nodes")[3][0]
-    leads = [node["leads"] for node in sorted(nodes, key=lambda node: node["name"])]
-    publisher = clients.pop(leads.index(False) if len(servers) > 1 else 0)
+    follower = leader_last(start(stack, servers))[0]
+    homes = (servers * NODES)[:NODES]
+    homes.remove(follower)
+    publisher, *clients = ((WampWorker if jobs else WampClient)(server) for server in (follower, *homes))
+    for client in (publisher, *clients):
+        stack.enter_context(client.socket)
     if jobs:
-        clients[0].ask(REGISTERED, REGISTER, 2, {"invoke": "roundrobin", "concurrency": IN_FLIGHT}, QUEUE["call"])
-        return Group(name, servers, publisher, clients[:1])
-    for client in clients:
-        for topic in (PLAIN, STORED):
-            client.ask(SUBSCRIBED, SUBSCRIBE, 2, {}, topic)
-    return Group(name, servers, publisher, clients)
+        clients[0].session.register(QUEUE["call"], invoke="roundrobin", concurrency=IN_FLIGHT)
+        return Group("wampha", servers, publisher, clients[:1])
+    for client, topic in product(clients, (PLAIN, STORED)):
+        client.session.subscribe(topic)
+    return Group("wampha", servers, publisher, clients)
 
 
-def _nats_launches(directory: Path, count: int) -> list[Launch]:
-    program, ports = brokers.require("nats-server"), free_ports(2 * count)
-    routes = [f"nats://127.0.0.1:{port}" for port in ports[count:]]
-    launches = []
-    for number, (port, route) in enumerate(zip(ports, routes, strict=False)):
-        own = directory / f"nats{number}"
-        own.mkdir()
-        command = [program, "-a", "127.0.0.1", "-p", str(port), "-n", own.name, "-js", "-sd", str(own)]
-        if count > 1:
-            command += ["--cluster_name", "bench", "--cluster", route, "--routes", ",".join(routes)]
-        launches.append(Launch("nats-server", command, own, port, {}, accepts=brokers.speaks_nats))
-    return launches
-
-
-def nats_group(stack: ExitStack, directory: Path, count: int = NODES) -> Group:
+def nats_group(stack: ExitStack, count: int) -> Group:
     """Start the servers. Create a stream with a replica on each, and a consumer for each subscriber."""
-    servers = start(stack, _nats_launches(directory, count))
-    ports = [server.port for server in servers]
-    homes = (ports * NODES)[:NODES]
-    admin, publisher, *subscribers = clients = [NatsClient(port) for port in (ports[0], *homes)]
+    servers = start(stack, brokers.Nats().jetstream(count))
+    admin, publisher, *subscribers = clients = list(map(NatsClient, (servers[0], *(servers * NODES)[:NODES])))
     for client in clients:
-        stack.callback(client.socket.close)
+        stack.enter_context(client.socket)
     publisher.subscribe("ack")
     for number, subscriber in enumerate(subscribers):
         subscriber.subscribe(PLAIN)
@@ -110,12 +86,12 @@ def nats_group(stack: ExitStack, directory: Path, count: int = NODES) -> Group:
     return Group("NATS", servers, publisher, subscribers)
 
 
-def nats_work_queue(stack: ExitStack, directory: Path) -> Group:
+def nats_work_queue(stack: ExitStack) -> Group:
     """Start the servers. Create a work queue and a push consumer, each with a replica on every server."""
-    servers = start(stack, _nats_launches(directory, NODES))
-    admin, publisher, worker = NatsClient(servers[0].port), NatsClient(servers[0].port), NatsWorker(servers[1].port)
+    servers = start(stack, brokers.Nats().jetstream(NODES))
+    admin, publisher, worker = NatsClient(servers[0]), NatsClient(servers[0]), NatsWorker(servers[1])
     for client in (admin, publisher, worker):
-        stack.callback(client.socket.close)
+        stack.enter_context(client.socket)
     publisher.subscribe("ack")
     worker.subscribe("work")
     stream = {"name": "S", "subjects": [STORED], "storage": "memory", "num_replicas": NODES, "retention": "workqueue"}
@@ -125,26 +101,21 @@ def nats_work_queue(stack: ExitStack, directory: Path) -> Group:
     return Group("NATS", servers, publisher, [worker])
 
 
-def compare(stack: ExitStack, directory: Path, options: argparse.Namespace, report: Report) -> None:
+def compare(stack: ExitStack, options: argparse.Namespace, report: Report) -> None:
     """Measure the clusters in turn."""
-    checkouts = {"": REPOSITORY} | ({f", {options.other.name}": options.other.resolve()} if options.other else {})
-    groups = []
-    for at, (note, checkout) in enumerate(checkouts.items()):
-        launches = _launches(Wampha(checkout=checkout, monitored=True), directory / str(at), options)
-        groups.append(wampha_group(stack, f"wampha{note}", launches, jobs=options.jobs))
     count, size = (1, "one node, ") if options.standalone else (NODES, "")
-    groups.append(nats_work_queue(stack, directory) if options.jobs else nats_group(stack, directory, count))
+    groups = [wampha_group(stack, _nodes(options), jobs=options.jobs)]
+    groups.append(nats_work_queue(stack) if options.jobs else nats_group(stack, count))
     for load in _loads(options):
-        *others, theirs = zip(*([group.measure(load) for group in groups] for _ in range(options.rounds)), strict=True)
+        sides = list(zip(*([group.measure(load) for group in groups] for _ in range(options.rounds)), strict=True))
         goal = 1.5 if options.jobs or options.standalone else 1.2
         has_goal = options.jobs or (load.topic == STORED and load.rate is None)
-        for note, ours in zip(checkouts, others, strict=True):
-            case = ("jobs" if options.jobs else load.topic) + note
-            for field, label in FIGURES.items():
-                if field != "per_second" or load.rate is None:
-                    one, other = ([getattr(each, field) for each in side] for side in (ours, theirs))
-                    limit = goal if has_goal and field == "cpu_us" else None
-                    report.add(f"{size}{load.name}: {label}", one, "NATS", other, case=case, goal=limit)
+        case = "jobs" if options.jobs else load.topic
+        for field, label in FIGURES.items():
+            if field != "per_second" or load.rate is None:
+                ours, theirs = ([getattr(each, field) for each in side] for side in sides)
+                limit = goal if has_goal and field == "cpu_us" else None
+                report.add(f"{size}{load.name}: {label}", ours, "NATS", theirs, case=case, goal=limit)
 
 
 def _loads(options: argparse.Namespace) -> list[Load]:
@@ -152,18 +123,15 @@ def _loads(options: argparse.Namespace) -> list[Load]:
     return [load._replace(events=max(1, int(load.events * options.scale))) for load in wanted]
 
 
-def profile(stack: ExitStack, directory: Path, options: argparse.Namespace) -> None:
+def profile(stack: ExitStack, options: argparse.Namespace) -> None:
     """Print the share of each part of a node in the CPU time of stored events."""
-    launches = _launches(Wampha(monitored=True), directory, options)
-    files = [launch.directory / "samples.json" for launch in launches]
-    group = wampha_group(stack, "wampha", list(map(sampled, launches, files)), jobs=options.jobs)
-    samples = {}
+    group = wampha_group(stack, list(map(samples.sampled, _nodes(options))), jobs=options.jobs)
+    print(samples.HEADING)
     for load in _loads(options):
-        before = stored_profile.read(files)
+        before = samples.read(group.servers)
         for _ in range(2 * options.rounds):
             group.measure(load)
-        samples[load.name] = stored_profile.read(files) - before
-    print(stored_profile.report(samples, options.functions))
+        print(samples.row(load.name, samples.read(group.servers) - before), flush=True)
 
 
 def run(argv: Sequence[str], report: Report) -> int:
@@ -171,26 +139,24 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument("--rounds", type=int, default=5, help="rounds of each load")
     parser.add_argument("--scale", type=float, default=1.0, help="multiply the events of a round by this")
     parser.add_argument("--stored", action="store_true", help="leave out plain events")
-    parser.add_argument("--ordered", action="store_true", help="store the events in an ordered history")
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--jobs", action="store_true", help="compare a job queue with a work queue")
     kinds.add_argument("--standalone", action="store_true", help="compare one node with one server")
-    parser.add_argument("--other", type=Path, metavar="CHECKOUT", help="also measure another checkout of wampha")
     parser.add_argument("--profile", action="store_true", help="profile wampha's nodes, without NATS")
-    parser.add_argument("--functions", type=int, default=0, metavar="N", help="with --profile, also list N functions")
     parser.add_argument("--restarts", type=int, metavar="MB", help="measure restarts with a store of this size")
     parser.add_argument("--payload", type=int, default=100, help="with --restarts, the bytes per event")
+    parser.add_argument("--short", action="store_true", help=f"with --restarts, {SHORT}")
     options = parser.parse_args(argv)
     if not options.profile:
         report.software.append(brokers.Nats().version())
-    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
+    with ExitStack() as stack:
         if options.restarts:
-            nats = _nats_launches(Path(name), NODES)
-            return int(restarts.compare(stack, Path(name), nats, (options.restarts, options.payload), report))
+            restarts.compare(stack, options.restarts, options.payload, report)
+            return report.status(short=options.short)
         if options.profile:
-            profile(stack, Path(name), options)
+            profile(stack, options)
         else:
-            compare(stack, Path(name), options, report)
+            compare(stack, options, report)
     return 0
 
 

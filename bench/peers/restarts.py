@@ -17,9 +17,10 @@ from typing import Final, NamedTuple
 import attrs
 
 from bench.peers.stored_load import NatsClient
+from bench.rig import brokers
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
-from bench.rig.process import Launch, RouterProcess
+from bench.rig.process import new_directory
 from tests.chaos.many_retained import LIMIT_S, Run
 from tests.support.journals import TOPICS, write_histories
 from tests.support.nodes import REALM, eventually
@@ -131,9 +132,11 @@ def _fill(client: NatsClient, events: int, payload_bytes: int) -> None:
                 raise BenchError(f"JetStream refuses an event: {answer!r}")
 
 
-def _jetstream(stack: ExitStack, launches: Sequence[Launch], events: int, payload_bytes: int) -> _Table:
-    servers: list[RouterProcess] = []
-    monitors = free_ports(len(launches))
+def _jetstream(stack: ExitStack, events: int, payload_bytes: int) -> _Table:
+    servers, monitors = brokers.Nats().jetstream(3), free_ports(3)
+    for server, port in zip(servers, monitors, strict=True):
+        server.command += ["-a", "127.0.0.1", "-m", str(port)]
+        stack.callback(server.kill)
 
     def is_healthy() -> bool:
         with suppress(OSError):
@@ -143,27 +146,27 @@ def _jetstream(stack: ExitStack, launches: Sequence[Launch], events: int, payloa
         return False
 
     def start_missing() -> None:
-        for launch, port in list(zip(launches, monitors, strict=True))[len(servers) :]:
-            monitored = Launch(launch.name, [*launch.command, "-m", str(port)], launch.directory, launch.port, {})
-            servers.append(stack.enter_context(RouterProcess(monitored, None)))
+        for server in servers:
+            if not server.running():
+                server.launch()
         eventually(is_healthy, _WAIT_S, "healthy NATS servers", poll_s=0.1)
 
     start_missing()
-    client = NatsClient(launches[0].port)
+    client = NatsClient(servers[0])
     with client.socket:
         _fill(client, events, payload_bytes)
     table = _Table("JetStream", lambda: [pid for server in servers for pid in server.pids()])
-    for name, count in (("all start", len(launches)), ("one restarts", 1)):
-        for _ in range(count):
-            servers.pop().stop()
+    for name, stopped in (("all start", servers), ("one restarts", servers[-1:])):
+        for server in reversed(stopped):
+            server.stop()
         with table.step(name):
             start_missing()
     return table
 
 
-def compare(stack: ExitStack, directory: Path, nats: Sequence[Launch], size: tuple[int, int], report: Report) -> bool:
-    """Measure a store, given as its megabytes and the bytes per event. Return True if wampha exceeds a limit."""
-    (megabytes, payload_bytes), run = size, Run(directory, 3, 1000)
+def compare(stack: ExitStack, megabytes: int, payload_bytes: int, report: Report) -> None:
+    """Measure a store of this size, with this many bytes per event."""
+    run = Run(directory := new_directory(), 3, 1000)
     stack.callback(run.stop)
     histories = write_histories(directory / "data-a", REALM, megabytes, payload_bytes)
     for node in run.nodes:
@@ -173,7 +176,7 @@ def compare(stack: ExitStack, directory: Path, nats: Sequence[Launch], size: tup
     events = sum(each["limit"] for each in histories)
     ours = _wampha(run, directory)
     run.stop()
-    theirs = _jetstream(stack, nats, events, payload_bytes)
+    theirs = _jetstream(stack, events, payload_bytes)
     add = partial(report.add, case=f"{megabytes:,} MB of {payload_bytes:,} B")
     _, peak_mb, _, longest_s = map(max, zip(*ours.steps.values(), strict=True))
     add("running size, MB", [ours.running_mb], "NATS", [theirs.running_mb])
@@ -182,4 +185,3 @@ def compare(stack: ExitStack, directory: Path, nats: Sequence[Launch], size: tup
     for name, step in theirs.steps.items():
         add(f"{name}: CPU, s", [ours.steps[name].cpu_s], "NATS", [step.cpu_s])
         add(f"{name}: clock, s", [ours.steps[name].took_s], "NATS", [step.took_s])
-    return any(figure.misses_goal for figure in report.figures)

@@ -12,10 +12,9 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from bench.rig.errors import BenchError
-from bench.rig.process import RouterProcess
-from bench.rig.routers import REALM
-from tests.support.rawclients import RAW_MESSAGE, RAW_PING, RAW_PONG, raw_frame
-from tests.support.wampclient import HELLO, INVOCATION, PUBLISH, PUBLISHED, WELCOME, YIELD
+from bench.rig.process import Server
+from tests.support.rawclients import RawClient, raw_frame
+from tests.support.wampclient import INVOCATION, PUBLISH, PUBLISHED, YIELD
 
 PLAIN, STORED = "plain", "stored"  # the topics
 STORED_MAX: Final = 10_000  # events in the history, and in the stream
@@ -27,10 +26,8 @@ WAIT_S: Final = 60.0
 class Client(ABC):
     """A connection to one server on this machine."""
 
-    def __init__(self, port: int) -> None:
-        self.socket: Final = socket.create_connection(("127.0.0.1", port), WAIT_S)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._buffer: Final = bytearray()
+    socket: socket.socket
+    _buffer: bytearray
 
     def fill(self) -> None:
         """Wait for data and buffer it."""
@@ -59,31 +56,14 @@ class Client(ABC):
 class WampClient(Client):
     """A session over RawSocket and JSON."""
 
-    def __init__(self, port: int) -> None:
-        super().__init__(port)
-        self.socket.sendall(b"\x7f\xf1\0\0")
-        self.socket.recv(4)
-        self.ask(WELCOME, HELLO, REALM, {"roles": {"publisher": {}, "subscriber": {}, "caller": {}, "callee": {}}})
-
-    def ask(self, expected: int, *message: Any) -> Any:
-        """Send a message and return the answer, which must have the type `expected`."""
-        self.socket.sendall(raw_frame(json.dumps(message).encode()))
-        while (answer := self.take()) is None:
-            self.fill()
-        if answer[0] != expected:
-            raise BenchError(f"wampha answers {message} with {answer}.")
-        return answer
+    def __init__(self, server: Server) -> None:
+        self.session: Final = server.session("rawsocket")
+        self.socket, self._buffer = self.session.connection.socket, self.session.connection._buffer
+        self.socket.settimeout(WAIT_S)
 
     def take(self) -> Any:
-        buffer = self._buffer
-        while len(buffer) >= 4 and len(buffer) >= (end := 4 + int.from_bytes(buffer[1:4])):
-            kind, data = buffer[0], bytes(buffer[4:end])
-            del buffer[:end]
-            if kind == RAW_MESSAGE:
-                return json.loads(data)
-            if kind == RAW_PING:
-                self.socket.sendall(raw_frame(data, RAW_PONG))
-        return None
+        data = self.session.connection._take_message()
+        return None if data is None else json.loads(data)
 
     def publication(self, number: int, topic: str, value: list[Any]) -> bytes:
         options = {"acknowledge": True} if topic == STORED else {}
@@ -128,8 +108,8 @@ class NatsClient(Client):
 
     _reply_to = b""  # of the last message, if it has such a subject
 
-    def __init__(self, port: int) -> None:
-        super().__init__(port)
+    def __init__(self, server: Server) -> None:
+        self.socket, self._buffer = RawClient(server.port, timeout_s=WAIT_S).socket, bytearray()
         self.socket.sendall(b'CONNECT {"verbose":false,"echo":false}\r\n')
 
     def subscribe(self, subject: str) -> None:
@@ -202,7 +182,7 @@ class Group(NamedTuple):
     """Three servers and their clients."""
 
     name: str
-    servers: Sequence[RouterProcess]
+    servers: Sequence[Server]
     publisher: Client
     subscribers: Sequence[Client]
 

@@ -2,33 +2,35 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import socket
 import subprocess
-from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from bench.rig.errors import BenchError
-from bench.rig.process import Launch
+from bench.rig.process import Peer
+from tests.support import mqtt
 from tests.support.ports import free_ports
 
 HELLO_S: Final = 2.0
-MQTT_CONNECT: Final = bytes((0x10, 13, 0, 4)) + b"MQTT" + bytes((4, 2, 0, 0, 0, 1)) + b"x"  # clean session "x"
-MQTT_CONNACK: Final = bytes((0x20, 2, 0, 0))
+MQTT_CONNECT: Final = mqtt.connect_packet("x", 4)
+MQTT_CONNACK: Final = mqtt.packet(mqtt.CONNACK, bytes(2))
 
 
 def speaks_nats(port: int) -> bool:
     """Return True if a NATS server answers on this loopback port."""
-    return _answers(port, b"", b"INFO ")
+    return answers(port, b"", b"INFO ")
 
 
 def speaks_mqtt(port: int) -> bool:
     """Return True if an MQTT broker accepts a client on this loopback port."""
-    return _answers(port, MQTT_CONNECT, MQTT_CONNACK)
+    return answers(port, MQTT_CONNECT, MQTT_CONNACK)
 
 
-def _answers(port: int, question: bytes, answer: bytes) -> bool:
+def answers(port: int, question: bytes, answer: bytes) -> bool:
+    """Return True if the answer of the server on this loopback port starts as expected."""
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=HELLO_S) as connection:
             connection.sendall(question)
@@ -56,18 +58,37 @@ def version(name: str, option: str) -> str:
 
 
 class Nats:
-    """A standalone nats-server with default settings."""
+    """nats-server, with default settings except for those given."""
 
     name = "nats-server"
 
     def version(self) -> str:
         return f"NATS {version(self.name, '--version')}"
 
-    def launch(self, directory: Path) -> Launch:
+    def node(self, **settings: Any) -> Peer:
         """Configure one server on loopback."""
-        (port,) = free_ports(1)
-        command = [require(self.name), "--addr", "127.0.0.1", "--port", str(port)]
-        return Launch(self.name, command, directory, port, {}, accepts=speaks_nats)
+        return self._configured(Peer(self.name, speaks_nats), settings)
+
+    def jetstream(self, size: int, *, mqtt: bool = False) -> list[Peer]:
+        """Configure a cluster with JetStream. With `mqtt`, each server's `port` is that of its MQTT listener."""
+        peers, links = [Peer(self.name, speaks_mqtt if mqtt else speaks_nats) for _ in range(size)], free_ports(size)
+        routes = [f"nats://127.0.0.1:{port}" for port in links]
+        for peer, link in zip(peers, links, strict=True):
+            settings: dict[str, Any] = {"server_name": f"nats{link}", "jetstream": {"store_dir": str(peer.directory)}}
+            if size > 1:
+                settings["cluster"] = {"name": "bench", "listen": f"127.0.0.1:{link}", "routes": routes}
+            if mqtt:
+                settings["listen"] = f"127.0.0.1:{free_ports(1)[0]}"
+                settings["mqtt"] = {"listen": f"127.0.0.1:{peer.port}", "stream_replicas": size}
+            self._configured(peer, settings)
+        return peers
+
+    def _configured(self, peer: Peer, settings: dict[str, Any]) -> Peer:
+        (peer.directory / "nats.conf").write_text(
+            json.dumps({"listen": f"127.0.0.1:{peer.port}", **settings}, indent=2)
+        )
+        peer.command = [require(self.name), "-c", "nats.conf"]
+        return peer
 
 
 class Mosquitto:
@@ -78,13 +99,13 @@ class Mosquitto:
     def version(self) -> str:
         return f"Mosquitto {version(self.name, '-h')}"
 
-    def launch(self, directory: Path) -> Launch:
-        """Configure one broker on loopback."""
-        (port,) = free_ports(1)
-        file = directory / "mosquitto.conf"
-        file.write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\n")
-        command = [require(self.name), "-c", str(file)]
-        return Launch(self.name, command, directory, port, {}, accepts=speaks_mqtt)
+    def node(self, *lines: str) -> Peer:
+        """Configure one broker on loopback, with these further lines. It runs in its directory."""
+        peer = Peer(self.name, speaks_mqtt)
+        lines = (f"listener {peer.port} 127.0.0.1", "allow_anonymous true", *lines, "")
+        (peer.directory / "mosquitto.conf").write_text("\n".join(lines))
+        peer.command = [require(self.name), "-c", "mosquitto.conf"]
+        return peer
 
 
 REFERENCES: Final = (Nats(), Mosquitto())

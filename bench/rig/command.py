@@ -24,6 +24,7 @@ from bench.rig.routers import describe_python
 from tests.chaos.results import circumstances
 from wampha.transport.connection_limits import raise_descriptor_limit
 
+SHORT: Final = "only check that the program works"  # the help for `--short`
 QUIET: Final = 0.2  # cores that other work may keep busy
 
 
@@ -69,6 +70,10 @@ class Report:
         values = (text(figure), *(f"{each.name} {text(each)}" for each in figure.peers))
         print(f"{name}{f' ({case})' if case else ''}: {'; '.join(values)}", file=sys.stderr, flush=True)
         return figure
+
+    def status(self, *, short: bool = False) -> int:
+        """Return 1 if a goal was missed. A `short` run measures no speed or size, so only its goals of 0 count."""
+        return int(any(each.misses_goal and not (short and each.goal) for each in self.figures))
 
     def fault(self, description: str) -> None:
         """Report a failure, such as a lost message. The run continues, but records nothing."""

@@ -17,10 +17,14 @@ from bisect import insort
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from bench.rig.errors import BenchError
+from bench.rig.process import new_directory
+from tests.support import mqtt as packets
+from tests.support.rawclients import ws_frame
+from tests.support.transports import websocket_request
+from tests.support.wampclient import NO_MASK
 from wampha import certs
 
 Steps = Generator[None, None, None]  # yields whenever the socket would block
@@ -33,10 +37,7 @@ _CLOSE: Final = b"\x88"  # the first byte of a WebSocket close frame
 _BIND_ADDRESS_NO_PORT: Final = 24  # of Linux
 _END: Final = b"THE-END"  # of an event's payload
 _EVENTS: Final = select.EPOLLIN | select.EPOLLOUT | select.EPOLLET
-_UPGRADE: Final = (
-    b"GET /ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
-    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: wamp.2.json\r\n\r\n"
-)
+_UPGRADE: Final = websocket_request()
 
 
 class Dialect(NamedTuple):
@@ -52,33 +53,18 @@ class Dialect(NamedTuple):
 
 
 def _frame(*message: object) -> bytes:
-    body = json.dumps(message).encode()
-    length = bytes((0x80 | len(body),)) if len(body) <= 125 else b"\xfe" + len(body).to_bytes(2)
-    return b"\x81" + length + bytes(4) + body
+    return ws_frame(json.dumps(message).encode(), mask=NO_MASK)
 
 
-def _packet(head: int, body: bytes) -> bytes:
-    length, size = bytearray(), len(body)
-    while size > 127:
-        length.append(size & 127 | 128)
-        size >>= 7
-    return bytes((head, *length, size)) + body
-
-
-def _text(value: bytes) -> bytes:
-    return len(value).to_bytes(2) + value
-
-
-def mqtt(keep_alive_s: int, will_topic: bytes = b"") -> Dialect:
+def mqtt(keep_alive_s: int, will_topic: str = "") -> Dialect:
     """Return MQTT 3.1.1 with clean sessions. Give the fleet the same `keep_alive_s`."""
-    connect = _text(b"MQTT") + (b"\4\6" if will_topic else b"\4\2") + keep_alive_s.to_bytes(2)
-    will = will_topic and _text(will_topic) + _text(b"gone")
+    will, common = packets.Message(will_topic, b"gone") if will_topic else None, b"\0\1" + packets.field("all") + b"\0"
     return Dialect(
         lambda number: (
-            (_packet(0x10, connect + _text(b"device%d" % number) + will), b"\x20\2\0\0"),
-            (_packet(0x82, b"\0\1" + _text(b"all") + b"\0" + _text(b"own/%d" % number) + b"\0"), b"\x90\4\0\1\0\0"),
+            (packets.connect_packet(f"device{number}", 4, keep_alive=keep_alive_s, will=will), b"\x20\2\0\0"),
+            (packets.packet(packets.SUBSCRIBE, common + packets.field(f"own/{number}") + b"\0", 2), b"\x90\4\0\1\0\0"),
         ),
-        lambda number, payload: _packet(0x30, _text(b"own/%d" % number) + payload),
+        lambda number, payload: packets.publish_packet(4, packets.Message(f"own/{number}", payload)),
         keep_alive=b"\xc0\0",
         farewells=(b"\xe0\0", b"\xf0\0", b"\x30\x40\0"),
     )
@@ -123,8 +109,9 @@ NATS: Final = Dialect(
 )
 
 
-def certificate(directory: Path) -> dict[str, str]:
+def certificate() -> dict[str, str]:
     """Write a server's certificate with a P-256 key, and return a listener's `tls` section."""
+    directory = new_directory()
     certs.write(directory, "server", *certs.Authority.new(30).sign("server", ["localhost"], 30))
     return {"certificate": str(directory / "server.pem"), "key": str(directory / "server.key")}
 
@@ -193,8 +180,7 @@ def _is_writable(connection: socket.socket) -> bool:
 class Fleet:
     """The clients of one process. `lost` counts, by port, the connections that ended after their login."""
 
-    def __init__(self, *, keep_alive_s: float, curve: str = "prime256v1", retries: bool = True) -> None:
-        """`curve` fixes the key exchange, which the machine's configuration of OpenSSL would otherwise choose."""
+    def __init__(self, *, keep_alive_s: float, retries: bool = True) -> None:
         self.up: Final[dict[int, Client]] = {}  # by descriptor
         self.lost: Final[Counter[int]] = Counter()
         self.refused = 0  # attempts
@@ -208,7 +194,7 @@ class Fleet:
         self._poll: Final = select.epoll()
         self._context: Final = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._context.check_hostname, self._context.verify_mode = False, ssl.CERT_NONE  # the benchmark's own server
-        self._context.set_ecdh_curve(curve)
+        self._context.set_ecdh_curve("prime256v1")  # or the machine's configuration of OpenSSL would choose
 
     def add(self, clients: Iterable[Client]) -> None:
         self._waiting.extend(clients)

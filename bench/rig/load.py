@@ -11,6 +11,7 @@ from itertools import count
 from pathlib import Path
 
 from bench.rig.errors import BenchError
+from bench.rig.process import Server, pinning
 
 SOURCE = Path(__file__).with_name("load.c")
 SOURCES = (SOURCE, SOURCE.with_name("brokers.h"))
@@ -18,6 +19,7 @@ SOURCES = (SOURCE, SOURCE.with_name("brokers.h"))
 TIMEOUT_S = 200
 
 FAULT_KINDS = ("lost", "duplicated", "reordered", "damaged")
+BROKERS = {"nats-server": "nats", "mosquitto": "mqtt"}  # the transport of each non-WAMP product
 
 _runs = count(1)
 
@@ -112,3 +114,35 @@ def run(
     if not done.stdout:
         raise BenchError(f"{shlex.join(command)} ended with {done.returncode}: {done.stderr.strip()}")
     return parse(done.stdout)
+
+
+def drive(
+    mode: str,
+    servers: Sequence[Server],
+    options: Mapping[str, float],
+    transport: str = "",
+    *,
+    receivers: Server | None = None,
+    pinned: bool = True,
+    workers: bool = False,
+    strict: bool = True,
+) -> Reading:
+    """Run one case on the first server, with `receivers` on another, and count the CPU time of all servers.
+
+    With `workers`, count all their processes, not only those that listen. With `strict`, raise BenchError for any
+    fault, so that a faulty run gives no figure.
+    """
+    first = servers[0]
+    reading = run(
+        build(),
+        mode=mode,
+        transport=(transport := transport or BROKERS.get(first.product, "ws/json")),
+        port=first.port,
+        receivers_port=receivers.port if receivers else None,
+        pids=[pid for each in servers for pid in (each.pids() if workers else [each.pid])],
+        cpu=pinning()[1] if pinned else None,
+        options=options,
+    )
+    if strict and reading.faults():
+        raise BenchError(f"{mode} over {transport}: {reading.faults()}\nThe end of the log:\n{first.log_tail()}")
+    return reading

@@ -1,98 +1,46 @@
-"""Start, find and stop router processes, and read their memory use."""
+"""Start and stop the servers under measurement, and read their CPU time and memory."""
 
+import atexit
 import json
 import os
+import shutil
 import signal
-import socket
-import struct
 import subprocess
+import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 from pathlib import Path
-from types import TracebackType
-from typing import Self
+from typing import IO, Any, Final, Self
 
 from bench.rig.errors import BenchError
+from tests.support.nodes import NodeProcess, is_joined, spawn, twistd
+from tests.support.ports import free_ports
 
-READY_TIMEOUT_S = 60.0
-PROBE_INTERVAL_S = 0.01
-STOP_TIMEOUT_S = 5.0
-PAGE_KIB = os.sysconf("SC_PAGESIZE") // 1024
-
-_RAWSOCKET_JSON = bytes((0x7F, 0xF1, 0, 0))
-_LISTENING = "0A"
-
-
-def accepts_session(port: int) -> bool:
-    """Return True if a router on 127.0.0.1:`port` accepts a session (RawSocket, JSON, realm1)."""
-    hello = json.dumps([1, "realm1", {"roles": {"publisher": {}}}]).encode()
-    try:
-        with socket.create_connection(("127.0.0.1", port), timeout=2) as connection:
-            connection.sendall(_RAWSOCKET_JSON)
-            if _receive(connection, 4)[:1] != b"\x7f":
-                return False
-            connection.sendall(struct.pack(">I", len(hello)) + hello)
-            (length,) = struct.unpack(">I", _receive(connection, 4))
-            answer = json.loads(_receive(connection, length))
-    except (OSError, ValueError):
-        return False
-    return bool(answer[0] == 2)
+READY_TIMEOUT_S: Final = 150.0
+PROBE_INTERVAL_S: Final = 0.01
+STOP_TIMEOUT_S: Final = 5.0
+PAGE_KIB: Final = os.sysconf("SC_PAGESIZE") // 1024
+# A user's router caches its bytecode, and lacks the tests' settings. They would cost time and memory.
+_UNSET: Final = dict.fromkeys(("PYTHONDONTWRITEBYTECODE", "PYTHONUNBUFFERED", "PYTHONWARNINGS"), "")
+_LISTENING: Final = "0A"
 
 
-def _receive(connection: socket.socket, length: int) -> bytes:
-    data = b""
-    while len(data) < length:
-        more = connection.recv(length - len(data))
-        if not more:
-            raise ConnectionResetError
-        data += more
-    return data
+@cache
+def _scratch() -> str:
+    directory = tempfile.mkdtemp(prefix="wampha-bench-")
+    atexit.register(remove_directories)
+    return directory
 
 
-def _members(leader: int) -> Iterator[int]:
-    """Return the processes in the Unix session of `leader` and their descendants, including a router's workers."""
-    found = {}
-    for entry in Path("/proc").iterdir():
-        if not entry.name.isdigit():
-            continue
-        try:
-            state, parent, _, session = (entry / "stat").read_text().rpartition(")")[2].split()[:4]
-        except OSError:
-            continue
-        found[int(entry.name)] = (state, int(parent), int(session))
-    members = {pid for pid, (_, _, session) in found.items() if session == leader}
-    while children := {pid for pid, (_, parent, _) in found.items() if parent in members} - members:
-        members |= children
-    return (pid for pid in members if found[pid][0] != "Z")
+def new_directory() -> Path:
+    """Create a directory that lasts until this process exits."""
+    return Path(tempfile.mkdtemp(dir=_scratch()))
 
 
-def _holds_socket(pid: int, inodes: set[str]) -> bool:
-    try:
-        return any(os.readlink(fd) in inodes for fd in Path(f"/proc/{pid}/fd").iterdir())
-    except OSError:
-        return False
-
-
-def listening_process(leader: int, port: int) -> int:
-    """Return the process in the Unix session of `leader` that listens on TCP `port`. It does the routing."""
-    lines = Path("/proc/net/tcp").read_text().splitlines()[1:]
-    rows = [line.split() for line in lines]
-    inodes = {f"socket:[{row[9]}]" for row in rows if row[3] == _LISTENING and row[1].endswith(f":{port:04X}")}
-    for pid in _members(leader):
-        if _holds_socket(pid, inodes):
-            return pid
-    raise BenchError(f"No process of the router listens on port {port}.")
-
-
-def rss_kib(leader: int) -> int:
-    """Return the resident memory of all processes in the Unix session of `leader`."""
-    total = 0
-    for pid in _members(leader):
-        with suppress(OSError):
-            total += listening_rss_kib(pid)
-    return total
+def remove_directories() -> None:
+    shutil.rmtree(_scratch(), ignore_errors=True)
 
 
 def listening_rss_kib(pid: int) -> int:
@@ -112,112 +60,154 @@ def pinning() -> tuple[int | None, int | None]:
     return (usable[0], usable[1]) if len(usable) > 1 else (None, None)
 
 
-@dataclass(frozen=True, slots=True)
-class Launch:
-    """A router's command, working directory, extra environment variables and port.
+class Server(NodeProcess):
+    """A node in a directory of its own. It is never a fork, whose start time and memory would differ from a user's."""
 
-    `accepts` is the readiness check for that port.
-    """
+    product = "wampha"
 
-    name: str
-    command: Sequence[str]
-    directory: Path
-    port: int
-    environment: Mapping[str, str]
-    accepts: Callable[[int], bool] = accepts_session
+    def __init__(self, name: str, port: int, settings: dict[str, Any]) -> None:
+        self.directory: Final = new_directory()
+        super().__init__(self.directory, name, port, settings)
+        self.environment.update(_UNSET)
+        self.cpu: int | None = None  # the only one that it may use
+        self.start_s = 0.0  # from its launch to its first session
+        self._launched_at = 0.0
 
-
-class RouterProcess:
-    """A router process, as a context manager that always stops it.
-
-    `pid` is the process that listens, `start_s` the time from its launch to its first session.
-    """
-
-    def __init__(self, launch: Launch, cpu: int | None) -> None:
-        self.name = launch.name
-        self.port = launch.port
-        self.pid = 0
-        self.start_s = 0.0
-        self._launch = launch
-        self._log = launch.directory / "router.log"
-        self._launched_at = time.monotonic()
-        with self._log.open("wb") as log:
-            self._process = subprocess.Popen(
-                launch.command,
-                cwd=launch.directory,
-                # Cache bytecode, as a user's router does. Otherwise each start costs extra time and memory.
-                env={**os.environ, "PYTHONDONTWRITEBYTECODE": "", **launch.environment},
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,
-            )
-        if cpu is not None:
-            os.sched_setaffinity(self._process.pid, {cpu})
-
-    def __enter__(self) -> Self:
+    def configure(self, **sections: Mapping[str, Any]) -> Self:
+        """Extend the sections of its settings, before its start."""
+        for name, section in sections.items():
+            self.settings[name] = {**(self.settings.get(name) or {}), **section}
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.stop()
+    def write(self) -> Path:
+        """Write or replace its file, for a node that runs in this process."""
+        file = self.directory / f"{self.name}.yaml"
+        file.write_text(json.dumps(self.settings))
+        return file
 
-    def wait_until_ready(self) -> None:
-        """Wait until the router accepts a session. Raises BenchError with the end of the log if it does not."""
-        while not self._launch.accepts(self.port):
-            ended = self._process.poll() is not None
-            if ended or time.monotonic() - self._launched_at > READY_TIMEOUT_S:
-                what = "ended" if ended else f"accepted no session within {READY_TIMEOUT_S:.0f} s"
-                raise BenchError(f"{self.name} {what}; the end of {self._log}:\n{self.log_tail()}")
+    def _can_fork(self) -> bool:
+        return False
+
+    def _command(self, arguments: list[str]) -> list[str]:
+        return [*self.prefix, twistd(), *arguments]
+
+    def _spawn(self, arguments: list[str], log: IO[bytes]) -> subprocess.Popen[bytes]:
+        self._launched_at = time.monotonic()
+        process = spawn(self._command(arguments), self.directory, log, self.environment)
+        if self.cpu is not None:
+            os.sched_setaffinity(process.pid, {self.cpu})
+        return process
+
+    def _accepts_a_session(self) -> bool:
+        return is_joined(lambda: self.session("rawsocket"))
+
+    def wait_until_serving(self) -> None:
+        """Wait until it accepts a client. Raises BenchError with the end of the log if it does not."""
+        while not self._accepts_a_session():
+            if not self.running() or time.monotonic() - self._launched_at > READY_TIMEOUT_S:
+                what = f"accepted no session within {READY_TIMEOUT_S:.0f} s" if self.running() else "ended"
+                raise BenchError(f"{self.product} {what}; the end of its log:\n{self.log_tail()}")
             time.sleep(PROBE_INTERVAL_S)
         self.start_s = time.monotonic() - self._launched_at
-        self.pid = listening_process(self._process.pid, self.port)
-
-    def rss_kib(self) -> int:
-        """Return the resident memory of all the router's processes."""
-        return rss_kib(self._process.pid)
 
     def pids(self) -> list[int]:
-        """Return the pids of all the router's processes."""
-        return sorted(_members(self._process.pid))
+        """Return the processes in its Unix session and their descendants, including a router's workers."""
+        if self._process is None:
+            return []
+        found = {}
+        for file in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                state, parent, _, session = (file / "stat").read_text().rpartition(")")[2].split()[:4]
+                found[int(file.name)] = (state, int(parent), int(session))
+        members = {pid for pid, (_, _, session) in found.items() if session == self._process.pid}
+        while children := {pid for pid, (_, parent, _) in found.items() if parent in members} - members:
+            members |= children
+        return sorted(pid for pid in members if found[pid][0] != "Z")
+
+    def rss_kib(self) -> int:
+        """Return the resident memory of all its processes."""
+        total = 0
+        for pid in self.pids():
+            with suppress(OSError):
+                total += listening_rss_kib(pid)
+        return total
 
     def cpu_s(self) -> float:
-        """Return the CPU time of the process that listens."""
+        """Return the CPU time of the process that routes."""
         return cpu_s([self.pid])
 
     def log_tail(self) -> str:
-        """Return the last lines of the log."""
-        return "\n".join(self._log.read_text(errors="replace").splitlines()[-15:])
-
-    def stop(self) -> None:
-        """Stop all processes gracefully, then kill the rest. A second interrupt kills them at once."""
-        try:
-            self.signal(signal.SIGTERM)
-            if self._ended_within(STOP_TIMEOUT_S):
-                return
-        finally:
-            self.signal(signal.SIGKILL)
-        self._ended_within(STOP_TIMEOUT_S)
+        return "\n".join(self.log().splitlines()[-15:])
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to all its processes."""
-        for pid in list(_members(self._process.pid)):
+        for pid in self.pids():
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
 
-    def _ended_within(self, patience_s: float) -> bool:
-        limit = time.monotonic() + patience_s
-        while time.monotonic() < limit:
-            if self._process.poll() is not None and not any(_members(self._process.pid)):
-                return True
+    def kill(self) -> None:
+        """Kill all its processes, and wait for their exit."""
+        while self.running() or self.pids():
+            self.signal(signal.SIGKILL)
+            time.sleep(PROBE_INTERVAL_S)
+
+    def stop(self) -> None:
+        """Send SIGTERM to all its processes, and kill those that do not exit soon."""
+        self.signal(signal.SIGTERM)
+        limit = time.monotonic() + STOP_TIMEOUT_S
+        while self.pids() and time.monotonic() < limit:
             time.sleep(0.05)
-        return False
+        self.kill()
 
 
-def start(stack: ExitStack, launches: Iterable[Launch], cpu: int | None = None) -> list[RouterProcess]:
-    """Start servers together, and wait until all are ready. They stop with `stack`."""
-    servers = [stack.enter_context(RouterProcess(launch, cpu)) for launch in launches]
-    for server in servers:
-        server.wait_until_ready()
-    return servers
+class Peer(Server):
+    """Another product's server. Set `command` before its start."""
+
+    def __init__(self, product: str, accepts: Callable[[int], bool] | None = None) -> None:
+        """`accepts` is the readiness check for its port. The default opens a WAMP session."""
+        super().__init__(product, free_ports(1)[0], {})
+        self.product = product
+        self.command: list[str] = []
+        self._accepts: Final = accepts
+        self._listening = 0
+
+    @property
+    def pid(self) -> int:
+        """The process that listens, which does the routing. It is known once the server is ready."""
+        return self._listening
+
+    def _command(self, arguments: list[str]) -> list[str]:
+        return self.command
+
+    def _accepts_a_session(self) -> bool:
+        return self._accepts(self.port) if self._accepts else super()._accepts_a_session()
+
+    def wait_until_serving(self) -> None:
+        super().wait_until_serving()
+        rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines()[1:])
+        inodes = {f"socket:[{row[9]}]" for row in rows if row[3] == _LISTENING and row[1].endswith(f":{self.port:04X}")}
+        for pid in self.pids():
+            with suppress(OSError):
+                if any(os.readlink(fd) in inodes for fd in Path(f"/proc/{pid}/fd").iterdir()):
+                    self._listening = pid
+                    return
+        raise BenchError(f"No process of {self.product} listens on port {self.port}.")
+
+
+def start(stack: ExitStack, servers: Iterable[Server], *, pinned: bool = False) -> list[Server]:
+    """Start servers together, and wait until all are ready. `stack` kills them. `pinned` servers share one CPU."""
+    started = list(servers)
+    for server in started:
+        server.cpu = pinning()[0] if pinned else None
+        stack.callback(server.kill)
+        server.launch()
+    for server in started:
+        server.wait_until_serving()
+    return started
+
+
+@contextmanager
+def running(servers: Iterable[Server], *, pinned: bool = False) -> Iterator[list[Server]]:
+    """Run servers during the `with` block, like `start`."""
+    with ExitStack() as stack:
+        yield start(stack, servers, pinned=pinned)

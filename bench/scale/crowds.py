@@ -2,7 +2,7 @@
 
 The node is real, but its sockets are objects in memory. Each client has a topic of its own, and 500 more clients have
 200 each. A reload revokes subscriptions, and then all sessions end: by a kill, by a drain, and by a stop that has too
-little time. With `--cluster`, a second node runs in the same process, and the 500 first move there.
+little time.
 
 The figures are CPU times of event-loop iterations. The exit status is 1 if one exceeds 100 ms. Garbage collections are
 shown apart, because no scheduler can divide them.
@@ -13,13 +13,11 @@ from __future__ import annotations
 import gc
 import json
 import struct
-import tempfile
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import count
-from pathlib import Path
 from typing import Any, Final
 
 from twisted.internet.address import UNIXAddress
@@ -27,12 +25,13 @@ from twisted.internet.error import ConnectionDone
 from twisted.python.failure import Failure
 
 from bench.rig import embedded
-from bench.rig.command import Report, new_parser
+from bench.rig.command import SHORT, Report, new_parser
 from bench.rig.embedded import GOAL_MS, reactor, run_and_exit
-from tests.support.ports import free_ports
+from bench.rig.process import Server
+from bench.rig.routers import Wampha
 from wampha.node.node import Node
 
-LARGE_SESSIONS: Final = 500
+SESSIONS_PER_LARGE: Final = 200  # for each of so many clients, there is one more with many topics
 LARGE_TOPICS: Final = 200
 READS: Final = 8  # per iteration, as with real sockets
 CLOSES: Final = 100  # per iteration; they cost little input
@@ -46,11 +45,11 @@ numbers: Final = count(1)
 class Client:
     """A RawSocket client, and the node's transport for it. It closes once the node has ended its session."""
 
-    __slots__ = ("is_open", "producer", "protocol", "welcome")
+    __slots__ = ("is_open", "producer", "protocol")
     disconnecting = False
 
     def __init__(self, node: Node, messages: Iterable[Any]) -> None:
-        self.is_open, self.welcome = True, b""
+        self.is_open = True
         self.protocol: Any = node.client_listeners.configured[0]._factory.buildProtocol(None)
         self.protocol.makeConnection(self)
         bodies = [json.dumps(message).encode() for message in messages]
@@ -58,9 +57,7 @@ class Client:
         self.protocol.dataReceived(b"".join(struct.pack(">I", len(body)) + body for body in bodies))
 
     def write(self, data: bytes) -> None:
-        if not self.welcome and (start := data.find(b"[2,")) > 0:
-            self.welcome = data[start:] if b"resume_token" in data else b"."
-        elif b"[6,{" in data:
+        if b"[6,{" in data:
             self.close()
 
     def close(self) -> None:
@@ -116,70 +113,50 @@ class Loop:
             self._report.add(f"{phase}, ms", [max(iterations_ms)], goal=GOAL_MS)
 
 
-def configure(directory: Path, name: str, ports: dict[str, int], *, forbidden: str) -> Path:
-    settings = embedded.settings(directory, name, ports)
-    settings["node"]["drain"] = {"spread_s": 0, "answer_s": 0, "deadline_s": 5}
-    settings["limits"] = {"connections_max": 10**6, "realm_topics_max": 10**6, "ping_interval_s": 3600}
-    settings.get("cluster", {})["election_timeout_s"] = 2
-    (realm,) = settings["realms"]
-    realm["resumable_sessions"] = {}
-    own = [{"uri": "wamp.session.kill_all", "allow": {"call": True}}, {"uri": forbidden, "allow": {}}]
-    realm["roles"][0]["permissions"] += own
-    return embedded.write(directory, settings)
+def configure() -> tuple[Server, dict[str, Any]]:
+    """Return the node, and a permission that forbids its `uri`."""
+    kill, forbidden = {"uri": "wamp.session.kill_all", "allow": {"call": True}}, {"uri": "nothing", "allow": {}}
+    server = Wampha().node(resumable_sessions={})
+    server.settings["realms"][0]["roles"][0]["permissions"] += [kill, forbidden]
+    server.configure(node={"drain": {"spread_s": 0, "answer_s": 0, "deadline_s": 5}})
+    server.configure(limits={"connections_max": 10**6, "realm_topics_max": 10**6, "ping_interval_s": 3600})
+    return server, forbidden
 
 
 def routes(node: Node) -> int:
     return sum(each.size for each in node.ledger.tables.routes.values())
 
 
-def fill(loop: Loop, node: Node, sessions: int, *, resumable: bool = False) -> list[Client]:
-    """Connect all clients, and return those with many topics."""
-    clients: list[Client] = []
+def fill(loop: Loop, node: Node, sessions: int) -> None:
+    """Connect all clients."""
 
     def connect(prefix: str, topics: int) -> None:
         subscriptions = ([32, each + 1, {}, f"{prefix}.{next(numbers)}"] for each in range(topics))
-        clients.append(Client(node, [[1, "realm1", {**ROLES, "resumable": resumable and topics > 1}], *subscriptions]))
+        Client(node, [[1, "realm1", {**ROLES, "resumable": False}], *subscriptions])
 
-    inputs.extend(
-        [partial(connect, "large", LARGE_TOPICS)] * LARGE_SESSIONS + [partial(connect, "small", 1)] * sessions
-    )
-    loop.run("join", lambda: routes(node) >= LARGE_SESSIONS * LARGE_TOPICS + sessions, counts=False)
-    return clients[:LARGE_SESSIONS]
+    large = sessions // SESSIONS_PER_LARGE
+    inputs.extend([partial(connect, "large", LARGE_TOPICS)] * large + [partial(connect, "small", 1)] * sessions)
+    loop.run("join", lambda: routes(node) >= large * LARGE_TOPICS + sessions, counts=False)
 
 
-def move(loop: Loop, clients: list[Client], target: Node) -> None:
-    moved: list[Client] = []
-
-    def resume(client: Client) -> None:
-        _, session, details = json.JSONDecoder().raw_decode(client.welcome.decode("latin-1"))[0]
-        hello = {**ROLES, "resumable": True, "resume-session": session, "resume-token": details["resume_token"]}
-        moved.append(Client(target, [[1, "realm1", hello]]))
-
-    for client in clients:
-        client.close()
-    inputs.extend(partial(resume, client) for client in clients)
-    loop.run("move", lambda: all(each.welcome or not each.is_open for each in moved))
-    assert len(target.router.subscriptions("realm1")) == LARGE_SESSIONS * LARGE_TOPICS, "a session could not move"
-
-
-def measure(directory: Path, ports: dict[str, int], sessions: int, loop: Loop) -> None:
-    node, *others = embedded.start(configure(directory, name, ports, forbidden="nothing") for name in ports or ["n0"])
-    for each in (node, *others):
-        each.client_listeners.descriptors.has_place = lambda: True  # these sockets need no file descriptors
-    loop.run("start", lambda: all(each.ledger.serving() for each in (node, *others)), counts=False)
+def measure(sessions: int, report: Report) -> None:
+    server, forbidden = configure()
+    loop, node = Loop(report), embedded.start(server)
+    node.client_listeners.descriptors.has_place = lambda: True  # these sockets need no file descriptors
+    loop.run("start", node.ledger.serving, counts=False)
 
     def is_done() -> bool:
         return not (node.work._lanes or node.router.sessions() or routes(node))
 
-    large = fill(loop, node, sessions, resumable=bool(others))
-    if others:
-        move(loop, large, others[0])
-    configure(directory, "n0", ports, forbidden="large.*")
+    fill(loop, node, sessions)
+    forbidden["uri"] = "large.*"
+    server.write()
     results: list[Any] = []
     inputs.append(lambda: node.reload().addCallback(results.append) and None)
     loop.run("a reload revokes subscriptions", lambda: results and not node.work._lanes)
     assert results[0].done, results[0].problems
-    configure(directory, "n0", ports, forbidden="nothing")
+    forbidden["uri"] = "nothing"
+    server.write()
     node.reload().addCallback(results.append)
     loop.run("a reload allows them", lambda: len(results) > 1 and not node.work._lanes)
 
@@ -202,12 +179,10 @@ def measure(directory: Path, ports: dict[str, int], sessions: int, loop: Loop) -
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--sessions", type=int, default=100_000)
-    parser.add_argument("--cluster", action="store_true", help="add a second node, and move sessions to it")
+    parser.add_argument("--short", action="store_true", help=SHORT)
     options = parser.parse_args(argv)
-    ports = dict(zip(("n0", "n1"), free_ports(2), strict=True)) if options.cluster else {}
-    with tempfile.TemporaryDirectory() as directory:
-        measure(Path(directory), ports, options.sessions, Loop(report))
-    return int(any(each.misses_goal for each in report.figures))
+    measure(options.sessions, report)
+    return report.status(short=options.short)
 
 
 if __name__ == "__main__":

@@ -11,27 +11,27 @@ from __future__ import annotations
 
 import gc
 import os
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import count, islice
-from pathlib import Path
 from random import Random
 from typing import Final
 
 from bench.figures.results import Figure
 from bench.rig import embedded
-from bench.rig.command import new_parser
+from bench.rig.command import SHORT, Report, new_parser
 from bench.rig.embedded import GOAL_MS, reactor, run_and_exit
 from bench.rig.process import listening_rss_kib
-from tests.support.ports import free_ports
+from bench.rig.routers import Wampha
 from wampha.ledger.raft import RaftLedger
 from wampha.messages.payload import Payload
-from wampha.state.commands import VERSION, AddRoute, Command, ExtendedReport, Outcome, Owner, Report, Up
+from wampha.state.commands import VERSION, AddRoute, Command, ExtendedReport, Outcome, Owner, Up
+from wampha.state.commands import Report as SessionReport
 from wampha.state.session_updates import Claim, Join, Testament, Transport
 
+NODES, DEATHS = 20, 7
 CLIENTS_PER_REPORT: Final = 40
 IN_FLIGHT: Final = 2000  # commands, as in a real cluster
 TRANSPORT: Final = Transport("websocket", "json", "tcp4:192.0.2.1:50000")
@@ -46,11 +46,11 @@ def will(client: int) -> Claim:
 class Cluster:
     """The real node's ledger, and the members that this program plays."""
 
-    def __init__(self, ledger: RaftLedger, nodes: int, topics: int, *, wills: bool) -> None:
+    def __init__(self, ledger: RaftLedger, topics: int, *, wills: bool) -> None:
         self._wills: Final = wills
         self._topics: Final = topics  # of each client
         self.ledger: Final = ledger
-        self.alive = [Owner(f"n{number}", number) for number in range(1, nodes)]
+        self.alive = [Owner(f"n{number}", number) for number in range(1, NODES)]
         self.iterations_ms: list[float] = []
         self._numbers: Final = count(1)  # of route commands
         self._reports: Final[Counter[Owner]] = Counter()
@@ -87,7 +87,7 @@ class Cluster:
                 facts = (*joins, *map(will, group))
                 yield ExtendedReport(owner, self._reports[owner], facts, 1_700_000_000_000, 10**7, 10**9)
             else:
-                yield Report(owner, self._reports[owner], tuple(joins))
+                yield SessionReport(owner, self._reports[owner], tuple(joins))
             for client in group:
                 for topic in range(self._topics):
                     yield self.route(owner, f"com.example.client.{client:016}.{topic}", client)
@@ -104,7 +104,7 @@ class Cluster:
         self.iterations_ms = []
 
 
-def measure(cluster: Cluster, clients: int, deaths: int, add: Callable[..., Figure], *, meta: bool) -> None:
+def measure(cluster: Cluster, clients: int, add: Callable[..., Figure], *, meta: bool) -> None:
     ledger = cluster.ledger
     cluster.run(until=ledger.serving)
     cluster.commit(Up(owner, (), "", "0", VERSION) for owner in cluster.alive)
@@ -124,10 +124,10 @@ def measure(cluster: Cluster, clients: int, deaths: int, add: Callable[..., Figu
     snapshot.stop()
     cluster.finish("a snapshot starts", add)
 
-    dead, cluster.alive = cluster.alive[:deaths], cluster.alive[deaths:]
+    dead, cluster.alive = cluster.alive[:DEATHS], cluster.alive[DEATHS:]
     homeless = [session for owner in dead for session in ledger.tables.session_table.owned(owner)]
     cluster.run(until=lambda: len(ledger.tables.up) == len(cluster.alive) + 1)
-    cluster.finish(f"{deaths} nodes die", add, GOAL_MS)
+    cluster.finish(f"{DEATHS} nodes die", add, GOAL_MS)
 
     cluster.commit(cluster.connect(homeless))
     cluster.finish("failover", add, GOAL_MS, len(homeless))
@@ -135,23 +135,18 @@ def measure(cluster: Cluster, clients: int, deaths: int, add: Callable[..., Figu
 
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
-    parser.add_argument("--nodes", type=int, default=20)
     parser.add_argument("--clients", type=int, default=1_000_000)
-    parser.add_argument("--deaths", type=int, default=7)
     parser.add_argument("--topics", type=int, default=5, help="of each client")
     parser.add_argument("--meta", action="store_true", help="a client subscribes to wamp.subscription.on_delete")
     parser.add_argument("--wills", action="store_true", help="each client has a key and a retained testament")
+    parser.add_argument("--short", action="store_true", help=SHORT)
     options = parser.parse_args(argv)
-    if not 0 < options.deaths < options.nodes - 1:
-        parser.error("--deaths must be at least 1, and at least 2 less than --nodes.")
     case = f"{options.topics} topic{'s' * (options.topics != 1)}" + ", meta" * options.meta + ", wills" * options.wills
-    with tempfile.TemporaryDirectory() as name:
-        settings = embedded.settings(Path(name), "n0", {"n0": free_ports(1)[0]})
-        (node,) = embedded.start([embedded.write(Path(name), settings)])
-        assert isinstance(node.ledger, RaftLedger)
-        cluster = Cluster(node.ledger, options.nodes, options.topics, wills=options.wills)
-        measure(cluster, options.clients, options.deaths, partial(report.add, case=case), meta=options.meta)
-    return int(any(each.misses_goal for each in report.figures))
+    node = embedded.start(Wampha().cluster(1)[0])
+    assert isinstance(node.ledger, RaftLedger)
+    cluster = Cluster(node.ledger, options.topics, wills=options.wills)
+    measure(cluster, options.clients, partial(report.add, case=case), meta=options.meta)
+    return report.status(short=options.short)
 
 
 if __name__ == "__main__":

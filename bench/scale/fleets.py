@@ -16,12 +16,10 @@ import os
 import random
 import signal
 import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
 from itertools import count
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -32,8 +30,8 @@ from bench.rig import fleet
 from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
 from bench.rig.fleet import Client, Dialect, Fleet
-from bench.rig.process import RouterProcess, start
-from bench.rig.routers import Wampha, configure
+from bench.rig.process import Server, start
+from bench.rig.routers import Wampha, tls_port
 from wampha.limits import MIB
 from wampha.system import cgroups
 
@@ -41,9 +39,12 @@ PING_S: Final = 120
 PER_PROCESS: Final = 17_000  # sockets, within a limit of 20,000 open files
 PATIENCE_S: Final = 1200.0
 GROWTH_MAX: Final = 1.1
+REPLACED_PER_S: Final = 100
+LINK_PORT: Final = 9400  # the first of several
+ROUTER: Final = Wampha(mqtt=True)
 DIALECTS: Final = (fleet.WEBSOCKET, fleet.mqtt(PING_S))
-WITH_WILL: Final = (fleet.WEBSOCKET, fleet.mqtt(PING_S, b"wills"))
-REFUSED: Final = (fleet.websocket("nowhere"), fleet.mqtt(PING_S, b"invalid/#"))
+WITH_WILL: Final = (fleet.WEBSOCKET, fleet.mqtt(PING_S, "wills"))
+REFUSED: Final = (fleet.websocket("nowhere"), fleet.mqtt(PING_S, "invalid/#"))
 LIMITS: Final = {"ping_interval_s": PING_S, "opening_timeout_s": 30, "hello_timeout_s": 30, "decide_timeout_s": 60}
 
 Ports = Sequence[tuple[int, int]]  # of each node: without and with TLS
@@ -67,25 +68,22 @@ def _drive(numbers: Iterable[int], ports: Ports, parent: Connection) -> None:
         parent.send((len(clients.up), clients.lost))
 
 
-def _mib(nodes: Iterable[RouterProcess]) -> list[int]:
+def _mib(nodes: Iterable[Server]) -> list[int]:
     return [node.rss_kib() // 1024 for node in nodes]
 
 
-def failover(stack: ExitStack, directory: Path, router: Wampha, options: argparse.Namespace, report: Report) -> bool:
-    total, tls = options.clients or 100_000, fleet.certificate(directory)
-    workers, launches, ports = max(2, math.ceil(total / 2 / PER_PROCESS)), router.launch_cluster(directory, 3), []
-    for number, launch in enumerate(launches):
-        link = options.link_port + 2 * workers * number  # workers take the following ports
-        voters = [
-            {"name": f"bench{each + 1}", "address": f"127.0.0.1:{options.link_port + 2 * workers * each}"}
-            for each in range(len(launches))
-        ]
+def failover(stack: ExitStack, options: argparse.Namespace, report: Report) -> bool:
+    total, tls = options.clients or 100_000, fleet.certificate()
+    workers, nodes = max(2, math.ceil(total / 2 / PER_PROCESS)), ROUTER.cluster()
+    links = {node.name: LINK_PORT + 2 * workers * at for at, node in enumerate(nodes)}  # workers take the next ports
+    voters = [{"name": name, "address": f"127.0.0.1:{link}"} for name, link in links.items()]
+    for node, link in zip(nodes, links.values(), strict=True):
         cluster = {"listen": f"tcp:{link}:interface=127.0.0.1", "advertise": f"127.0.0.1:{link}", "voters": voters}
-        cluster["election_timeout_s"] = options.election_timeout
-        ports.append((launch.port, configure(launch, tls, node={"workers": workers}, cluster=cluster, limits=LIMITS)))
-    nodes = start(stack, launches)
+        node.configure(node={"workers": workers}, cluster={**cluster, "election_timeout_s": 2}, limits=LIMITS)
+    ports = [(node.port, tls_port(node, tls)) for node in nodes]
+    start(stack, nodes)
     time.sleep(5 * workers)  # a worker that starts late would get too few clients
-    print(f"3 nodes with {workers} workers each, election timeout {options.election_timeout} s: {_mib(nodes)} MiB")
+    print(f"3 nodes with {workers} workers each: {_mib(nodes)} MiB")
     pipes = []
     for first in range(0, total, PER_PROCESS):
         ours, theirs = multiprocessing.Pipe()
@@ -123,18 +121,18 @@ def failover(stack: ExitStack, directory: Path, router: Wampha, options: argpars
     return lost.total() == victims
 
 
-def churn(stack: ExitStack, directory: Path, router: Wampha, options: argparse.Namespace, report: Report) -> bool:
-    total, launch = options.clients or 10_000, router.launch(directory)
+def churn(stack: ExitStack, options: argparse.Namespace, report: Report) -> bool:
+    total, node = options.clients or 10_000, ROUTER.node().configure(limits=LIMITS)
     clients, failing = Fleet(keep_alive_s=PING_S), Fleet(keep_alive_s=PING_S, retries=False)
-    ports = [(launch.port, configure(launch, fleet.certificate(directory), limits=LIMITS))]
-    (node,) = start(stack, [launch])
+    ports = [(node.port, tls_port(node, fleet.certificate()))]
+    start(stack, [node])
     clients.add(client(number, ports, WITH_WILL) for number in range(total))
     clients.run(PATIENCE_S, lambda: clients.is_settled)
     numbers, sizes_kib, rng = count(total), [], random.Random(0)
     for part in range(1, 7):
         end = time.monotonic() + options.minutes * 10
         while (now := time.monotonic()) < end:
-            leaving = rng.sample([*clients.up], options.rate)
+            leaving = rng.sample([*clients.up], REPLACED_PER_S)
             clients.send_events([clients.up[each] for each in leaving[:10]], EVENT_BYTES)
             for descriptor in leaving:
                 clients.leave(descriptor, rng.randrange(1000))
@@ -171,13 +169,13 @@ def limited_group(size: int) -> Iterator[Path]:
         group.rmdir()
 
 
-def limit(stack: ExitStack, directory: Path, router: Wampha, options: argparse.Namespace, report: Report) -> bool:
+def limit(stack: ExitStack, options: argparse.Namespace, report: Report) -> bool:
     total, clients = options.clients or 19_000, Fleet(keep_alive_s=PING_S, retries=False)
-    launch, entry = router.launch(directory), stack.enter_context(limited_group(options.mib * MIB))
-    port = configure(launch, fleet.certificate(directory), limits=LIMITS, node={"workers": options.workers})
+    node, entry = ROUTER.node().configure(limits=LIMITS), stack.enter_context(limited_group(options.mib * MIB))
+    port = tls_port(node, fleet.certificate())
     fill = f"head -c {options.mib}M /dev/zero > cache && sync cache"  # page cache must not count
-    command = ["sh", "-c", f'echo $$ > "$0" && {fill} && exec "$@"', str(entry), *launch.command]
-    (node,) = start(stack, [replace(launch, command=command)])
+    node.prefix[:] = ["sh", "-c", f'echo $$ > "$0" && {fill} && exec "$@"', str(entry)]
+    start(stack, [node])
     numbers = count()
 
     def offer(offered: int) -> None:
@@ -207,15 +205,11 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument(
         "--clients", type=int, help="None means 100,000 for failover, 10,000 for churn, 19,000 for limit"
     )
-    parser.add_argument("--election-timeout", type=float, default=2, help="for failover, in seconds")
-    parser.add_argument("--link-port", type=int, default=9400, help="the first, for failover")
     parser.add_argument("--minutes", type=float, default=60, help="of churn")
-    parser.add_argument("--rate", type=int, default=100, help="clients replaced per second")
     parser.add_argument("--mib", type=int, default=512, help="the memory limit")
-    parser.add_argument("--workers", type=int, default=1, help="that share the limit")
     options = parser.parse_args(argv)
-    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
-        is_met = trials[options.trial](stack, Path(directory), Wampha(mqtt=True), options, report)
+    with ExitStack() as stack:
+        is_met = trials[options.trial](stack, options, report)
     print(f"The goal is {'met' if is_met else 'missed'}.")
     return int(not is_met)
 

@@ -5,23 +5,20 @@ Each row compares two servers that take turns, or the nodes of one cluster.
 
 from __future__ import annotations
 
-import argparse
 import multiprocessing
 import os
-import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import count
 from multiprocessing.connection import Connection
-from pathlib import Path
 from typing import Any, Final
 
 from bench.rig import brokers, load
 from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
-from bench.rig.process import RouterProcess, start
-from bench.rig.routers import PYTHON, REPOSITORY, Router, Wampha
+from bench.rig.process import Server, running, start
+from bench.rig.routers import Router, Wampha, leader_last
 from tests.support import mqtt
 from tests.support.wampclient import EVENT, PUBLISH, Session
 
@@ -32,6 +29,7 @@ Rounds = list[tuple[float, float]]  # (figure, the figure to compare it with)
 
 Row = tuple[str, str, float | None, Rounds]  # its name, the name of the other figure, and the goal for their ratio
 
+WAMPHA: Final = Wampha(mqtt=True)
 _numbers: Final = count()
 
 
@@ -73,7 +71,7 @@ def crowd(size: int, connect: Callable[[int], Any]) -> Iterator[None]:
         process.join()
 
 
-def cost_us(server: RouterProcess, work: Callable[[], None], operations: int) -> float:
+def cost_us(server: Server, work: Callable[[], None], operations: int) -> float:
     """Return the server's CPU time for each of the operations that `work` does."""
     before = server.cpu_s()
     work()
@@ -83,15 +81,9 @@ def cost_us(server: RouterProcess, work: Callable[[], None], operations: int) ->
 class Bench:
     """The cases. Each starts its own servers, and leaves them to `stack`."""
 
-    def __init__(self, directory: Path, options: argparse.Namespace) -> None:
-        self.wampha: Final = Wampha(PYTHON, options.checkout.resolve(), mqtt=True)
-        self._directory: Final = directory
-        self._clients: Final[int] = options.clients
-        self._rounds: Final = range(options.rounds)
-
-    def _start(self, stack: ExitStack, router: Router, nodes: int = 1) -> list[RouterProcess]:
-        directory = Path(tempfile.mkdtemp(dir=self._directory))
-        return start(stack, [router.launch(directory)] if nodes == 1 else self.wampha.launch_cluster(directory, nodes))
+    def __init__(self, clients: int, rounds: int) -> None:
+        self._clients: Final = clients
+        self._rounds: Final = range(rounds)
 
     def _compare(self, one: Callable[[], float], other: Callable[[], float]) -> Rounds:
         one(), other()  # fills the caches
@@ -101,7 +93,7 @@ class Bench:
         """Send single messages to devices that each have a filter with both wildcards."""
 
         def prepare(router: Router) -> Callable[[], float]:
-            (server,) = self._start(stack, router)
+            (server,) = start(stack, [router.node()])
             stack.enter_context(crowd(self._clients - RECEIVERS, lambda n: device(server.port, f"fleet/+/x{n}/#")))
             devices = [stack.enter_context(device(server.port, f"fleet/+/d{n}/#")) for n in range(RECEIVERS)]
             sender = stack.enter_context(device(server.port, "answers"))
@@ -114,13 +106,13 @@ class Bench:
             return partial(cost_us, server, send, OPERATIONS)
 
         name = f"a message among {self._clients:,} filters with `+` and `#`, µs"
-        yield name, "Mosquitto", 2, self._compare(prepare(self.wampha), prepare(brokers.Mosquitto()))
+        yield name, "Mosquitto", 2, self._compare(prepare(WAMPHA), prepare(brokers.Mosquitto()))
 
     def watchers(self, stack: ExitStack, nodes: int = 1) -> Iterator[Row]:
         """Connect and disconnect devices. The subscribers of `#` or `site/#` are on the last node."""
 
         def prepare(topic_filter: str) -> Callable[[], float]:
-            servers = self._start(stack, self.wampha, nodes)
+            servers = start(stack, WAMPHA.cluster(nodes) if nodes > 1 else [WAMPHA.node()])
             stack.enter_context(crowd(self._clients, lambda _: device(servers[-1].port, topic_filter)))
 
             def log_in() -> float:
@@ -139,15 +131,11 @@ class Bench:
             self._compare(prepare("#"), prepare("site/#")),
         )
 
-    def remote_watchers(self, stack: ExitStack) -> Iterator[Row]:
-        """Repeat `watchers` on three nodes."""
-        return self.watchers(stack, 3)
-
     def eligible(self, stack: ExitStack) -> Iterator[Row]:
         """Send single events to one subscriber of a topic. The publisher is a subscriber too."""
 
         def prepare(subscribers: int) -> Callable[[], float]:
-            (server,) = self._start(stack, self.wampha)
+            (server,) = start(stack, [WAMPHA.node()])
             stack.enter_context(crowd(subscribers - RECEIVERS, lambda _: member(server.port)))
             sender, *receivers = (stack.enter_context(member(server.port)) for _ in range(RECEIVERS))
 
@@ -165,46 +153,31 @@ class Bench:
 
     def copies(self, _: ExitStack) -> Iterator[Row]:
         """Let clients with a topic each join one follower of a new cluster, and watch the other follower."""
-        program, memory, cpu = load.build(), Rounds(), Rounds()
+        options, memory, cpu = {"sessions": self._clients, "subscriptions": 1}, Rounds(), Rounds()
         for _round in self._rounds:
-            with ExitStack() as stack:
-                servers = self._start(stack, self.wampha, 3)
-                with Session(servers[0].port) as session:
-                    nodes = sorted(session.call("wampha.cluster.nodes")[0][0], key=lambda node: node["name"])
-                own, other = (each for each, node in zip(servers, nodes, strict=True) if not node["leads"])
-                options = {"sessions": self._clients, "subscriptions": 1}
-                pids = [other.pid, own.pid]
-                reading = load.run(
-                    program, mode="join", transport="ws/json", port=own.port, pids=pids, cpu=None, options=options
-                )
-            if reading.faults():
-                raise BenchError(reading.faults())
-            start, end, used = reading.rss_start_kib, reading.rss_end_kib, reading.router_cpu_s
-            memory.append(((end[0] - start[0]) * 1024 / self._clients, (end[1] - start[1]) * 1024 / self._clients))
-            cpu.append((used[0] * 1e6 / self._clients, used[1] * 1e6 / self._clients))
+            with running(WAMPHA.cluster()) as nodes:
+                reading = load.drive("join", leader_last(nodes)[:2], options, pinned=False)
+            before, after, used = reading.rss_start_kib, reading.rss_end_kib, reading.router_cpu_s
+            memory.append(
+                ((after[1] - before[1]) * 1024 / self._clients, (after[0] - before[0]) * 1024 / self._clients)
+            )
+            cpu.append((used[1] * 1e6 / self._clients, used[0] * 1e6 / self._clients))
         yield "a client's memory on another follower, bytes", "its own", None, memory
         yield "a login on another follower, µs", "its own", 0.2, cpu
 
 
-CASES: Final = ("fleet", "watchers", "remote_watchers", "eligible", "copies")
-
-
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
-    parser.add_argument("--cases", nargs="+", choices=CASES, default=CASES)
     parser.add_argument("--clients", type=int, default=10_000, help="from 100 to 10,000")
     parser.add_argument("--rounds", type=int, default=5, help="rounds of each case")
-    parser.add_argument("--checkout", type=Path, default=REPOSITORY, help="measure another checkout of wampha")
     options = parser.parse_args(argv)
-    if "fleet" in options.cases:
-        report.software.append(brokers.Mosquitto().version())
-    with tempfile.TemporaryDirectory() as directory:
-        bench = Bench(Path(directory), options)
-        for case in options.cases:
-            with ExitStack() as stack:
-                for name, peer, goal, rounds in getattr(bench, case)(stack):
-                    ours, theirs = zip(*rounds, strict=True)
-                    report.add(name, ours, peer, theirs, goal=goal)
+    report.software.append(brokers.Mosquitto().version())
+    bench = Bench(options.clients, options.rounds)
+    for case in (bench.fleet, bench.watchers, partial(bench.watchers, nodes=3), bench.eligible, bench.copies):
+        with ExitStack() as stack:
+            for name, peer, goal, rounds in case(stack):
+                ours, theirs = zip(*rounds, strict=True)
+                report.add(name, ours, peer, theirs, goal=goal)
     return 0
 
 

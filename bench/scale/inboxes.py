@@ -8,7 +8,6 @@ its lease, or an inbox takes more than 1,500 bytes.
 from __future__ import annotations
 
 import re
-import tempfile
 import time
 import tracemalloc
 from collections.abc import Iterator, Sequence
@@ -17,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.rig.command import Report, new_parser, run_benchmark
-from bench.rig.process import listening_rss_kib
+from bench.rig.process import listening_rss_kib, new_directory
 from tests.chaos.many_retained import Run
 from tests.support.wampclient import PUBLISH
 from wampha.cli.exit_status import CommandFailed
@@ -125,18 +124,14 @@ def measure(run: Run, folder: Path, count: int, report: Report) -> bool:
 def main(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--inboxes", type=int, default=100_000)
-    parser.add_argument("--voters", type=int, default=3, help="0 for a standalone node")
-    parser.add_argument("--timeout", type=float, default=2.0, help="cluster.election_timeout_s")
     options = parser.parse_args(argv)
-    with tempfile.TemporaryDirectory() as folder:
-        run = Run(Path(folder), options.voters, 1000)
-        for node in run.nodes:
-            node.settings["realms"][0]["history"] = [{"uri": "x", "match": "prefix"}]  # deleting it causes a snapshot
-            node.settings.get("cluster", {})["election_timeout_s"] = options.timeout
-        try:
-            return int(not measure(run, Path(folder), options.inboxes, report))
-        finally:
-            run.stop()
+    run = Run(folder := new_directory(), 3, 1000)
+    for node in run.nodes:
+        node.settings["realms"][0]["history"] = [{"uri": "x", "match": "prefix"}]  # deleting it causes a snapshot
+    try:
+        return int(not measure(run, folder, options.inboxes, report))
+    finally:
+        run.stop()
 
 
 if __name__ == "__main__":

@@ -9,25 +9,22 @@ The exit status is 1 if a watcher sees a leave of a user that returns, or if a l
 from __future__ import annotations
 
 import asyncio
-import tempfile
 import time
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from bench.rig.cluster import three_nodes
 from bench.rig.command import Report, new_parser, run_benchmark
-from bench.rig.process import cpu_s
+from bench.rig.process import Server, cpu_s, running
+from bench.rig.routers import Wampha, leader_last
 from tests.chaos.mass import GREETING
-from tests.support.nodes import ALL_RIGHTS, REALM, Cluster
+from tests.support.nodes import ALL_RIGHTS, REALM
 from tests.support.rawclients import RAW_PING, RAW_PONG, raw_frame
-from tests.support.wampclient import EVENT, HELLO, ROLES, SUBSCRIBE, SUBSCRIBED, WELCOME
+from tests.support.wampclient import AUTHENTICATE, CHALLENGE, EVENT, HELLO, ROLES, SUBSCRIBE, SUBSCRIBED, WELCOME
 
 TOPIC: Final = "room.lobby"
-CHALLENGE, AUTHENTICATE = 4, 5
 _TICKET: Final = "known to this benchmark only"
 _GONE: Final = "gone"  # starts the names of the users that never return
 _WAIT_S: Final = 90.0
@@ -144,9 +141,8 @@ async def _until(holds: Callable[[], bool]) -> bool:
     return holds()
 
 
-async def _trial(cluster: Cluster, users: Sequence[User]) -> dict[str, Any]:
-    victim = cluster.leader()
-    survivors = [node for node in cluster if node is not victim]
+async def _trial(cluster: Sequence[Server], users: Sequence[User]) -> dict[str, Any]:
+    *survivors, victim = leader_last(cluster)
     ports = [victim.port, *(node.port for node in survivors)]
     for first in range(0, len(users), _AT_ONCE):
         await asyncio.gather(*(users[n].attach([ports[n % 3]]) for n in range(len(users))[first : first + _AT_ONCE]))
@@ -175,16 +171,18 @@ async def _trial(cluster: Cluster, users: Sequence[User]) -> dict[str, Any]:
     }
 
 
-def measure(folder: Path, count: int, **cluster_settings: Any) -> dict[str, Any]:
+def measure(count: int, **cluster_settings: Any) -> dict[str, Any]:
     """Run the trial in a new cluster, and return its figures."""
     users = [User(f"{'user' if number % 90 else _GONE}{number:05}") for number in range(count)]
     role = {"name": "user", "permissions": [{"uri": TOPIC, "allow": {"subscribe": True, "presence": True}}]}
     principals = {each.name: {"ticket": _TICKET, "role": "user"} for each in users}
-    with three_nodes(folder, roles=[ALL_RIGHTS, role], presence=[{"uri": TOPIC}]) as cluster:
-        for node in cluster:
-            node.settings["listeners"][0]["auth"]["ticket"] = {"principals": principals}
-            node.settings["cluster"].update(cluster_settings)
-        return asyncio.run(_trial(cluster.start(), users))
+    cluster = Wampha(log="text").cluster(roles=[ALL_RIGHTS, role], presence=[{"uri": TOPIC}])
+    for node in cluster:
+        (listener,) = node.configure(cluster=cluster_settings).settings["listeners"]
+        listener["endpoint"] = f"tcp:{node.port}:interface=127.0.0.1"  # with the default backlog
+        listener["auth"]["ticket"] = {"principals": principals}
+    with running(cluster):
+        return asyncio.run(_trial(cluster, users))
 
 
 def run(argv: Sequence[str], report: Report) -> int:
@@ -192,8 +190,7 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument("--users", type=int, default=10_000)
     parser.add_argument("--election-timeout-s", type=float, default=0.5, help="raise it on a busy machine")
     given = parser.parse_args(argv)
-    with tempfile.TemporaryDirectory() as folder:
-        result = measure(Path(folder), given.users, election_timeout_s=given.election_timeout_s)
+    result = measure(given.users, election_timeout_s=given.election_timeout_s)
     for name, value in result.items():
         report.add(name, [value])
     return int(bool(result["false leaves"] or result["wrong lists in the end"]))

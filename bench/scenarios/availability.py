@@ -6,16 +6,12 @@ import asyncio
 import itertools
 import random
 import signal
-import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
-from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
-from bench.rig.errors import BenchError
-from bench.rig.process import RouterProcess, start
-from bench.rig.routers import Crossbar, Router, Wampha
+from bench.rig.process import Server, new_directory, running
+from bench.rig.routers import REPOSITORY, Crossbar, Router, Wampha
 from bench.scenarios import crossbar_links, races
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.setup import Setup, each, part
@@ -31,7 +27,11 @@ DOWN_S: Final = 1.0  # from a process's exit to its restart
 CLIENTS: Final = 40
 LATE_S: Final = 0.1  # if the clients lag by more, their own delay distorts the times
 LINKED_S: Final = 5.0  # router links connect within a second or two
+SEED: Final = 1
+LOGS: Final = REPOSITORY / "bench" / ".runs"  # of the nodes, after a loss
 FAULTS: Final = ("kill", "pause", "cut", "restart")
+
+Span = tuple[float, float, str]  # the start, end and kind of a fault
 
 
 class Breakable(Protocol):
@@ -51,10 +51,10 @@ class BrokenCluster:
 
     kinds: tuple[str, ...] = FAULTS
 
-    def __init__(self, cluster: HostCluster, seed: int) -> None:
+    def __init__(self, cluster: HostCluster) -> None:
         self._cluster: Final = cluster
         self._nemesis: Final = Nemesis(cluster)
-        self._chance: Final = random.Random(seed)
+        self._chance: Final = random.Random(SEED)
 
     def victims(self) -> Iterator[str]:
         """Yield the leader, the first node and a random node in turn."""
@@ -92,9 +92,8 @@ class BrokenProcess:
 
     kinds: tuple[str, ...] = ("kill", "pause", "restart")
 
-    def __init__(self, start: Callable[[], RouterProcess]) -> None:
-        self._start: Final = start
-        self.process = start()
+    def __init__(self, server: Server) -> None:
+        self._server: Final = server
 
     def victims(self) -> Iterator[str]:
         """Yield the router itself."""
@@ -103,19 +102,21 @@ class BrokenProcess:
     def hit(self, kind: str, victim: str, broken_s: float) -> str:
         """Inject the fault, then remove it."""
         if kind == "pause":
-            self.process.signal(signal.SIGSTOP)
+            self._server.signal(signal.SIGSTOP)
             time.sleep(broken_s)
-            self.process.signal(signal.SIGCONT)
+            self._server.signal(signal.SIGCONT)
             return victim
         if kind == "kill":
-            self.process.signal(signal.SIGKILL)
-        self.process.stop()
+            self._server.signal(signal.SIGKILL)
+        self._server.stop()
         time.sleep(DOWN_S)
-        self.process = self._start()
+        self._server.launch()
         return victim
 
 
-async def _break(target: Breakable, seconds: float, every_s: float, faults: list[dict[str, Any]], tell: Any) -> None:
+async def _break(
+    target: Breakable, seconds: float, every_s: float, faults: list[Span], tell: Callable[[str], None]
+) -> None:
     """Inject faults one at a time, rotating through the kinds and the victims."""
     began, victims = time.monotonic(), target.victims()
     for number in itertools.count():
@@ -130,18 +131,21 @@ async def _break(target: Breakable, seconds: float, every_s: float, faults: list
         at = time.monotonic()
         broken_s = min(BROKEN_S, every_s / 4)
         node = await asyncio.to_thread(target.hit, kind, victim, broken_s)
-        faults.append({"at": round(at - began, 1), "until": round(time.monotonic() - began, 1), "kind": kind})
+        faults.append((round(at - began, 1), round(time.monotonic() - began, 1), kind))
         tell(f"{kind} of node {node} is over")
     await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
 
 
-def _note(record: Recorder, router: str, visitors: Visitors, faults: list[dict[str, Any]], began: float) -> None:
+async def _visit(record: Recorder, router: str, visitors: Visitors, target: Breakable, seconds: float | None) -> None:
+    """Run the clients during the faults, and record their figures. Without `seconds`, the run is short."""
+    began, faults = time.monotonic(), list[Span]()
+    await visitors.run(CLIENTS, _break(target, seconds or 8.0, EVERY_S if seconds else 2.0, faults, record.tell))
     tries, kept = visitors.tries, visitors.kept
     count = sum(kind != PLAIN for _, kind, _ in tries.all)
     note = "the clients themselves were late: other work ran on the machine" if visitors.late_s > LATE_S else ""
     prompt = record.add(router, f"served within {PROMPT_S:g} s, %", [tries.share(PROMPT_S)], note)
     prompt.points = list(enumerate(tries.by_second(began, PROMPT_S)))
-    prompt.spans = [(each["at"], each["until"], each["kind"]) for each in faults]
+    prompt.spans = faults
     figures = {
         **{f"{kind}, %": tries.share(PROMPT_S, [kind]) for kind in (*KINDS, PLAIN)},
         f"served within {PATIENCE_S:g} s, %": tries.share(PATIENCE_S),
@@ -162,75 +166,45 @@ def _note(record: Recorder, router: str, visitors: Visitors, faults: list[dict[s
 
 def measure(setup: Setup, record: Recorder) -> None:
     """Measure wampha with 1, 3 and 5 nodes, then the peers."""
-    sizes = {3: 8.0} if setup.short else {3: 300.0, 5: 200.0, 1: 160.0}
-    every_s = 2.0 if setup.short else EVERY_S
+    sizes: dict[int, float | None] = {3: None} if setup.short else {3: 300.0, 5: 200.0, 1: 160.0}
     if why := why_impossible():
         record.absent("wampha", why)
     else:
         for size, seconds in sizes.items():
             with part(record, f"wampha, {size} nodes"):
-                _measure_cluster(setup, record, size, seconds, every_s)
+                _measure_cluster(record, size, seconds)
     each(record, [setup.wampha, *setup.peers], lambda router: _races(setup, record, router))
-    each(record, setup.peers, lambda peer: _measure_peer(setup, record, peer, 8.0 if setup.short else 160.0, every_s))
+    each(record, setup.peers, lambda peer: _measure_peer(record, peer, None if setup.short else 160.0))
 
 
 def _races(setup: Setup, record: Recorder, router: Router) -> None:
     """Test races between dependent clients on two healthy nodes."""
-    folder = setup.folder("races") / "nodes"
     if isinstance(router, Wampha):
-        launches = router.launch_cluster(folder, 2 if setup.short else 3)
+        nodes = router.cluster(2 if setup.short else 3)
     elif isinstance(router, Crossbar):
-        launches = crossbar_links.launches(router, folder)
+        nodes = crossbar_links.nodes(router)
     else:
         return
-    with ExitStack() as stack:
-        nodes = start(stack, launches)
+    with running(nodes):
         time.sleep(1.0 if setup.short else LINKED_S)
         races.run(record, router.name, [node.port for node in nodes], 10 if setup.short else 100)
 
 
-def _measure_cluster(setup: Setup, record: Recorder, size: int, seconds: float, every_s: float) -> None:
+def _measure_cluster(record: Recorder, size: int, seconds: float | None) -> None:
     router = f"wampha, {size} node{'s' if size > 1 else ''}"
-    faults: list[dict[str, Any]] = []
-    with tempfile.TemporaryDirectory() as folder, HostCluster(Path(folder), "abcde"[:size]) as cluster:
+    with HostCluster(new_directory(), "abcde"[:size]) as cluster:
         cluster.start().wait_until_whole()
         record.tell(f"{router}: ready")
-        doors = [Door(node.name, node.host.address, CLIENT_PORT) for node in cluster]
-        target = BrokenCluster(cluster, setup.seed)
-
-        async def work() -> tuple[Visitors, float]:
-            visitors = Visitors(doors, setup.seed, gaps=True)
-            began = time.monotonic()
-            await visitors.run(CLIENTS, _break(target, seconds, every_s, faults, record.tell))
-            return visitors, began
-
-        visitors, began = run_on_clients_host(cluster, work())
-        _note(record, router, visitors, faults, began)
+        visitors = Visitors([Door(node.name, node.host.address, CLIENT_PORT) for node in cluster], SEED, gaps=True)
+        run_on_clients_host(cluster, _visit(record, router, visitors, BrokenCluster(cluster), seconds))
         if visitors.kept.losses:
+            LOGS.mkdir(exist_ok=True)
             for node in cluster:
-                (setup.folder("losses") / f"{node.name}.log").write_text(node.log())
+                (LOGS / f"{size}-{node.name}.log").write_text(node.log())
 
 
-def _measure_peer(setup: Setup, record: Recorder, peer: Router, seconds: float, every_s: float) -> None:
-    if not isinstance(peer, Crossbar):
-        return
-    launch = peer.launch(setup.folder(peer.name))
-    faults: list[dict[str, Any]] = []
-    with ExitStack() as stack:
-
-        def restart() -> RouterProcess:
-            return stack.enter_context(RouterProcess(launch, None))
-
-        target = BrokenProcess(restart)
-        target.process.wait_until_ready()
-
-        async def work() -> tuple[Visitors, float]:
-            visitors = Visitors([Door("1", "127.0.0.1", launch.port)], setup.seed, gaps=False)
-            began = time.monotonic()
-            await visitors.run(CLIENTS, _break(target, seconds, every_s, faults, record.tell))
-            return visitors, began
-
-        visitors, began = asyncio.run(work())
-        if not visitors.tries.all:
-            raise BenchError("no client came to an end")
-    _note(record, f"{peer.name}, 1 node", visitors, faults, began)
+def _measure_peer(record: Recorder, peer: Router, seconds: float | None) -> None:
+    if isinstance(peer, Crossbar):
+        with running([peer.node()]) as (server,):
+            visitors = Visitors([Door("1", "127.0.0.1", server.port)], SEED, gaps=False)
+            asyncio.run(_visit(record, f"{peer.name}, 1 node", visitors, BrokenProcess(server), seconds))

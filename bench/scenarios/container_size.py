@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from bench.rig.routers import Crossbar, Router
+from bench.rig.process import running
+from bench.rig.routers import Router
 from bench.scenarios import packages
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.setup import Setup, each, part
@@ -23,8 +24,7 @@ def measure(setup: Setup, record: Recorder) -> None:
 
 
 def _weigh(setup: Setup, record: Recorder, router: Router) -> None:
-    python = router.python if isinstance(router, Crossbar) else None
-    files = packages.of_router(router.name, python)
+    files = packages.of_router(router.name)
     if not setup.short:
         record.add(router.name, "packages, compressed, MB", [packages.compressed_mb(files)])
     record.add(router.name, "packages, unpacked, MB", [packages.unpacked_mb(files)])
@@ -48,7 +48,7 @@ def _image(setup: Setup, record: Recorder) -> None:
 def _start(setup: Setup, record: Recorder, router: Router) -> None:
     took, idle = [], []
     for _ in range(1 if setup.short else STARTS):
-        with setup.started(router.launch(setup.folder(router.name))) as process:
+        with running([router.node()], pinned=True) as (process,):
             took.append(process.start_s)
             setup.settle()
             idle.append(process.rss_kib() * 1024 / 1e6)

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-import subprocess
-from pathlib import Path
 from typing import Any, Final
 
-from bench.rig.errors import BenchError
-from bench.rig.process import Launch
-from bench.rig.routers import REALM, Crossbar
+from bench.rig.process import Server
+from bench.rig.routers import Crossbar, output
+from tests.support.nodes import REALM
 from tests.support.ports import free_ports
 
 NODES: Final = ("one", "two")
@@ -23,19 +21,13 @@ print(_parse_node_key(sys.argv[1] + "/key.pub", private=False)["public-key-ed255
 """
 
 
-def launches(crossbar: Crossbar, folder: Path) -> list[Launch]:
-    """Return the launch settings of both nodes. The first dials the second until it connects.
-
-    Raises BenchError if key generation fails.
-    """
-    ports = dict(zip(NODES, free_ports(2), strict=True))
-    made = []
-    for name in NODES:
-        (folder / name).mkdir(parents=True)
-        made.append(crossbar.launch(folder / name))
-    keys = {name: _key(crossbar, folder / name) for name in NODES}
+def nodes(crossbar: Crossbar) -> list[Server]:
+    """Return both nodes. The first dials the second until it connects. Raises BenchError if they get no keys."""
+    ports, made = dict(zip(NODES, free_ports(2), strict=True)), {name: crossbar.node() for name in NODES}
+    # Without -P, the crossbar.py of this checkout would hide the real package.
+    keys = {name: output(crossbar.python, "-Pc", _KEY, made[name].directory).split()[-1] for name in NODES}
     for name, other in (NODES, NODES[::-1]):
-        file = folder / name / "config.json"
+        file = made[name].directory / "config.json"
         configuration = json.loads(file.read_text())
         worker = configuration["workers"][0]
         worker["transports"].append(_entrance(ports[name], other, keys[other]))
@@ -45,15 +37,7 @@ def launches(crossbar: Crossbar, folder: Path) -> list[Launch]:
         realm["roles"].append({"name": ROLE, "permissions": realm["roles"][0]["permissions"]})
         realm["rlinks"] = [_link(name, ports[other])] if name == NODES[0] else []
         file.write_text(json.dumps(configuration, indent=2))
-    return made
-
-
-def _key(crossbar: Crossbar, folder: Path) -> str:
-    # Without -P, the crossbar.py of this checkout would hide the real package.
-    done = subprocess.run([crossbar.python, "-Pc", _KEY, folder], capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise BenchError(f"Crossbar made no key: {done.stderr.strip().splitlines()[-1]}")
-    return done.stdout.split()[-1]
+    return list(made.values())
 
 
 def _entrance(port: int, peer: str, key: str) -> dict[str, Any]:

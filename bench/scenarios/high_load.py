@@ -9,10 +9,10 @@ from typing import Final
 
 from bench.rig import load
 from bench.rig.errors import BenchError
-from bench.rig.process import RouterProcess
+from bench.rig.process import Server, running
 from bench.rig.routers import Router
 from bench.scenarios.recorder import Recorder
-from bench.scenarios.setup import TRANSPORTS, Setup, each
+from bench.scenarios.setup import Setup, each
 
 KEEPS_UP: Final = 0.9  # fraction of the scheduled messages that must have arrived by the end
 LATE_MS: Final = 1.0  # the load generator may lag by this much, or by a tenth of the latency
@@ -51,9 +51,9 @@ def measure(setup: Setup, record: Recorder) -> None:
 
 
 def _measure(setup: Setup, record: Recorder, router: Router) -> None:
-    with setup.started(router.launch(setup.folder(router.name))) as node:
+    with running([router.node()], pinned=True) as (node,):
         for course in COURSES:
-            if router.name not in TRANSPORTS:
+            if router.name not in load.BROKERS:
                 _climb(setup, record, router.name, node, course)
             elif course.mode == "pubsub":
                 options = {**course.options, "acknowledge": int(router.name != "nats-server")}
@@ -61,7 +61,7 @@ def _measure(setup: Setup, record: Recorder, router: Router) -> None:
         _payloads(setup, record, router.name, node)
 
 
-def _climb(setup: Setup, record: Recorder, router: str, node: RouterProcess, course: Course) -> None:
+def _climb(setup: Setup, record: Recorder, router: str, node: Server, course: Course) -> None:
     prompt, most, ended, points = 0.0, 0.0, False, []
     for rate in course.rates[:2] if setup.short else course.rates:
         try:
@@ -91,24 +91,24 @@ def _climb(setup: Setup, record: Recorder, router: str, node: RouterProcess, cou
         record.add(router, f"{course.name}: maximum, /s", [most], note).points = points
 
 
-def _step(setup: Setup, node: RouterProcess, course: Course, rate: int) -> load.Reading | None:
+def _step(setup: Setup, node: Server, course: Course, rate: int) -> load.Reading | None:
     """Run once at one rate. Return None if the load generator itself fell behind schedule."""
     times = {"warmup": 0.5, "seconds": 2.0, "drain": 20.0}
     if setup.short:
         times = {"warmup": 0.1, "seconds": 0.3} | ({"receivers": 20} if course.deliveries > 1 else {})
     for _ in range(TRIES):
-        reading = setup.drive(course.mode, [node], {**course.options, **times, "rate": rate})
+        reading = load.drive(course.mode, [node], {**course.options, **times, "rate": rate})
         if setup.short or reading.late_ms <= max(LATE_MS, reading.latency_ms[1] / 10):
             return reading
     return None
 
 
-def _payloads(setup: Setup, record: Recorder, router: str, node: RouterProcess) -> None:
+def _payloads(setup: Setup, record: Recorder, router: str, node: Server) -> None:
     """Measure the maximum throughput for small and large payloads, with a few messages in flight."""
     times = {"warmup": 0.1, "seconds": 0.3} if setup.short else {"warmup": 0.5, "seconds": 2.0}
     for size in PAYLOADS:
         options = {"window": 64 if size < 65_536 else 4, "payload": size, **times}
-        readings = [setup.drive("pubsub", [node], options) for _ in range(1 if setup.short else RUNS)]
+        readings = [load.drive("pubsub", [node], options) for _ in range(1 if setup.short else RUNS)]
         busy = max(reading.load_cpu_s / reading.seconds for reading in readings)
         note = "lower bound: the load generator was more than 80 % busy" if busy > 0.8 else ""
         moved = [reading.operations * size / reading.seconds / 1e6 for reading in readings]

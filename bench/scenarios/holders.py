@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any, Final
 
@@ -43,30 +42,19 @@ class Holders(ExitStack):
     def __init__(self, port: int) -> None:
         super().__init__()
         self._port: Final = port
-        self._sessions: Final[list[Session]] = []
 
     def hold(self, count: int, request: Request) -> None:
         """Send `count` requests in batches, and wait for all replies. Raises BenchError if one is refused."""
-        numbers = iter(range(count))
-        while share := list(itertools.islice(numbers, EACH)):
+        for first in range(0, count, EACH):
             session = self.enter_context(Session(self._port, "rawsocket", "msgpack"))
-            self._sessions.append(session)
-            for batch in _batches(share):
-                self._ask(session, [request(number) for number in batch])
+            for batch in range(first, min(count, first + EACH), BATCH):
+                self._ask(session, [request(number) for number in range(batch, min(count, batch + BATCH))])
 
     def _ask(self, session: Session, messages: list[list[Any]]) -> None:
-        first = session.requests + 1
-        session.connection.send_many([code, first + at, *rest] for at, (code, *rest) in enumerate(messages))
-        session.requests += len(messages)
-        for _ in messages:
+        for _ in session.pipeline(*messages):
             try:
                 answer = session.connection.receive(ANSWER_S)
             except (ConnectionEndedError, TimeoutError) as error:
                 raise BenchError(f"after {session.requests} requests: {error}") from error
             if answer[0] == ERROR:
                 raise BenchError(f"it refused {messages[0][2]} and the like: {answer[4]} {answer[5:]}")
-
-
-def _batches(numbers: list[int]) -> Iterator[list[int]]:
-    for start in range(0, len(numbers), BATCH):
-        yield numbers[start : start + BATCH]

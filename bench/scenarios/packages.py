@@ -13,8 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from bench.rig.brokers import program
-from bench.rig.errors import BenchError
-from bench.rig.routers import REPOSITORY
+from bench.rig.routers import REPOSITORY, Crossbar, output
 
 # This script runs in the packages' interpreter. It lists the files of a package and its dependencies.
 _CLOSURE: Final = """
@@ -46,10 +45,8 @@ Files = Mapping[str, Sequence[Path]]  # package -> its files
 
 def of_python(python: Path, name: str) -> Files:
     """Return the files of a package and its dependencies. wampha's own files come from the working tree."""
-    done = subprocess.run([python, "-c", _CLOSURE, name], capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise BenchError(f"{python} does not tell what {name} consists of: {done.stderr.strip().splitlines()[-1]}")
-    found = {each: [Path(file) for file in files] for each, files in json.loads(done.stdout).items()}
+    listed = json.loads(output(python, "-Pc", _CLOSURE, name))
+    found = {each: [Path(file) for file in files] for each, files in listed.items()}
     if name == "wampha":
         found[name] = [*(REPOSITORY / "wampha").rglob("*"), *(REPOSITORY / "twisted").rglob("*.py")]
     return {each: [file for file in files if _counts(file)] for each, files in found.items()}
@@ -91,11 +88,7 @@ def largest(files: Files, count: int = 8) -> dict[str, float]:
     return found
 
 
-def of_router(name: str, crossbar_python: Path | None) -> Files:
+def of_router(name: str) -> Files:
     """Return the files of the named router."""
-    if name == "wampha":
-        return of_python(Path(sys.executable), name)
-    if name == "crossbar":
-        assert crossbar_python
-        return of_python(crossbar_python, name)
-    return of_program(name)
+    python = {"wampha": Path(sys.executable), "crossbar": Crossbar.python}.get(name)
+    return of_python(python, name) if python else of_program(name)

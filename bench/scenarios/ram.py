@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import time
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from threading import Thread
 from typing import Final
 
-from bench.rig.process import Launch, RouterProcess, listening_rss_kib, start
-from bench.rig.routers import Crossbar, Router, Wampha, configure
+from bench.rig import load
+from bench.rig.process import Server, listening_rss_kib, running
+from bench.rig.routers import Crossbar, Router
 from bench.scenarios import holders
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.setup import Setup, each
 
 RAISED: Final = {"realm_topics_max": 2_000_000, "retained_topics_max": 200_000, "retained_bytes_max": 2**28}
+CHURN_S: Final = 600
 KINDS: Final = {
     "subscription": holders.subscription,
     "wildcard subscription": holders.wildcard,
@@ -37,17 +40,16 @@ def measure(setup: Setup, record: Recorder) -> None:
         thread.join()
 
 
-def _launched(setup: Setup, router: Router) -> Launch:
-    launch = router.launch(setup.folder(router.name))
-    if isinstance(router, Wampha):
-        configure(launch, limits=RAISED)
-    return launch
+@contextmanager
+def _started(router: Router) -> Iterator[Server]:
+    with running([router.node().configure(limits=RAISED)], pinned=True) as (node,):
+        yield node
 
 
 def _sessions(setup: Setup, record: Recorder, router: Router) -> None:
     count = 500 if setup.short else 10_000
-    with setup.started(_launched(setup, router)) as node:
-        reading = setup.drive("join", [node], {"sessions": count, "warm-sessions": 100 if setup.short else 500})
+    with _started(router) as node:
+        reading = load.drive("join", [node], {"sessions": count, "warm-sessions": 100 if setup.short else 500})
     kib = (reading.rss_end_kib[0] - reading.rss_start_kib[0]) / reading.operations
     record.add(router.name, "an idle session, KiB", [kib])
     record.add(router.name, f"total with {count:,} sessions, MB", [reading.rss_end_kib[0] * 1024 / 1e6])
@@ -58,7 +60,7 @@ def _kinds(setup: Setup, record: Recorder, router: Router) -> None:
     count = 1_000 if setup.short else 50_000
     groups = [list(KINDS.items())] if setup.short else [[kind] for kind in KINDS.items()]
     for group in groups:
-        with setup.started(_launched(setup, router)) as node:
+        with _started(router) as node:
             for kind, request in group:
                 with holders.Holders(node.port) as held:
                     held.hold(500, lambda number, request=request: request(10_000_000 + number))  # type: ignore[misc]
@@ -67,19 +69,15 @@ def _kinds(setup: Setup, record: Recorder, router: Router) -> None:
                     record.add(router.name, f"a {kind}, KiB", [(_settled_kib(setup, node) - before) / count])
 
 
-def _settled_kib(setup: Setup, node: RouterProcess) -> int:
+def _settled_kib(setup: Setup, node: Server) -> int:
     setup.settle()
     return listening_rss_kib(node.pid)
 
 
 def _replicated(setup: Setup, record: Recorder) -> None:
     count = 1_000 if setup.short else 50_000
-    with ExitStack() as stack:
-        launches = setup.wampha.launch_cluster(setup.folder("cluster"), 2 if setup.short else 3)
-        for launch in launches:
-            configure(launch, limits=RAISED)
-        nodes = start(stack, launches, setup.cpus[0])
-        held = stack.enter_context(holders.Holders(nodes[0].port))
+    nodes = [each.configure(limits=RAISED) for each in setup.wampha.cluster(2 if setup.short else 3)]
+    with running(nodes, pinned=True), holders.Holders(nodes[0].port) as held:
         held.hold(500, lambda number: holders.subscription(10_000_000 + number))
         before = _settled_kib(setup, nodes[1])
         held.hold(count, holders.subscription)
@@ -92,10 +90,10 @@ def _matches(setup: Setup, record: Recorder, router: Router) -> None:
     if isinstance(router, Crossbar) and not setup.short:
         topics, patterns = 100_000, 10_000  # a million would take it minutes
     options = {"window": 64, "seconds": 0.3 if setup.short else 3.0, "warmup": 0.2}
-    with setup.started(_launched(setup, router)) as node, holders.Holders(node.port) as held:
+    with _started(router) as node, holders.Holders(node.port) as held:
 
         def event_us() -> float:
-            return setup.drive("pubsub", [node], options).cpu_us()
+            return load.drive("pubsub", [node], options).cpu_us()
 
         alone_us = event_us()
         held.hold(topics, holders.subscription)
@@ -107,18 +105,19 @@ def _matches(setup: Setup, record: Recorder, router: Router) -> None:
 
 def _growth(setup: Setup, record: Recorder, router: Router) -> None:
     """Open and close batches of sessions. Compare the memory after the last batch with that after the first ones."""
+    churn_s = 1 if setup.short else CHURN_S
     crowd = {"sessions": 200 if setup.short else 1_000, "warm-sessions": 50}
-    with setup.started(_launched(setup, router)) as node:
+    with _started(router) as node:
 
         def come_and_go(seconds: float) -> int:
             end, came = time.monotonic() + seconds, 0
             while not came or time.monotonic() < end:
-                came += setup.drive("join", [node], crowd).sessions
+                came += load.drive("join", [node], crowd).sessions
             return came
 
-        come_and_go(0.1 * setup.growth_s)
+        come_and_go(0.1 * churn_s)
         before = _settled_kib(setup, node)
-        came = come_and_go(setup.growth_s)
+        came = come_and_go(churn_s)
         grown = (_settled_kib(setup, node) - before) / 1024
     record.add(router.name, "growth during churn, MiB", [grown])
     record.add(router.name, "sessions during churn", [came])

@@ -6,12 +6,11 @@ import re
 import time
 import urllib.request
 from collections.abc import Sequence
-from contextlib import ExitStack
 from statistics import median
 from typing import Final
 
-from bench.rig.process import start
-from bench.rig.routers import configure
+from bench.rig import load
+from bench.rig.process import running
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.setup import Setup, part
 from tests.support.ports import free_ports
@@ -48,14 +47,13 @@ def _cluster(setup: Setup, record: Recorder, size: int) -> None:
     router = f"wampha, {size} node{'s' if size > 1 else ''}"
     runs = 1 if setup.short else 3
     times = {"warmup": 0.2, "seconds": 0.5} if setup.short else {"warmup": 0.5, "seconds": 3.0}
-    with ExitStack() as stack:
-        launches, metrics = setup.wampha.launch_cluster(setup.folder(f"{size}"), size), free_ports(size)
-        for launch, port in zip(launches, metrics, strict=True):
-            configure(launch, monitoring={"endpoint": f"tcp:{port}:interface=127.0.0.1"})
-        nodes = start(stack, launches, setup.cpus[0])
+    nodes, metrics = setup.wampha.cluster(size), free_ports(size)
+    for node, port in zip(nodes, metrics, strict=True):
+        node.configure(monitoring={"endpoint": f"tcp:{port}:interface=127.0.0.1"})
+    with running(nodes, pinned=True):
         setup.settle()
 
-        events = [setup.drive("pubsub", nodes, {"window": 256, **times}, nodes[-1]) for _ in range(runs)]
+        events = [load.drive("pubsub", nodes, {"window": 256, **times}, receivers=nodes[-1]) for _ in range(runs)]
         record.add(router, "event: CPU of all nodes, µs", [each.cpu_us() for each in events])
         before = _sum_and_count(metrics, COMMIT)
         with Session(nodes[0].port, "rawsocket", "msgpack") as session:
@@ -67,7 +65,7 @@ def _cluster(setup: Setup, record: Recorder, size: int) -> None:
         record.add(router, "until SUBSCRIBED, ms", [median(took)])
         seconds, count = (now - then for now, then in zip(_sum_and_count(metrics, COMMIT), before, strict=True))
         record.add(router, "mean Raft commit, ms", [1000 * seconds / max(1, count)])
-        asked = [setup.drive("subscribe", nodes, {"sessions": 8, "window": 64, **times}) for _ in range(runs)]
+        asked = [load.drive("subscribe", nodes, {"sessions": 8, "window": 64, **times}) for _ in range(runs)]
         record.add(router, "SUBSCRIBE: CPU of all nodes, µs", [each.cpu_us() for each in asked])
         busiest = [max(reading.router_cpu_s) / reading.operations * 1e6 for reading in asked]
         record.add(router, "of the busiest node, µs", busiest)
@@ -75,13 +73,13 @@ def _cluster(setup: Setup, record: Recorder, size: int) -> None:
 
 def _workers(setup: Setup, record: Recorder, count: int) -> None:
     """Measure the total CPU time of a node's workers for an event to 100 subscribers spread over them."""
-    launch = setup.wampha.launch(setup.folder(f"{count}-workers"), workers=count)
+    node = setup.wampha.node().configure(node={"workers": count})
     times = {"warmup": 0.2, "seconds": 0.5} if setup.short else {"warmup": 0.5, "seconds": 3.0}
     router = f"wampha, {count} worker{'s' if count > 1 else ''}"
-    with setup.started(launch, pinned=False) as node:
+    with running([node]):
         setup.settle()
         options = {"receivers": 100, "window": 16, **times}
-        readings = [setup.drive("pubsub", [node], options, workers=True) for _ in range(1 if setup.short else 3)]
+        readings = [load.drive("pubsub", [node], options, workers=True) for _ in range(1 if setup.short else 3)]
         record.add(router, "CPU per delivery, µs", [each.cpu_us() for each in readings])
         moved = [reading.operations / reading.seconds for reading in readings]
         record.add(router, "deliveries, /s", moved)

@@ -30,7 +30,7 @@ def test_every_row_has_its_figure_and_its_parts() -> None:
     assert len(rows) == 8
     assert all(300 < figure < 20_000 for figure in figures)
     assert figures[0] < figures[1], "a burst shares what a single event has alone"
-    assert "the replicated route" in rows[4][2]
+    assert "replicated tables" in rows[4][2]
 
 
 def test_mqtt_messages_cost_about_as_much_as_wamp_events() -> None:

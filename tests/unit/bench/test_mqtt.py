@@ -9,15 +9,14 @@ from pathlib import Path
 import pytest
 
 from bench.rig import load
-from bench.rig.process import RouterProcess
+from bench.rig.process import running
 from bench.rig.routers import Wampha
 
 
 @pytest.mark.skipif(shutil.which(os.environ.get("CC", "cc")) is None, reason="needs a C compiler")
 def test_the_load_gets_every_message_with_its_topic_and_qos(tmp_path: Path) -> None:
     program = load.build(tmp_path)
-    with RouterProcess(Wampha(mqtt=True).launch(tmp_path), None) as node:
-        node.wait_until_ready()
+    with running([Wampha(mqtt=True).node()]) as (node,):
         for transport, more in (("mqtt", {"topics": 30}), ("mqtt5", {"object": 1, "qos": 1})):
             options = {
                 "payload": 200,

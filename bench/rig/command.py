@@ -6,6 +6,7 @@ The status is 1 if a message was lost or a required goal was missed, 2 if the ru
 from __future__ import annotations
 
 import argparse
+import fcntl
 import os
 import re
 import signal
@@ -126,8 +127,11 @@ def measure(run: Callable[[Sequence[str], Report], int], argv: Sequence[str]) ->
         print(f"bench: these faults make the figures invalid: {'; '.join(report.faults)}", file=sys.stderr)
         return 1
     if options.record and report.figures:
-        results.record(options.record, report.figures, _origin(options.record, report, max(busy, busy_cores())))
-        page.write()
+        origin = _origin(options.record, report, max(busy, busy_cores()))
+        with Path(results.__file__).open() as lock:  # another benchmark may end at the same time
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            results.record(options.record, report.figures, origin)
+            page.write()
         print(f"bench: recorded in {results.FILE} and {page.PAGE}", file=sys.stderr)
     return status
 

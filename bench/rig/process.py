@@ -150,6 +150,7 @@ class Server(NodeProcess):
         while self.running() or self.pids():
             self.signal(signal.SIGKILL)
             time.sleep(PROBE_INTERVAL_S)
+        self._process = None  # another process may get its id
 
     def stop(self) -> None:
         """Send SIGTERM to all its processes, and kill those that do not exit soon."""

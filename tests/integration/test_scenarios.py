@@ -51,12 +51,13 @@ def test_ctrl_c_stops_everything_and_prints_the_figures_so_far() -> None:
 def test_a_router_crash_during_a_run_gives_no_result() -> None:
     with running([Wampha().node()]) as (node,):
         assert load.build().exists()  # otherwise it would be built during the test
+        process = Path(f"/proc/{node.pid}")
         killer = threading.Timer(0.5, node.signal, [signal.SIGKILL])
         killer.start()
         with pytest.raises(BenchError, match=r"closed a connection|has ended|cannot connect"):
             load.drive("pubsub", [node], {"seconds": 20})
         killer.join()
-    eventually(lambda: not Path(f"/proc/{node.pid}").exists(), 5, "nothing is left of it")
+    eventually(lambda: not process.exists(), 5, "nothing is left of it")
 
 
 @pytest.mark.parametrize("broker", REFERENCES, ids=lambda broker: str(broker.name))

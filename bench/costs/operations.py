@@ -58,7 +58,7 @@ def start_nodes(servers: Sequence[Server], clock: Callable[[], float] | None = N
     from wampha.node.node import Node  # noqa: PLC0415 - needs the reactor
 
     if clock:
-        reactor.seconds = clock  # type: ignore[attr-defined]
+        reactor.seconds = clock  # type: ignore[method-assign, misc]
     else:
         use_boottime(reactor)
     use_fast_polling(reactor)

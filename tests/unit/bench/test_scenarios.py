@@ -9,12 +9,14 @@ from typing import Any
 
 import pytest
 
+from bench.rig import load
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.load import Reading
+from bench.rig.routers import Wampha
 from bench.scenarios import high_load
 from bench.scenarios.recorder import Recorder
-from bench.scenarios.setup import each, part
+from bench.scenarios.setup import Setup, each, part
 from bench.scenarios.visitors import Kept, Pair, Tries
 
 
@@ -50,9 +52,10 @@ def test_a_router_that_fails_leaves_the_others_their_figures() -> None:
     assert [(figure.value, figure.peers) for figure in record.report.figures] == [(4, [])]
 
 
-def test_a_run_in_which_the_load_source_was_late_gives_no_figure() -> None:
+def test_a_run_in_which_the_load_source_was_late_gives_no_figure(monkeypatch: pytest.MonkeyPatch) -> None:
     late = Reading(1000, 1.0, [0.1], [1], [1], 0.1, "", 2, 0, 0, 0, 0, "", latency_ms=(1.0, 30.0, 40.0), late_ms=25.0)
-    setup: Any = type("Setup", (), {"short": False, "drive": lambda *_: late})()
+    monkeypatch.setattr(load, "drive", lambda *_: late)
+    setup = Setup(False, Wampha(), [])
     assert high_load._step(setup, None, high_load.COURSES[0], 1000) is None  # type: ignore[arg-type]
     late = replace(late, late_ms=0.5)
     assert high_load._step(setup, None, high_load.COURSES[0], 1000) is late  # type: ignore[arg-type]

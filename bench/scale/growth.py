@@ -22,9 +22,7 @@ from bench.rig.routers import Router, Wampha, leader_last
 from tests.support import mqtt
 from tests.support.wampclient import EVENT, PUBLISH, Session
 
-OPERATIONS: Final = 2000  # messages or events in a round
-LOGINS: Final = 200  # in a round
-RECEIVERS: Final = 50  # the clients that get those messages and events
+RECEIVERS: Final = 50  # the clients that get messages and events
 Rounds = list[tuple[float, float]]  # (figure, the figure to compare it with)
 
 Row = tuple[str, str, float | None, Rounds]  # its name, the name of the other figure, and the goal for their ratio
@@ -83,6 +81,8 @@ class Bench:
 
     def __init__(self, clients: int, rounds: int) -> None:
         self._clients: Final = clients
+        self._operations: Final = clients // 5  # messages or events in a round
+        self._logins: Final = clients // 50  # in a round
         self._rounds: Final = range(rounds)
 
     def _compare(self, one: Callable[[], float], other: Callable[[], float]) -> Rounds:
@@ -99,11 +99,11 @@ class Bench:
             sender = stack.enter_context(device(server.port, "answers"))
 
             def send() -> None:
-                for number in range(OPERATIONS):
+                for number in range(self._operations):
                     sender.publish(f"fleet/north/d{number % RECEIVERS}/command", b"x" * 64)
                     devices[number % RECEIVERS].message()
 
-            return partial(cost_us, server, send, OPERATIONS)
+            return partial(cost_us, server, send, self._operations)
 
         name = f"a message among {self._clients:,} filters with `+` and `#`, µs"
         yield name, "Mosquitto", 2, self._compare(prepare(WAMPHA), prepare(brokers.Mosquitto()))
@@ -117,9 +117,9 @@ class Bench:
 
             def log_in() -> float:
                 before = sum(each.cpu_s() for each in servers)
-                for _ in range(LOGINS):
+                for _ in range(self._logins):
                     device(servers[0].port, f"command/{next(_numbers)}").disconnect()
-                return (sum(each.cpu_s() for each in servers) - before) / LOGINS * 1e6
+                return (sum(each.cpu_s() for each in servers) - before) / self._logins * 1e6
 
             return log_in
 
@@ -140,12 +140,12 @@ class Bench:
             sender, *receivers = (stack.enter_context(member(server.port)) for _ in range(RECEIVERS))
 
             def send() -> None:
-                for number in range(OPERATIONS):
+                for number in range(self._operations):
                     receiver = receivers[number % len(receivers)]
                     sender.start(PUBLISH, {"eligible": [receiver.id]}, "room", [number])
                     receiver.next(EVENT)
 
-            return partial(cost_us, server, send, OPERATIONS)
+            return partial(cost_us, server, send, self._operations)
 
         many = self._clients // 2
         name = f"an event with one `eligible` among {many:,} subscribers, µs"

@@ -1,36 +1,31 @@
-"""Thousands of clients in one thread: sessions over RawSocket and JSON on asyncio, a few kilobytes each."""
+"""Thousands of clients in one thread, over RawSocket and JSON: sessions on asyncio, and sockets that never read."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
 import resource
+import socket
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 import msgspec
 
+from tests.chaos.namespaces import Host
 from tests.chaos.nodes import CLIENT_PORT, HostCluster, HostNode
+from tests.chaos.probes import request_of
+from tests.support import wampclient as wamp
 from tests.support.rawclients import RAW_JSON, RAW_MESSAGE, RAW_PING, RAW_PONG, raw_frame
-from tests.support.wampclient import (
-    ERROR,
-    EVENT,
-    GOODBYE,
-    HELLO,
-    INVOCATION,
-    REPLIES,
-    ROLES,
-    WELCOME,
-    YIELD,
-    AnsweredError,
-    ConnectionEndedError,
-)
+from tests.support.wampclient import AnsweredError, ConnectionEndedError
 
 GREETING: Final = bytes((0x7F, 0xF0 | RAW_JSON, 0, 0))
 Result = TypeVar("Result")
 _ENCODE: Final = msgspec.json.Encoder().encode
 _DECODE: Final = msgspec.json.Decoder().decode
+HELLO: Final = raw_frame(_ENCODE([wamp.HELLO, "realm1", {"roles": wamp.ROLES}]))
+PING: Final = raw_frame(b"", RAW_PING)  # a node pings only clients that have sent one
+FAILURES: Final = (OSError, ConnectionEndedError, AnsweredError)  # of a login or request
 
 
 class MassSession(asyncio.Protocol):
@@ -40,7 +35,6 @@ class MassSession(asyncio.Protocol):
         self.id = 0
         self.joined: Final[asyncio.Future[None]] = asyncio.get_running_loop().create_future()
         self.ended: Final[asyncio.Future[float]] = asyncio.get_running_loop().create_future()  # end time
-        self.goodbye = ""  # reason of the router's GOODBYE
         self._on_event: Final = on_event
         self._transport: asyncio.Transport
         self._buffer = bytearray()
@@ -66,7 +60,7 @@ class MassSession(asyncio.Protocol):
     async def leave(self) -> None:
         """Send GOODBYE, wait for the answer, and close."""
         if not self.ended.done():
-            self._send([GOODBYE, {}, "wamp.close.close_realm"])
+            self._send([wamp.GOODBYE, {}, "wamp.close.close_realm"])
             await asyncio.wait([self.ended], timeout=5)
         self.drop()
 
@@ -91,7 +85,7 @@ class MassSession(asyncio.Protocol):
                 return
             del self._buffer[: len(GREETING)]
             self._greeted = True
-            self._send([HELLO, "realm1", {"roles": ROLES}])
+            self._transport.write(HELLO)
         while len(self._buffer) >= 4:
             size = 4 + int.from_bytes(self._buffer[1:4], "big")
             if len(self._buffer) < size:
@@ -110,26 +104,24 @@ class MassSession(asyncio.Protocol):
 
     def _received(self, message: list[Any]) -> None:
         code = message[0]
-        if code == EVENT:
+        if code == wamp.EVENT:
             if self._on_event:
                 self._on_event(message)
-        elif code == INVOCATION:
-            self._send([YIELD, message[1], {}, *message[4:]])
-        elif code in REPLIES or code == ERROR:
-            self._answered(message)
-        elif code == WELCOME:
+        elif code == wamp.INVOCATION:
+            self._send([wamp.YIELD, message[1], {}, *message[4:]])
+        elif request := request_of(message):
+            self._answered(self._waiting.pop(request), message)
+        elif code == wamp.WELCOME:
             self.id = message[1]
             self.joined.set_result(None)
         else:  # GOODBYE or ABORT
-            self.goodbye = message[2]
             self._end()
             self._transport.close()
 
-    def _answered(self, message: list[Any]) -> None:
-        answer = self._waiting.pop(message[2] if message[0] == ERROR else message[1])
+    def _answered(self, answer: asyncio.Future[list[Any]], message: list[Any]) -> None:
         if answer.done():
             return  # the request is no longer awaited
-        if message[0] == ERROR:
+        if message[0] == wamp.ERROR:
             answer.set_exception(AnsweredError(message))
         else:
             answer.set_result(message)
@@ -167,6 +159,29 @@ async def join_at(
             session.drop()
         raise
     return session
+
+
+def dial(host: Host, node: HostNode, port: int = CLIENT_PORT) -> socket.socket:
+    """Connect to a node from a host."""
+    with host.inside():
+        return socket.create_connection((node.host.address, port), wamp.WAIT_S)
+
+
+def deaf(connection: socket.socket, *topics: str) -> socket.socket:
+    """Open a session on a new connection, and subscribe to topics. It never reads again."""
+    subscribes = (raw_frame(_ENCODE([wamp.SUBSCRIBE, 1 + at, {}, topic])) for at, topic in enumerate(topics))
+    connection.sendall(b"".join((GREETING, HELLO, *subscribes)))
+    read_until(connection, f"[{wamp.SUBSCRIBED},{len(topics)},".encode())
+    return connection
+
+
+def read_until(connection: socket.socket, mark: bytes) -> None:
+    """Discard the input until `mark` has arrived."""
+    read = b""
+    while mark not in read:
+        data = connection.recv(65536)
+        assert data, read
+        read += data
 
 
 def run_on_clients_host(cluster: HostCluster, work: Coroutine[Any, Any, Result]) -> Result:

@@ -9,24 +9,16 @@ import contextlib
 import itertools
 import threading
 import time
-from typing import Any, ClassVar, Final, Protocol
+from collections.abc import Callable
+from typing import Any, ClassVar, Final, Protocol, Self
 
-from tests.support.wampclient import (
-    CALL,
-    ERROR,
-    GOODBYE,
-    INVOCATION,
-    PUBLISH,
-    PUBLISHED,
-    RESULT,
-    SUBSCRIBED,
-    AnsweredError,
-    ConnectionEndedError,
-    Session,
-)
+from tests.support import wampclient as wamp
+from tests.support.wampclient import AnsweredError, ConnectionEndedError, Session
 
 _numbers: Final = itertools.count()
 LATE_S: Final = 10.0  # timeout for messages sent before the end
+_LOOK_S: Final = 0.05  # a probe notices within this time that it must stop
+_ANSWER_S: Final = 12.0  # the cluster commits or refuses within 10 s
 
 
 class Place(Protocol):
@@ -39,14 +31,19 @@ class Place(Protocol):
 
 
 class Probe:
-    """A thread that works until it is stopped. Leaving the `with` block raises any error from the thread."""
+    """Threads that work until they are stopped. Leaving the `with` block closes `sessions`, and raises any error."""
 
-    def __init__(self) -> None:
+    def __init__(self, *sessions: Session) -> None:
+        self._sessions: Final = sessions
         self._stopping: Final = threading.Event()
         self._failure: BaseException | None = None
         self._threads: Final = [threading.Thread(target=self._guarded, args=(work,)) for work in self._work()]
 
     def _work(self) -> list[Any]:
+        """Return the function of each thread."""
+        return [self._run]
+
+    def _run(self) -> None:
         raise NotImplementedError
 
     def _guarded(self, work: Any) -> None:
@@ -55,7 +52,7 @@ class Probe:
         except BaseException as failure:
             self._failure = failure
 
-    def __enter__(self) -> Any:
+    def __enter__(self) -> Self:
         for thread in self._threads:
             thread.start()
         return self
@@ -69,7 +66,85 @@ class Probe:
             raise self._failure
 
     def _close(self) -> None:
-        raise NotImplementedError
+        for session in self._sessions:
+            session.close()
+
+
+class Loop(Probe):
+    """Calls a function at least once, and again after each pause. It records when each call began and ended."""
+
+    def __init__(self, step: Callable[[], object], pause_s: float, *sessions: Session) -> None:
+        self.spans: Final[list[tuple[float, float]]] = []
+        self._step, self._pause_s = step, pause_s
+        super().__init__(*sessions)
+
+    def _run(self) -> None:
+        while not (self.spans and self._stopping.wait(self._pause_s)):
+            began = time.monotonic()
+            self._step()
+            self.spans.append((began, time.monotonic()))
+
+
+class Listener(Probe):
+    """A session that records every message. Unless it is `mute`, it answers each INVOCATION with its id."""
+
+    def __init__(self, node: Place, transport: str = "rawsocket", serializer: str = "json", mute: bool = False) -> None:
+        self.messages: Final[list[tuple[float, list[Any]]]] = []  # (when, message)
+        self.ended: float | None = None  # when the router ended the session
+        self._session: Final = node.session(transport, serializer)
+        self.id: Final = self._session.id
+        self.send: Final = self._session.start
+        self._is_mute: Final = mute
+        self._news: Final = threading.Condition()
+        super().__init__(self._session)
+
+    def ask(self, code: int, *rest: Any) -> list[Any]:
+        """Send a request and wait for its answer; raises AnsweredError, ConnectionEndedError or TimeoutError."""
+        return self.answer(self.send(code, *rest))
+
+    def answer(self, request: int, within_s: float = _ANSWER_S) -> list[Any]:
+        """Wait for the answer to a request. Raises the same errors as `ask`."""
+        answer = self.wait_for(lambda message: request_of(message) == request, within_s)
+        if answer[0] == wamp.ERROR:
+            raise AnsweredError(answer)
+        return answer
+
+    def wait_for(self, wanted: Callable[[list[Any]], bool], within_s: float = _ANSWER_S) -> list[Any]:
+        """Wait for the first matching message, even an earlier one. Raises ConnectionEndedError or TimeoutError."""
+        with self._news:
+            if not self._news.wait_for(lambda: self.ended or self.heard(wanted), within_s):
+                raise TimeoutError(f"no such message within {within_s} s")
+        if not (found := self.heard(wanted)):
+            raise ConnectionEndedError(None, "the session has ended")
+        return found[0]
+
+    def heard(self, wanted: Callable[[list[Any]], bool]) -> list[list[Any]]:
+        """Return all matching messages so far."""
+        return [message for _, message in self.messages if wanted(message)]
+
+    def received(self, *codes: int) -> list[tuple[float, list[Any]]]:
+        """Return the messages with these codes so far, each with its time."""
+        return [each for each in self.messages if each[1][0] in codes]
+
+    def _run(self) -> None:
+        try:
+            while not self._stopping.is_set():
+                with contextlib.suppress(TimeoutError):
+                    self._note(self._session.connection.receive(_LOOK_S))
+        except (ConnectionEndedError, OSError):
+            with self._news:
+                self.ended = time.monotonic()
+                self._news.notify_all()
+
+    def _note(self, message: list[Any]) -> None:
+        with self._news:
+            self.messages.append((time.monotonic(), message))
+            self._news.notify_all()
+        if message[0] == wamp.INVOCATION and not self._is_mute:
+            self._session.connection.send([wamp.YIELD, message[1], {}, [self.id]])
+        elif message[0] == wamp.GOODBYE:
+            self._session.connection.send([wamp.GOODBYE, {}, "wamp.close.goodbye_and_out"])
+            raise ConnectionEndedError
 
 
 class Acknowledgements(Probe):
@@ -79,34 +154,22 @@ class Acknowledgements(Probe):
 
     def __init__(self, node: Place) -> None:
         self.acknowledged: Final[list[tuple[float, float]]] = []  # (asked, SUBSCRIBED)
-        self.refused: Final[list[tuple[float, float, str]]] = []  # (asked, answered, URI)
         self.ended: float | None = None  # when the router ended the session
         self._session: Final = node.session()
-        self._stem: Final = f"test.fresh{next(_numbers)}"
-        super().__init__()
+        super().__init__(self._session)
 
-    def _work(self) -> list[Any]:
-        return [self._subscribe]
-
-    def _subscribe(self) -> None:
-        for number in itertools.count():
-            if self._stopping.wait(self.PAUSE_S):
-                return
+    def _run(self) -> None:
+        while not self._stopping.wait(self.PAUSE_S):
             asked = time.monotonic()
             try:
-                message = self._session.ask(32, {}, f"{self._stem}.{number}")
-            except AnsweredError as refusal:
-                self.refused.append((asked, time.monotonic(), refusal.uri))
+                subscription = self._session.subscribe(f"test.fresh{next(_numbers)}")
+            except AnsweredError:
+                continue
             except (ConnectionEndedError, OSError):
                 self.ended = time.monotonic()
                 return
-            else:
-                assert message[0] == SUBSCRIBED
-                self.acknowledged.append((asked, time.monotonic()))
-                self._session.unsubscribe(message[2])
-
-    def _close(self) -> None:
-        self._session.close()
+            self.acknowledged.append((asked, time.monotonic()))
+            self._session.unsubscribe(subscription)
 
     def stall_s(self, since: float) -> float:
         """Return the longest time that a subscription waited after `since`."""
@@ -132,7 +195,7 @@ class Stream(Probe):
         self._publisher: Final = publishes.session("rawsocket", "msgpack")
         self._subscriber: Final = hears.session("rawsocket", "msgpack")
         self._subscriber.subscribe(self._topic)
-        super().__init__()
+        super().__init__(self._publisher, self._subscriber)
 
     def _work(self) -> list[Any]:
         return [self._publish, self._hear]
@@ -142,9 +205,9 @@ class Stream(Probe):
         try:
             while not self._stopping.wait(self.PAUSE_S):
                 numbers = range(self.published, self.published + self.BATCH)
-                send([PUBLISH, 1 + number, {}, self._topic, [number]] for number in numbers)
+                send([wamp.PUBLISH, 1 + number, {}, self._topic, [number]] for number in numbers)
                 self.published += self.BATCH
-            send([[PUBLISH, 1 + self.published, {}, self._topic, [-1]]])
+            send([[wamp.PUBLISH, 1 + self.published, {}, self._topic, [-1]]])
         except OSError:
             self.ended = True
 
@@ -155,8 +218,8 @@ class Stream(Probe):
             except TimeoutError:
                 return
             except (ConnectionEndedError, OSError):
-                message = [GOODBYE]
-            if message[0] == GOODBYE:
+                message = [wamp.GOODBYE]
+            if message[0] == wamp.GOODBYE:
                 self.ended = True
                 return
             number = message[4][0]
@@ -164,10 +227,6 @@ class Stream(Probe):
                 return
             self.heard.append(number)
             self.times.append(time.monotonic())
-
-    def _close(self) -> None:
-        self._publisher.close()
-        self._subscriber.close()
 
     def pause_s(self, since: float) -> float:
         """Return the longest time without an event after `since`."""
@@ -191,160 +250,95 @@ class Stream(Probe):
         return sum(after <= before for before, after in itertools.pairwise(self.heard))
 
 
-class Calls(Probe):
-    """Calls of procedures whose callees, on another node, take them and never answer."""
+class Calls(Listener):
+    """Calls of a procedure whose callee, on another node, takes them and never answers."""
 
-    def __init__(self, caller: Place, callee: Place, count: int = 200) -> None:
-        self.answered: Final[dict[int, list[tuple[float, list[Any]]]]] = {}  # request -> (when, RESULT or ERROR)
-        self._callee: Final = callee.session()
-        self._caller: Final = caller.session()
-        procedure = f"test.silent{next(_numbers)}"
-        self._callee.register(procedure)
-        self.requests: Final = [self._caller.start(CALL, {}, procedure, [number]) for number in range(count)]
-        for _ in self.requests:
-            self._callee.next(INVOCATION)
-        super().__init__()
+    def __init__(self, caller: Place, callee: Listener, count: int = 200) -> None:
+        """`callee` must be mute."""
+        super().__init__(caller)
+        callee.ask(wamp.REGISTER, {}, procedure := f"test.silent{next(_numbers)}")
+        self._requests: Final = [self.send(wamp.CALL, {}, procedure, [number]) for number in range(count)]
+        callee.wait_for(lambda message: message[0] == wamp.INVOCATION and message[4] == [count - 1])
 
-    def _work(self) -> list[Any]:
-        return [self._wait, self._go_when_told]
-
-    def _go_when_told(self) -> None:
-        """Close the callee's session when the router asks it to leave."""
-        while not self._stopping.is_set():
-            try:
-                message = self._callee.connection.receive(0.05)
-            except TimeoutError:
-                continue
-            except (ConnectionEndedError, OSError):
-                return
-            if message[0] == GOODBYE:
-                self._callee.close()
-                return
-
-    def _wait(self) -> None:
-        deadline: float | None = None
-        while deadline is None or time.monotonic() < deadline:
-            if deadline is None and self._stopping.is_set():
-                deadline = time.monotonic() + (0.0 if self.complete else LATE_S)
-            try:
-                message = self._caller.connection.receive(0.05)
-            except TimeoutError:
-                if self.complete and self._stopping.is_set():
-                    return
-                continue
-            request = message[2] if message[0] == ERROR else message[1]
-            self.answered.setdefault(request, []).append((time.monotonic(), message))
-
-    @property
-    def complete(self) -> bool:
-        """Return True if every call was answered."""
-        return len(self.answered) == len(self.requests)
+    def __exit__(self, kind: object, *_: object) -> None:
+        with self._news:
+            self._news.wait_for(lambda: len(self.messages) >= len(self._requests), LATE_S)
+        super().__exit__(kind)
 
     def violations(self) -> list[str]:
-        """Describe the calls that did not end exactly once."""
-        ended = [len(self.answered.get(request, ())) for request in self.requests]
-        return [f"P6: {times} answers to a call" for times in ended if times != 1]
+        """Describe the calls that did not end exactly once, and the end of the caller's session."""
+        answers = [request_of(message) for _, message in self.messages]
+        found = [f"P6: {times} answers to a call" for times in map(answers.count, self._requests) if times != 1]
+        return found + ["P7: the caller's session was ended"] * bool(self.ended)
 
     def answered_after_s(self, since: float) -> list[float]:
         """Return the time that each call waited for its answer."""
-        return [answers[0][0] - since for answers in self.answered.values()]
-
-    def _close(self) -> None:
-        self._callee.close()
-        self._caller.close()
+        return [at - since for at, _ in self.received(wamp.RESULT, wamp.ERROR)]
 
 
-class Returns(Probe):
+class Returns(Listener):
     """Consecutive calls to a procedure whose callee fails over to another node."""
 
     PAUSE_S: ClassVar = 0.01
 
-    def __init__(self, caller: Place, callee: Place, refuge: Place) -> None:
-        self.results: Final[list[tuple[float, str]]] = []  # (time, node of the callee that answered)
-        self._refuge: Final = refuge
-        self._at = callee
+    def __init__(self, caller: Place, callee: Listener, refuge: Place) -> None:
+        self._callee, self._refuge, self._successor = callee, refuge, 0
         self._procedure: Final = f"test.returns{next(_numbers)}"
-        self._caller: Final = caller.session()
-        self._callee = callee.session()
-        self._callee.register(self._procedure)
-        super().__init__()
+        callee.ask(wamp.REGISTER, {}, self._procedure)
+        super().__init__(caller)
 
     def _work(self) -> list[Any]:
-        return [self._call, self._offer]
+        return [self._run, self._call, self._fail_over]
 
     def _call(self) -> None:
         """Call without waiting for the previous answer, because a call may have gone to the dead node."""
-        while not self._stopping.is_set():
-            self._caller.start(CALL, {}, self._procedure)
-            again = time.monotonic() + self.PAUSE_S
-            with contextlib.suppress(TimeoutError):
-                while (left_s := again - time.monotonic()) > 0:
-                    message = self._caller.connection.receive(left_s)
-                    if message[0] == RESULT:
-                        self.results.append((time.monotonic(), message[3][0]))
-
-    def _offer(self) -> None:
-        while not self._stopping.is_set():
-            try:
-                self._callee.answer_invocation([self._at.name], timeout_s=0.05)
-            except TimeoutError:
-                if any(message[0] == GOODBYE for message in self._callee.inbox):
-                    self._come_back()
-            except (ConnectionEndedError, OSError):
-                self._come_back()
-
-    def _come_back(self) -> None:
-        """Fail over like a client library: connect to another node, and retry REGISTER until it succeeds."""
-        self._callee.close()
-        self._at, self._callee = self._refuge, self._refuge.session()
         while not self._stopping.wait(self.PAUSE_S):
-            with contextlib.suppress(AnsweredError):
-                self._callee.register(self._procedure)
+            self.send(wamp.CALL, {}, self._procedure)
+
+    def _fail_over(self) -> None:
+        """Fail over like a client library: connect to another node, and retry REGISTER until it succeeds."""
+        while not self._callee.ended:
+            if self._stopping.wait(self.PAUSE_S):
                 return
+        with Listener(self._refuge) as successor:
+            self._successor = successor.id
+            while not self._stopping.wait(self.PAUSE_S):
+                with contextlib.suppress(AnsweredError):
+                    successor.ask(wamp.REGISTER, {}, self._procedure)
+                    self._stopping.wait()
 
     def result_after_s(self, since: float) -> float:
         """Return the time until the callee answered a call after its failover."""
-        return min((at - since for at, name in self.results if name == self._refuge.name), default=float("inf"))
-
-    def _close(self) -> None:
-        self._callee.close()
-        self._caller.close()
+        results = (at for at, message in self.received(wamp.RESULT) if message[3] == [self._successor])
+        return next(results, float("inf")) - since
 
 
 class Publishes(Probe):
-    """Acknowledged publications on a node, one after the other."""
+    """Acknowledged publications on a node, one after the other, until the router ends the session."""
 
     PAUSE_S: ClassVar = 0.002
 
-    def __init__(self, node: Place, pause_s: float | None = None) -> None:
+    def __init__(self, node: Place) -> None:
         self.times: Final[list[float]] = []  # of each PUBLISHED
-        self.ended: float | None = None
-        self._pause_s: Final = self.PAUSE_S if pause_s is None else pause_s
-        self._session: Final[Session] = node.session()
-        super().__init__()
+        self._session: Final = node.session()
+        super().__init__(self._session)
 
-    def _work(self) -> list[Any]:
-        return [self._publish]
-
-    def _publish(self) -> None:
-        waiting = None
-        while not self._stopping.wait(self._pause_s):
-            try:
-                if waiting is None:
-                    waiting = self._session.start(PUBLISH, {"acknowledge": True}, "test.minority")
-                message = self._session.connection.receive(0.1)
-            except TimeoutError:
-                continue
-            except (ConnectionEndedError, OSError):
-                self.ended = time.monotonic()
-                return
-            if message[0] == PUBLISHED:
-                self.times.append(time.monotonic())
-                waiting = None
-
-    def _close(self) -> None:
-        self._session.close()
+    def _run(self) -> None:
+        with contextlib.suppress(ConnectionEndedError, OSError):
+            while not self._stopping.wait(self.PAUSE_S):
+                if self._session.requests == len(self.times):
+                    self._session.start(wamp.PUBLISH, {"acknowledge": True}, "test.minority")
+                with contextlib.suppress(TimeoutError):
+                    self._session.next(wamp.PUBLISHED, _LOOK_S)
+                    self.times.append(time.monotonic())
 
     def last_before(self, end: float) -> float:
         """Return the time at which the last publication before `end` was acknowledged."""
         return max(at for at in self.times if at < end)
+
+
+def request_of(message: list[Any]) -> int | None:
+    """Return the id of the request that a message answers, if it is an answer."""
+    if message[0] == wamp.ERROR:
+        return int(message[2])
+    return int(message[1]) if message[0] in wamp.REPLIES else None

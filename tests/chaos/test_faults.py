@@ -1,4 +1,4 @@
-"""Run the small sizes of the scenarios and fault programs, and check the guarantees. `make faults` measures them.
+"""Run the small sizes of the scenarios, and check the guarantees. `make faults` measures them.
 
 These tests assert no timings, which would be meaningless on two shared cores.
 """
@@ -12,9 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos import churn, leavers, reconnects, rude
 from tests.chaos.probes import Acknowledgements, Publishes, Returns, Stream
-from tests.chaos.results import Report
 from tests.endurance.cluster import faketime
 from tests.endurance.driver import Driver
 from tests.endurance.scenario import small
@@ -26,7 +24,7 @@ def play(name: str, *cases: str, row: int = 0) -> None:
     chosen, directory = list(SCENARIOS[name](small))[row], Path(tempfile.mkdtemp(prefix="wampha-endurance-"))
     driver = Driver(directory, chosen.only(*cases) if cases else chosen)
     assert driver.drive().violations == [], f"the logs are in {directory}"
-    check(driver.reports(name))
+    assert all(report.figures for report in driver.reports(name))
     shutil.rmtree(directory)
 
 
@@ -36,12 +34,6 @@ def coarse_timing(monkeypatch: pytest.MonkeyPatch) -> None:
     for probe in (Publishes, Returns, Stream):
         monkeypatch.setattr(probe, "PAUSE_S", 0.05)
     monkeypatch.setattr(Acknowledgements, "PAUSE_S", 0.2)  # each round costs every node two log entries
-
-
-def check(reports: list[Report]) -> None:
-    """Assert that no guarantee was violated, and that every report has figures."""
-    assert [violation for report in reports for violation in report.violations] == []
-    assert all(report.figures for report in reports)
 
 
 @pytest.mark.fault(1, 2, 22, 40)
@@ -79,17 +71,17 @@ def test_clients_come_and_go_while_nodes_are_killed() -> None:
 
 @pytest.mark.fault(20)
 def test_all_clients_of_a_node_fail_over() -> None:
-    check(reconnects.run(200))
+    play("reconnects")
 
 
 @pytest.mark.fault(43)
 def test_sessions_leave_once_when_their_node_dies() -> None:
-    check(leavers.run(2, certificates=True))
+    play("leavers", row=1)
 
 
 @pytest.mark.fault(21)
 def test_churn_leaks_nothing() -> None:
-    check(churn.run(8_000))
+    play("churn")
 
 
 @pytest.mark.fault(9)
@@ -130,17 +122,30 @@ def test_wall_clocks_are_stepped() -> None:
 
 @pytest.mark.fault(18)
 def test_clients_vanish_without_closing() -> None:
-    check([rude.run_silent(rude.SHORT_PINGS, 8.0)])
+    play("rude")
 
 
 @pytest.mark.fault(28)
 def test_frames_announce_oversized_messages() -> None:
-    check([rude.run_oversized(5)])
+    play("rude", row=1)
 
 
 @pytest.mark.fault(8)
 def test_a_partial_partition_with_a_bridge_node_is_tolerated() -> None:
     play("partitions", "bridge between leader and follower")
+
+
+def test_faulty_plug_ins_and_reloads_disturb_no_other_client() -> None:
+    play("plugins")
+
+
+@pytest.mark.parametrize("row", range(3), ids=["fan out", "forwarded", "mass leave"])
+def test_a_node_works_through_a_burst(row: int) -> None:
+    play("bursts", row=row)
+
+
+def test_a_large_message_passes_beside_other_calls() -> None:
+    play("large-messages")
 
 
 def test_random_faults_overlap() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.chaos.mass import dial
 from tests.chaos.namespaces import Host
 from tests.chaos.nodes import CLIENT_PORT, HostCluster, HostNode
 from tests.support.wampclient import TRANSPORTS, AnsweredError, Session
@@ -30,9 +30,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HostCluster]:
 
 def session_from(host: Host, node: HostNode, transport: str) -> Session:
     """Open a session from another host."""
-    with host.inside():
-        connected = socket.create_connection((node.host.address, CLIENT_PORT), timeout=10.0)
-    return Session(CLIENT_PORT, transport, connected=connected)
+    return Session(CLIENT_PORT, transport, connected=dial(host, node))
 
 
 def taken_over(node: HostNode, procedure: str) -> float:

@@ -2,39 +2,26 @@
 
 from __future__ import annotations
 
-import socket
 from pathlib import Path
 from typing import Final
 
 import pytest
 
+from tests.chaos.mass import dial
 from tests.chaos.nodes import CLIENT_PORT, HostCluster
-from tests.support.wampclient import (
-    HELLO,
-    ROLES,
-    WAIT_S,
-    WELCOME,
-    Connection,
-    ConnectionEndedError,
-    RawSocketConnection,
-    WebSocketConnection,
-)
+from tests.support.wampclient import TRANSPORTS, ConnectionEndedError, Session
 
 LIMITS: Final = {"ping_interval_s": 0.5, "ping_timeout_s": 1.0, "goodbye_timeout_s": 1.0}
 HEARD_S: Final = 30.0  # TCP retransmits with exponential backoff
 
 
-@pytest.mark.parametrize("kind", [WebSocketConnection, RawSocketConnection])
-def test_a_client_dropped_during_an_outage_learns_of_it_afterwards(tmp_path: Path, kind: type[Connection]) -> None:
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_a_client_dropped_during_an_outage_learns_of_it_afterwards(tmp_path: Path, transport: str) -> None:
     with HostCluster(tmp_path, "a", limits=LIMITS) as cluster:
         node = cluster.start()["a"]
-        with cluster.clients.inside():
-            connected = socket.create_connection((node.host.address, CLIENT_PORT), timeout=WAIT_S)
-        with kind(CLIENT_PORT, "", "json", connected) as client:
-            client.send([HELLO, "realm1", {"roles": ROLES}])
-            assert client.receive()[0] == WELCOME
+        with Session(CLIENT_PORT, transport, connected=dial(cluster.clients, node)) as client:
             cluster.network.part(["a"], ["clients"])
             node.wait_for_log("cut .*its machine does not respond to TCP probes")
             cluster.network.heal()
             with pytest.raises(ConnectionEndedError):
-                client.receive(HEARD_S)
+                client.connection.receive(HEARD_S)

@@ -9,13 +9,13 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
+from tests.chaos.probes import request_of
 from tests.endurance.calling import CANCELED, CLOSED, CRASHED
 from tests.endurance.connections import CLAIMED, ENDED, Link, Way, WebSocketLink, connect
 from tests.endurance.load import Load
 from tests.endurance.records import OWN
 from tests.support import wampclient as wamp
 
-_CHALLENGE, _AUTHENTICATE = 4, 5
 _WORK_S: Final = 0.1
 
 
@@ -27,8 +27,8 @@ def log_in(link: Link, realm: str, hello: dict[str, Any], ticket: str = "any tic
     """Send HELLO, answer a challenge, and return WELCOME or ABORT."""
     link.send([wamp.HELLO, realm, {"roles": wamp.ROLES, **hello}])
     reply = link.receive(2 * wamp.WAIT_S)
-    if reply[0] == _CHALLENGE:
-        link.send([_AUTHENTICATE, ticket, {}])
+    if reply[0] == wamp.CHALLENGE:
+        link.send([wamp.AUTHENTICATE, ticket, {}])
         reply = link.receive(2 * wamp.WAIT_S)
     return reply
 
@@ -233,8 +233,7 @@ class Client:
             self.handle(message)
         elif message[:2] == [wamp.UNREGISTERED, 0]:
             self.revoked()
-        elif message[0] in wamp.REPLIES or message[0] == wamp.ERROR:
-            request = message[2] if message[0] == wamp.ERROR else message[1]
+        elif (request := request_of(message)) is not None:
             if request in self._answered:
                 self.load.record(self.name, "error", detail=f"got a second answer: {message}")
             self._answered.add(request)

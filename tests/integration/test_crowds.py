@@ -10,9 +10,9 @@ from typing import Final
 
 import pytest
 
-from tests.integration.turns import OPENING
-from tests.support.nodes import Cluster, NodeProcess, eventually
-from tests.support.wampclient import CALL, EVENT, ConnectionEndedError
+from tests.chaos.mass import GREETING, HELLO, PING
+from tests.support.nodes import Cluster, NodeProcess, eventually, is_joined
+from tests.support.wampclient import CALL, EVENT
 
 pytestmark = pytest.mark.alone
 DESCRIPTORS: Final = 256
@@ -40,7 +40,7 @@ def test_existing_clients_are_served_while_many_new_ones_connect(node: NodeProce
         eventually(lambda: node.status()["connections"] > CROWD, RECOVERED_S, "all are accepted", node.log)
         node.pause()
         for client in crowd:
-            client.sendall(OPENING)
+            client.sendall(GREETING + HELLO + PING)
         asked = there.start(CALL, {}, "wamp.session.count")  # the kernel reports the longest-waiting socket first
         node.resume()
         ((sessions,),) = there.answer(asked)[3:]
@@ -80,16 +80,7 @@ def test_running_out_of_descriptors_disturbs_neither_sessions_nor_links(
                 far.publish("test.topic", ["from far"])
                 assert {kept.next(EVENT)[4][0] for _ in range(2)} == {"from the restarted node", "from far"}
             kept.subscribe("test.more")
-        eventually(lambda: accepts(full), RECOVERED_S, "clients are let in again", full.log)
+        eventually(lambda: is_joined(full.session), RECOVERED_S, "clients are let in again", full.log)
     log = full.log()
     assert log.count("rejecting new clients") == 1 and log.count("EMFILE") == 0
     assert len(log.splitlines()) < 150, "the log is flooded"
-
-
-def accepts(node: NodeProcess) -> bool:
-    """Return True if a client can join."""
-    try:
-        node.session().leave()
-    except (OSError, ConnectionEndedError):
-        return False
-    return True

@@ -29,7 +29,7 @@ def test_all_nodes_are_restarted_in_turn_and_nothing_acknowledged_is_lost(
         node.settings["node"]["run_dir"] = str(run_dir)
     outcome = restart_all(cluster.start(), clients=9)
     problems = outcome.problems()
-    assert not problems, "\n".join([*outcome.report(), *problems[:20]])
+    assert not problems, "\n".join(problems[:20])
     assert sum(len(life.heard) for life in outcome.lives) > 1000
     assert len(outcome.lives) >= 9 + 9, "every client was interrupted"
 
@@ -64,8 +64,8 @@ def test_nodes_of_two_versions_serve_together_while_they_are_upgraded_in_turn(
     use_code(cluster, older)
     cluster.start()
     assert agents(cluster) == {"wampha-0.0.1"}
-    outcome = restart_all(cluster, clients=3, earlier=older)
-    assert not outcome.problems(), "\n".join([*outcome.report(), *outcome.problems()[:20]])
+    outcome = restart_all(cluster, clients=3)
+    assert not outcome.problems(), "\n".join(outcome.problems()[:20])
     assert agents(cluster) == {f"wampha-{__version__}"}
 
 

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import socket
 import struct
+import tempfile
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
-from tests.integration.slow_clients import HOT, MIB, POLICIES, a_node, crowd_out, deaf
-from tests.support.nodes import NodeProcess, eventually
-from tests.support.rawclients import RAW_PING, raw_frame
-from tests.support.wampclient import CALL, EVENT, TRANSPORTS, AnsweredError, Session
+from tests.chaos.mass import PING
+from tests.endurance.watches.slow import HOT, MIB, POLICIES, configure, slow_client
+from tests.support.nodes import NodeProcess, client_settings, eventually, free_ports
+from tests.support.wampclient import CALL, EVENT, PUBLISH, TRANSPORTS, AnsweredError, Session
 
 pytestmark = pytest.mark.alone
 SLOW: Final = 200
@@ -21,25 +24,46 @@ ROUNDS: Final = 120  # 8 KiB per round for each slow client: 190 MiB in total
 SLACK_BYTES: Final = 24 * MIB  # memory that the allocator keeps, plus the sessions themselves
 
 
+@contextmanager
+def a_node(policy: str, **limits: Any) -> Iterator[NodeProcess]:
+    """Run a node whose realm has this slow-client policy."""
+    with tempfile.TemporaryDirectory() as folder:
+        (port,) = free_ports(1)
+        node = NodeProcess(Path(folder), "slow", port, client_settings(port))
+        configure(node, policy, **limits)
+        with node.serving():
+            yield node
+
+
 @pytest.mark.fault(16)
 @pytest.mark.parametrize("policy", POLICIES)
 def test_unread_data_stays_within_the_total_limit(policy: str) -> None:
-    with a_node(policy, clients_queue_bytes_max=48 * MIB) as node:
-        growth = crowd_out(node, slow=SLOW, rounds=ROUNDS)
-    assert growth.most <= 48 * MIB + SLACK_BYTES
-    assert growth.counters["clients_queue_full"] > 0
+    with a_node(policy, clients_queue_bytes_max=48 * MIB) as node, ExitStack() as stack:
+        statuses, topics = [node.status()], [f"{HOT}.{number}" for number in range(SLOW)]
+        for topic in topics:
+            stack.enter_context(slow_client(node, HOT, topic))
+        publisher = stack.enter_context(node.session("rawsocket", "msgpack"))
+        for turn in range(ROUNDS):
+            publisher.pipeline(*([PUBLISH, {}, topic, [turn, "x" * 8000]] for topic in topics))
+            publisher.start(PUBLISH, {}, HOT, [turn, "x" * 1000])
+            if turn % 10 == 9:
+                publisher.synchronize()
+                statuses.append(node.status())
+    assert max(each["resident_bytes"] for each in statuses) - statuses[0]["resident_bytes"] <= 48 * MIB + SLACK_BYTES
+    counters = statuses[-1]["counters"]
+    assert counters["clients_queue_full"] > 0
     if policy == "disconnect":
-        assert 0 < growth.counters["clients_cut_crowded"] + growth.counters.get("clients_cut_slow", 0) <= SLOW
+        assert 0 < counters["clients_cut_crowded"] + counters.get("clients_cut_slow", 0) <= SLOW
     else:
-        assert growth.counters[f"events_dropped_{policy[5:]}"] > 0
-        assert "clients_cut_crowded" not in growth.counters
+        assert counters[f"events_dropped_{policy[5:]}"] > 0
+        assert "clients_cut_crowded" not in counters
 
 
 @pytest.mark.fault(17)
 def test_a_thousand_slow_subscribers_of_a_busy_topic_stay_within_the_total_limit() -> None:
     with a_node("drop_oldest", clients_queue_bytes_max=96 * MIB) as node:
         base = node.status()["resident_bytes"]
-        clients = [deaf(node, HOT) for _ in range(1000)]
+        clients = [slow_client(node, HOT) for _ in range(1000)]
         with node.session("rawsocket", "msgpack") as publisher:
             for number in range(300):
                 publisher.publish(HOT, [number, "x" * 4000])
@@ -57,7 +81,7 @@ def test_subscribers_are_notified_of_a_slow_session() -> None:
         node.session() as listener,
     ):
         listener.subscribe("wampha.session.on_events_dropped")
-        slow = deaf(node, HOT)
+        slow = slow_client(node, HOT)
         with node.session() as publisher:
             for number in range(1000):
                 publisher.publish(HOT, [number, "x" * 8000])
@@ -86,12 +110,8 @@ def impatient() -> Iterator[NodeProcess]:
 def vanish(session: Session) -> socket.socket:
     """Stop reading and answering, but keep the connection open, so the node gets no FIN or RST."""
     if session.connection.transport == "rawsocket":
-        session.connection.send_bytes(raw_frame(b"", RAW_PING))  # the node pings only clients that have sent a ping
+        session.connection.send_bytes(PING)
     return session.connection.socket
-
-
-def has_gone(node: NodeProcess, sessions: int) -> None:
-    eventually(lambda: node.status()["sessions"] == sessions, 15.0, f"{sessions} sessions left", node.log)
 
 
 @pytest.mark.fault(18)

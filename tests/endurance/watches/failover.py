@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from threading import Thread
 from typing import Any, Final
 
 from tests.chaos.nodes import CLIENT_PORT, HostNode
+from tests.chaos.probes import Probe, request_of
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Stage, Trial, Watching
@@ -136,33 +136,27 @@ class Failover(Feature):
         trial.most(f"memory for {self._flood} calls without a backend", peak_kib / 1024 - before / 2**20, "MiB")
 
 
-class _Caller(Thread):
+class _Caller(Probe):
     """A session that calls at a steady rate during a `with` block, and then collects the remaining answers."""
 
     def __init__(self, node: HostNode, per_s: float) -> None:
-        super().__init__(daemon=True)
         self.session: Final = node.session()
-        self.answers: Final[dict[int, list[Any]]] = {}  # by request id, which is also the call's number
+        self.answers: Final[dict[int | None, list[Any]]] = {}  # by request id, which is also the call's number
         self.longest_s = 0.0
         self.doomed = math.inf  # the last call that may have gone to the lost node
-        self._per_s, self._is_calling = per_s, True
+        self._per_s = per_s
+        super().__init__(self.session)
 
-    def __enter__(self) -> _Caller:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._is_calling = False
-        self.join(START_S)
-        self.session.close()
-
-    def run(self) -> None:
-        session, began, sent_at = self.session, time.monotonic(), dict[int, float]()
-        while self._is_calling or len(self.answers) < session.requests:
-            while self._is_calling and session.requests < (time.monotonic() - began) * self._per_s:
+    def _run(self) -> None:
+        session, began, sent_at = self.session, time.monotonic(), dict[int | None, float]()
+        until = math.inf
+        while (is_calling := not self._stopping.is_set()) or len(self.answers) < session.requests:
+            if not is_calling and time.monotonic() > (until := min(until, time.monotonic() + START_S)):
+                return
+            while is_calling and session.requests < (time.monotonic() - began) * self._per_s:
                 sent_at[number := session.requests + 1] = time.monotonic()
                 session.start(CALL, {}, _PROCEDURES[number % 2], [session.id, number])
             with suppress(TimeoutError):
                 answer = session.connection.receive(0.01)
-                self.answers[number := answer[2] if answer[0] == ERROR else answer[1]] = answer
-                self.longest_s = max(self.longest_s, time.monotonic() - sent_at[number])
+                self.answers[request := request_of(answer)] = answer
+                self.longest_s = max(self.longest_s, time.monotonic() - sent_at[request])

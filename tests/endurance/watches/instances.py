@@ -7,8 +7,8 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.chaos.listener import Listener
 from tests.chaos.nodes import HostNode
+from tests.chaos.probes import Listener
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Trial, Watching
@@ -94,8 +94,8 @@ class _Ears(contextlib.ExitStack):
 
     def beats(self) -> list[_Beat]:
         """Return all beats in the order of their arrival."""
-        messages = (each for listener in self._listeners for each in list(listener.messages))
-        return sorted(_Beat(arrived, *message[4]) for arrived, message in messages if message[0] == EVENT)
+        messages = (each for listener in self._listeners for each in listener.received(EVENT))
+        return sorted(_Beat(arrived, *message[4]) for arrived, message in messages)
 
     def first(self, other_than: str = "") -> _Beat:
         def found() -> _Beat | None:

@@ -6,8 +6,8 @@ import contextlib
 import itertools
 import time
 
-from tests.chaos.listener import Listener
 from tests.chaos.nodes import HostNode
+from tests.chaos.probes import Listener
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Trial, Watching
 from tests.support import wampclient as wamp

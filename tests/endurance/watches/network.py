@@ -7,9 +7,8 @@ import time
 from collections import Counter
 from typing import Final
 
-from tests.chaos.listener import Listener
 from tests.chaos.nodes import Watch
-from tests.chaos.probes import LATE_S, Acknowledgements, Publishes, Stream
+from tests.chaos.probes import LATE_S, Acknowledgements, Listener, Publishes, Stream
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Trial, Watching, sleep_until

@@ -7,8 +7,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from tests.chaos.listener import Listener
-from tests.chaos.probes import Acknowledgements, Stream
+from tests.chaos.probes import Acknowledgements, Listener, Stream
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Trial, Watching, sleep_until
 from tests.endurance.watches.survivors import BEFORE_S, judge_stream

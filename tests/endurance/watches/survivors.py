@@ -9,7 +9,7 @@ import time
 from typing import Final
 
 from tests.chaos.nodes import HostNode, Watch
-from tests.chaos.probes import Acknowledgements, Calls, Returns, Stream
+from tests.chaos.probes import Acknowledgements, Calls, Listener, Returns, Stream
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Trial, Watching
@@ -40,8 +40,8 @@ class Survivors(Feature):
         with contextlib.ExitStack() as stack:
             waiting = [stack.enter_context(Acknowledgements(place)) for place in (one, two)]
             stream = stack.enter_context(Stream(one, two))
-            calls = stack.enter_context(Calls(two, victim))
-            returns = stack.enter_context(Returns(one, victim, two))
+            calls = stack.enter_context(Calls(two, stack.enter_context(Listener(victim, mute=True))))
+            returns = stack.enter_context(Returns(one, stack.enter_context(Listener(victim)), two))
             if trial.cluster.setup.run_dir:
                 observer = trial.survivors[0] if trial.step.at == "leader" else trial.cluster.leader()
                 link = Watch(observer, lambda line: f"control link to {victim.name} at " in line)

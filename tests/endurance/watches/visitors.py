@@ -12,17 +12,16 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from tests.chaos.mass import MassSession, join, run_on_clients_host
+from tests.chaos.mass import FAILURES, MassSession, join, run_on_clients_host
 from tests.chaos.nodes import HostNode
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Stage, Trial, Watching
-from tests.support.wampclient import SUBSCRIBE, AnsweredError, ConnectionEndedError
+from tests.support.wampclient import SUBSCRIBE
 
 _LIMIT_S: Final = 1.0  # for an attempt, which is also the time until the next one
 _TRY_S: Final = 0.25  # for one node
 _BLAME_S: Final = 1.0  # a killed node's sessions end within this time
 _STAYERS: Final = 3  # per node
-_FAILURES: Final = (OSError, ConnectionEndedError, TimeoutError, AnsweredError)
 
 
 class Visitors(Feature):
@@ -95,7 +94,7 @@ class _Clients:
 
     async def _stay(self, route: list[HostNode], number: int) -> None:
         for node in itertools.takewhile(lambda _: not self.is_over.is_set(), itertools.cycle(route)):
-            with contextlib.suppress(*_FAILURES):
+            with contextlib.suppress(*FAILURES):
                 session = await join(node, _LIMIT_S)
                 await session.request(SUBSCRIBE, {}, f"test.stay{number}")
                 while not (session.ended.done() or self.is_over.is_set()):
@@ -111,6 +110,6 @@ async def _attempt(route: list[HostNode], deadline: float) -> MassSession | None
         for node in route:
             if (left_s := deadline - time.monotonic()) <= 0:
                 return None
-            with contextlib.suppress(*_FAILURES):
+            with contextlib.suppress(*FAILURES):
                 return await join(node, min(_TRY_S, left_s))
         await asyncio.sleep(0.02)

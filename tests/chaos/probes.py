@@ -9,7 +9,7 @@ import contextlib
 import itertools
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, ClassVar, Final, Protocol, Self
 
 from tests.support import wampclient as wamp
@@ -68,6 +68,17 @@ class Probe:
     def _close(self) -> None:
         for session in self._sessions:
             session.close()
+
+
+@contextlib.contextmanager
+def together(*probes: Probe) -> Iterator[None]:
+    """Run probes during the block, and stop them all at once."""
+    with contextlib.ExitStack() as stack:
+        for probe in probes:
+            stack.enter_context(probe)
+        yield
+        for probe in probes:
+            probe._stopping.set()
 
 
 class Loop(Probe):

@@ -10,12 +10,12 @@ import itertools
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from tests.chaos.probes import Probe
+from tests.chaos.probes import Probe, together
 from tests.support import wampclient as wamp
 from tests.support.nodes import Cluster, NodeProcess, eventually
 
@@ -180,8 +180,8 @@ def out_of_order(life: Life) -> Iterator[str]:
 @contextmanager
 def running(nodes: list[NodeProcess], clients: int, period_s: float) -> Iterator[Outcome]:
     """Run clients during the block, which adds its stops to the outcome."""
-    with ExitStack() as stack:
-        crowd = [stack.enter_context(Client(number, nodes, clients, period_s)) for number in range(clients)]
+    crowd = [Client(number, nodes, clients, period_s) for number in range(clients)]
+    with together(*crowd):
         time.sleep(SETTLE_S)
         yield Outcome(crowd, [])
         time.sleep(SETTLE_S)

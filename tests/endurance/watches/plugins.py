@@ -12,7 +12,7 @@ from typing import Final
 
 from tests.chaos.mass import dial
 from tests.chaos.nodes import HostNode
-from tests.chaos.probes import Listener, Loop
+from tests.chaos.probes import Listener, Loop, together
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Stage, Trial, Watching
@@ -23,6 +23,7 @@ from tests.support.plugins import reload, rules
 MARKS: Final = {"no fault": "", "loop": "L", "trap": "T", "log flood": "F", "memory growth": "GMKB"}  # by case
 _MODULES: Final = ("healthy", "faulty")
 _BYSTANDERS: Final = ("plain", *_MODULES)  # the first components of their topics
+_LATE_S: Final = 0.1  # for an offender's event that must not arrive
 _BURST: Final = 20  # messages that an offender sends without waiting
 
 
@@ -70,14 +71,14 @@ class FaultyPlugin(Feature):
             listeners = {node: ears.enter_context(Listener(nodes[at - 1])) for at, node in enumerate(nodes)}
             for node, listener in listeners.items():
                 listener.ask(wamp.SUBSCRIBE, {"match": "wildcard"}, f".{node.name}")
-            with contextlib.ExitStack() as stack:
-                loops = {each: stack.enter_context(_bystander(*each)) for each in itertools.product(nodes, _BYSTANDERS)}
-                for node in nodes * self._offenders if marks else ():
-                    stack.enter_context(_offender(node, marks))
-                reloads = stack.enter_context(Loop(lambda: _exchange(*next(self._turns)), 0.3))
+            loops = {each: _bystander(*each) for each in itertools.product(nodes, _BYSTANDERS)}
+            offenders = [_offender(node, marks) for node in nodes * self._offenders if marks]
+            reloads = Loop(lambda: _exchange(*next(self._turns)), 0.3)
+            with together(*loops.values(), *offenders, reloads):
                 yield Phase.REMOVED
                 time.sleep(trial.step.watched_s)
             trial.total("reloads", len(reloads.spans))
+            time.sleep(_LATE_S)
             for (node, kind), loop in loops.items():
                 trial.times(f"PUBLISHED, {kind}", *(end - began for began, end in loop.spans))
                 _check_events(listeners[node], f"{kind}.{node.name}", len(loop.spans))

@@ -50,8 +50,6 @@ class FeatureCluster(HostCluster):
         for node in self:
             if node.name in setup.workers:
                 node.settings["node"]["workers"] = setup.workers[node.name]
-            if setup.election_timeout_s:
-                node.settings["cluster"]["election_timeout_s"] = setup.election_timeout_s
             if len(self.nodes) == 1:
                 del node.settings["cluster"]
             if setup.full:
@@ -60,6 +58,10 @@ class FeatureCluster(HostCluster):
                     feature.configure(config)
         self._features: Final = features
         self.prepare()
+
+    def cluster_settings(self, name: str) -> dict[str, Any]:
+        timeout_s = self.setup.election_timeout_s
+        return super().cluster_settings(name) | ({"election_timeout_s": timeout_s} if timeout_s else {})
 
     def prepare(self) -> None:
         for feature in self._features:

@@ -11,8 +11,8 @@ import random
 import signal
 import socket
 import time
-from collections.abc import Callable, Iterable, Iterator
-from typing import Final
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Final
 
 from tests.chaos.nodes import HostNode
 from tests.chaos.proxy import FAIR, Weather
@@ -151,19 +151,29 @@ class Injector:
 
     def replace_voter(self) -> None:
         """Make a new node, d, a voter in place of this one, which goes on as an observer."""
-        cluster = self._cluster
-        cluster.voters = (*(node.name for node in self._trial.survivors), "d")
-        new = cluster.observer("d")
+        self.change_voters([*(node.name for node in self._trial.survivors), "d"])
+
+    def change_voters(self, voters: Sequence[str]) -> None:
+        """Reload all nodes with this list, and start the new voters. Former voters go on as observers."""
+        cluster, self._fault.text = self._cluster, ", ".join(voters)
+        cluster.voters = tuple(voters)
+        new = [cluster.observer(name) for name in voters if name not in cluster.nodes]
         cluster.prepare()
         for node in cluster:
             node.expect_log("cannot be reached|refuses this node")
-            node.settings["cluster"] = cluster.cluster_settings(node.name)
-        for node in cluster.others(new):
+            node.settings["cluster"] |= cluster.cluster_settings(node.name)
+        for node in cluster.others(*new):
             cluster.write_settings(node)
             os.kill(node.pid, signal.SIGHUP)
-        new.launch()
+        for node in new:
+            node.launch()
+
+        def is_done(status: dict[str, Any]) -> bool:
+            is_changing = any(problem["kind"] == "voters_changing" for problem in status["problems"])
+            return status["ready"] and set(status["voters"]) == set(voters) and not is_changing
+
         for node in cluster:
-            eventually(lambda n=node: set(n.status()["voters"]) == set(cluster.voters), START_S, "new voters", node.log)
+            eventually(lambda node=node: is_done(node.status()), START_S, "new voters", node.log, poll_s=0.2)
 
     def add_observer(self) -> None:
         self._fault.text, self._trial.nodes = "an observer is added", [self._cluster.observer("observer")]
@@ -438,7 +448,7 @@ KINDS: Final = _by_name(
 ALL_KINDS: Final = KINDS | _by_name(
     *(Injector.step_clocks, Injector.mixture, Injector.add_observer, Injector.move, Injector.remove),
     *(Injector.flap, Injector.lose, Injector.weather, Injector.unplug, Injector.kill_beside_lag),
-    *(Injector.restore, Injector.replace_voter, Injector.infrastructure, Injector.none),
+    *(Injector.restore, Injector.replace_voter, Injector.change_voters, Injector.infrastructure, Injector.none),
 )
 
 

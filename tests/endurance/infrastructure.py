@@ -25,15 +25,16 @@ from typing import Final
 
 from tests.chaos.namespaces import run
 from tests.chaos.nodes import DOMAIN, HostNode
-from tests.chaos.witness import Witnesses
 from tests.endurance.cluster import MONITORING_PORT, FeatureCluster
 from tests.endurance.feature import Feature
+from tests.endurance.traffic import GAP, Flow, Traffic
 from tests.endurance.trial import Stage, Trial
 from tests.support.nodes import STOP_S, eventually
 
 DELAY_S: Final = 16.0  # three connections that hang and the waits between them; by then there must be a gap
 _SHARE: Final = 0.7  # of the rounds in which each kind of fault occurs; the first round has all kinds
 _PACKET_BYTES: Final = 1000
+_WITNESSES: Final = Flow("witness", 0.1, ["witness"], {"acknowledge": True}, paddings=[*[0] * 49, 8000], rejoins=True)
 
 
 class Surroundings(Feature):
@@ -53,16 +54,18 @@ class Surroundings(Feature):
             node.host.use_name_service(node.host.address)
 
     def attend(self, stage: Stage) -> Iterator[None]:
-        with Witnesses(stage.cluster) as witnesses:
+        nodes = list(stage.cluster)
+        with Traffic(nodes, _WITNESSES, dying=nodes) as traffic:
             yield
-        verdict = witnesses.verdict()
-        stage.broken(*verdict.violations)
-        if verdict.longest_delay_s > DELAY_S:
-            stage.broken(f"an event waited for {verdict.longest_delay_s:.1f} s, and no gap was reported")
-        stage.total("acknowledged events delivered", verdict.delivered)
-        stage.total("acknowledged events lost in a reported gap", verdict.reported)
-        stage.none("acknowledged events lost silently", len(verdict.violations))
-        stage.most("longest delay of an event", verdict.longest_delay_s, "s")
+            time.sleep(1)  # the last events must travel over healthy links
+        delays_s = traffic.delays_s()
+        stage.broken(*traffic.violations)
+        if max(delays_s) > DELAY_S:
+            stage.broken(f"an event waited for {max(delays_s):.1f} s, and no gap was reported")
+        stage.total("acknowledged events delivered", len(delays_s))
+        stage.total("acknowledged events lost in a reported gap", traffic.verdict.excused["witness: lost", GAP])
+        stage.none("acknowledged events lost silently", len(traffic.violations))
+        stage.most("longest delay of an event", max(delays_s), "s")
 
 
 class Round:

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos import backups
 from tests.integration.cookies import log_in
 from tests.support import warm
 from tests.support.commands import LIMIT_S, Commands, commands, environment
@@ -43,10 +42,6 @@ def back_up_to(descriptor: int, folder: Path) -> int:
             errors=nothing.fileno(),
         )
     return process.wait(LIMIT_S)
-
-
-def test_a_cluster_is_backed_up_under_load_erased_and_restored(tmp_path: Path) -> None:
-    backups.run(tmp_path, topics=3000, orders=["bca"], gap_s=0, places=3)
 
 
 def retained(node: NodeProcess) -> list[str]:

@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from tests.chaos.job_queue import JAVASCRIPT, PYTHON, QUEUE, Worker, connect, finished, prepare
+from tests.endurance.watches.job_workers import JAVASCRIPT, PYTHON, QUEUE, Worker, connect, finished, prepare
 from tests.integration.dashboard import HOSTILE
 from tests.integration.growing import reload as reload_cluster
 from tests.integration.growing import start_others

@@ -3,13 +3,26 @@
 from __future__ import annotations
 
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.chaos.voters import FIVE, THREE, TOPIC, Operator, there_and_back, under_load
+from tests.endurance.traffic import Traffic
+from tests.endurance.watches.stored import BESIDE_VOTERS
+from tests.integration.voters import Operator
 from tests.support import warm
 from tests.support.nodes import START_S, eventually
+
+THREE, FIVE = tuple("abc"), tuple("abcde")
+
+
+@contextmanager
+def under_load(nodes):
+    """Run a client on each node during the block. No client may lose its session, an event or a call."""
+    with Traffic(nodes, BESIDE_VOTERS) as traffic:
+        yield traffic
+    assert traffic.violations == []
 
 
 @pytest.fixture
@@ -29,14 +42,14 @@ def wait_for_problem(operator, text):
 
 def last_event(node):
     with node.session() as session:
-        (events,) = session.call("wamp.subscription.get_events", [session.subscribe(TOPIC), 1])
+        (events,) = session.call("wamp.subscription.get_events", [session.subscribe(*BESIDE_VOTERS.topics), 1])
         return events[0]["args"]
 
 
 def test_three_to_five_to_three(operator):
-    operator.cluster.start()
-    events, _ = there_and_back(operator, rounds=1)
-    assert events > 0
+    with under_load(list(operator.cluster.start())):
+        operator.change(FIVE)
+        operator.change(THREE)
 
 
 def test_a_dead_voter_is_replaced_by_a_node_whose_name_sorts_first(operator):
@@ -45,8 +58,8 @@ def test_a_dead_voter_is_replaced_by_a_node_whose_name_sorts_first(operator):
     with under_load([cluster["a"], cluster["c"]]):
         operator.change(("0", "a", "c"))
     cluster["a"].kill()
-    with under_load([cluster["0"], cluster["c"]]) as clients:
-        eventually(lambda: clients[0].events, START_S, "an event without two of the first three voters")
+    with under_load([cluster["0"], cluster["c"]]) as traffic:
+        assert traffic.acknowledged(), "no event without two of the first three voters"
 
 
 def test_a_running_observer_replaces_the_leader_and_stores_the_data(operator):

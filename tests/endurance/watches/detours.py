@@ -11,20 +11,24 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from tests.chaos.flows import Echoes, Events, Flood, Flow, KeptMoves, Messages, ResumedMoves
 from tests.chaos.nodes import HostNode
 from tests.chaos.probes import LATE_S, Acknowledgements
 from tests.chaos.proxy import Weather
 from tests.endurance.cluster import MONITORING_PORT, WAMPHA, FeatureCluster
 from tests.endurance.feature import Feature
+from tests.endurance.moves import KeptMoves, ResumedMoves
+from tests.endurance.traffic import Flow, Traffic
 from tests.endurance.trial import Phase, Stage, Trial, Watching, sleep_until
 from tests.support import warm
 from tests.support.mqtt import accept_mqtt
 from tests.support.nodes import START_S, eventually
 
 _GAP: Final = re.compile(r"^.* are lost: .*$", re.MULTILINE)
-_QOS2: Final = partial(Messages, qos=2)
-_ALL_KINDS: Final = (Events, partial(Messages, qos=1), _QOS2, Echoes)
+_EVENTS: Final = Flow("events", 0.005, ["test.flow"])
+_CALLS: Final = Flow("calls", 0.02, calls=True)
+_QOS2: Final = Flow("qos2", 0.02, qos=2)
+_FLOOD: Final = Flow("flood", 0.002, ["test.flood"], paddings=[100_000])
+_ALL_KINDS: Final = (_EVENTS, Flow("qos1", 0.02, qos=1), _QOS2, _CALLS)
 
 
 class Linked(Feature):
@@ -69,16 +73,13 @@ def _wait_until_well(cluster: FeatureCluster) -> None:
 
 
 @contextlib.contextmanager
-def _traffic(
-    trial: Trial, ends: Sequence[HostNode], kinds: Sequence[Callable[[HostNode, HostNode], Flow]], *, moving: bool
-) -> Iterator[list[Flow]]:
-    """Run a flow of each kind in each direction during the block, and then judge them. Only a pause may end one."""
+def _traffic(trial: Trial, ends: Sequence[HostNode], flows: Sequence[Flow], *, moving: bool) -> Iterator[Traffic]:
+    """Run each flow in each direction during the block, and then judge them. Only a pause may end a session."""
     with contextlib.ExitStack() as stack:
-        flows = [stack.enter_context(kind(*pair)) for kind in kinds for pair in itertools.permutations(ends)]
+        traffic = stack.enter_context(Traffic(ends, *flows, dying=ends if trial.step.kind == "pause" else ()))
         moves = [stack.enter_context(kind(*ends)) for kind in (ResumedMoves, KeptMoves) if moving]
-        eventually(lambda: all(flow.heard for flow in flows), LATE_S, "a message of each flow")
-        yield flows
-    _judge(trial, flows)
+        yield traffic
+    _judge(trial, traffic)
     for each in moves:
         trial.total("moves of sessions", len(each.moves_s))
         trial.most("slowest move", max(each.moves_s, default=0), "s")
@@ -86,17 +87,14 @@ def _traffic(
         trial.broken(*filter(None, [each.failure]))
 
 
-def _judge(trial: Trial, flows: Sequence[Flow]) -> None:
-    for flow in flows:
-        trial.total("messages and calls", len(flow.sent))
-        trial.none("lost, duplicated or reordered", flow.lost + flow.wrong)
-        if flow.lost or flow.wrong:
-            trial.broken(f"{flow.name}: of {len(flow.sent)}, {flow.lost} lost and {flow.wrong} duplicated or reordered")
-        if trial.step.kind != "pause":
-            trial.most("longest pause", flow.pause_s, "s")
-            trial.broken(*[f"{flow.name}: a session ended: {flow.ended}"] * bool(flow.ended))
-        elif flow.ended:
-            trial.least("shortest pause that ended sessions", trial.step.seconds or 0, "s")
+def _judge(trial: Trial, traffic: Traffic) -> None:
+    trial.total("messages and calls", len(traffic.run.messages("")))
+    trial.none("lost, duplicated or reordered", len(traffic.violations))
+    trial.broken(*traffic.violations)
+    if trial.step.kind != "pause":
+        trial.most("longest pause", traffic.longest_pause_s(), "s")
+    elif traffic.ends():
+        trial.least("shortest pause that ended sessions", trial.step.seconds or 0, "s")
 
 
 class Crossing(Feature):
@@ -154,7 +152,7 @@ class Flooding(Feature):
         between, freezes_s = _intermediary(trial), itertools.cycle((0.9, 0.9, 2.5))
         time.sleep(3)
         before, sizes = between.status()["counters"], [between.resident_bytes()]
-        with Flood(*trial.nodes) as flow:
+        with Traffic(trial.nodes, _FLOOD, senders=[trial.node], receivers=[trial.other]) as traffic:
             while time.monotonic() < trial.due + 3:
                 time.sleep(1)
                 sleep_until(trial.nemesis.pause(trial.other) + next(freezes_s))
@@ -162,7 +160,7 @@ class Flooding(Feature):
                 trial.nemesis.resume(trial.other)
         after = between.status()["counters"]
         passed, leases = (after.get(key, 0) - before.get(key, 0) for key in ("link_detour_bytes_passed", "leases_lost"))
-        _judge(trial, [flow])
+        _judge(trial, traffic)
         trial.most("passed on by the node in between", passed / 2**20, "MiB")
         trial.most("growth of its memory", (max(sizes) - sizes[0]) / 2**20, "MiB")
         trial.none("leases that it lost", leases)
@@ -173,7 +171,7 @@ class PausedEnd(Feature):
 
     def watch(self, trial: Trial) -> Watching:
         trial.total("pauses", 1)
-        with _traffic(trial, trial.nodes, (Events, _QOS2), moving=False):
+        with _traffic(trial, trial.nodes, (_EVENTS, _QOS2), moving=False):
             yield Phase.HEALED
 
 
@@ -190,15 +188,14 @@ class Latencies(Feature):
     """Requests on the leader and on a follower, while the log grows."""
 
     def watch(self, trial: Trial) -> Watching:
-        with _growing_log(*trial.cluster), _traffic(trial, trial.nodes, (Events, Echoes), moving=False) as flows:
+        with _growing_log(*trial.cluster), _traffic(trial, trial.nodes, (_EVENTS, _CALLS), moving=False) as traffic:
             for role, node in zip(("the leader", "a follower"), trial.nodes, strict=True):
                 with node.session() as session:
                     trial.most(f"SUBSCRIBE on {role}", _median_s(session.subscribe), "s")
                     retain = partial(session.publish, retain=True)
                     trial.most(f"acknowledged retained event on {role}", _median_s(retain), "s")
-        for name, kind in (("plain event", Events), ("call", Echoes)):
-            delays_s = [delay for flow in flows if isinstance(flow, kind) for delay in flow.delays_s]
-            trial.most(f"{name} to another node", statistics.median(delays_s), "s")
+        for name, prefix in (("plain event", _EVENTS.name), ("call", f"test.{_CALLS.name}")):
+            trial.most(f"{name} to another node", statistics.median(traffic.delays_s(prefix)), "s")
         yield from ()
 
 

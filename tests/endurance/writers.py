@@ -103,4 +103,4 @@ class Writer:
             session.call("wampha.retained.clear", [topic])
         else:
             session.publish(topic, [change.number, _PADDING], retain=True, exclude_me=False)
-        change.acknowledged_at = time.time()
+        change.acknowledged_at = time.monotonic()

@@ -6,9 +6,8 @@ from collections import deque
 
 import pytest
 
-from tests.chaos.stored_events import Change, Stored, lost_changes
+from tests.endurance.writers import Change, Stored, lost_changes
 
-pytestmark = pytest.mark.needs_no_hosts
 CHANGES = [Change("a", 1, 1.0), Change("b", 2, 2.0), Change("a", None, 3.0), Change("b", 3, 4.0), Change("c", 4)]
 
 

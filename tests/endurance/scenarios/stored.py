@@ -1,0 +1,74 @@
+"""Scenarios about stored data and voters."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Final
+
+from tests.chaos.dying_founder import STEPS
+from tests.endurance.feature import Feature
+from tests.endurance.scenario import Row, Rows, Setup, Size, Step
+from tests.endurance.watches import power as stops
+from tests.endurance.watches.backups import Backups
+from tests.endurance.watches.job_workers import JobWorkers
+from tests.endurance.watches.power import Outdated, Returning, Writers
+from tests.endurance.watches.stored import Steady, Upgrades
+from tests.support.releases import LAST, V0_7
+from wampha.ledger.founding.bootstrap import LONG_WAIT_S
+
+
+def _kill(at: str, *workloads: Feature) -> Step:
+    return Step("kill", at, 0, workloads=workloads)
+
+
+def power(size: Size) -> Rows:
+    """All voters stop under load. The small size has only the first two rows."""
+    kept, rounds = {"age of": stops.PROMISE_S}, size(1, 10)
+    whole, majority = kept | {"time until all serve, worst": 5.0}, kept | {"time until two serve, worst": 15.0}
+    yield Row(Setup(), [Writers()], [_kill("all")] * rounds, whole, "all killed")
+    yield Row(Setup(), [Writers()], [_kill("all", stops.CutJournals())] * rounds, whole, "power failure")
+    if size(True, False):
+        return
+    steps = [_kill("b c", Outdated("a"), Returning(names)) for names in ("ab", "ac")]
+    yield Row(Setup(), [Writers()], steps, majority, "outdated voter")
+    steps = [_kill("all", stops.DyingFounder(step), Returning(names)) for step in STEPS for names in ("a", "")]
+    yield Row(Setup(), [Writers(rests=True)], steps, kept, "founder killed")
+    yield Row(Setup(), [Writers()], [_kill("a b", Outdated("c"), stops.NewDisk())], whole, "new disk")
+    late = kept | {"time until two serve, worst": LONG_WAIT_S + 15.0}
+    yield Row(Setup(), [Writers()], [_kill("b", Outdated("c"))], late, "one voter gone")
+    steps = [Step("restart", "c", workloads=[Returning("abc")])]
+    yield Row(Setup(), [stops.Standalone(), Writers(rests=True)], steps, whole, "one node to three")
+    refilled = _kill("all", Returning("ab"))  # the disks that were full must have all data by now
+    steps = [step for names in ("a", "ab") for step in (_kill("all", stops.FullDisks(names)), refilled)]
+    yield Row(Setup(), [stops.SmallDisks(), Writers()], steps, whole | majority, "full disks")
+
+
+def backups(size: Size) -> Rows:
+    """The voters start in each order. The full size needs about 3 GB of memory."""
+    steps = [_kill(" ".join(order)) for order in size(["bca"], itertools.permutations("abc"))]
+    yield Row(Setup(election_timeout_s=2, run_dir=True), [size(Backups(3000, 0, 3), Backups(500_000, 7, 100))], steps)
+
+
+def voters(size: Size) -> Rows:
+    """The cluster goes from three voters to five and back."""
+    steps = [Step("change-voters", options={"voters": names}) for names in ("abcde", "abc")]
+    yield Row(Setup(), [Steady()], [*steps, Step("remove", "d"), Step("remove", "e")] * size(1, 20))
+
+
+def stored_upgrade(size: Size) -> Rows:
+    """The nodes are upgraded one by one, and then rolled back."""
+    for commit in size([LAST], [V0_7, LAST]):
+        yield Row(Setup(), [Upgrades(commit)], [Step("restart", at) for at in "abcabc"], title=commit)
+
+
+def job_queue(size: Size) -> Rows:
+    """Nodes and workers fail in turn. If nodes are killed, they acknowledge only what is on disk."""
+    setup, killed = Setup(election_timeout_s=2), Step("none", case="worker killed")
+    for kind in size(["kill"], ["kill", "restart"]):
+        turns = [step for at in size("a", "abcab") for step in (Step(kind, at, 0), killed)]
+        steps = [*turns, Step("none", case="worker frozen"), Step(kind, "all", 0), *size([], turns)]
+        yield Row(setup, [JobWorkers(size(500, 4500), on_disk=kind == "kill")], steps, title=f"{kind}, {{}}")
+    yield Row(setup, [JobWorkers(size(500, 20_000))], [Step("none", case="calm")], title="no fault, {}")
+
+
+ALL: Final = (power, backups, voters, stored_upgrade, job_queue)

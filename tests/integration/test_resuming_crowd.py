@@ -1,4 +1,4 @@
-"""The short form of `python -m tests.chaos.resuming`."""
+"""The short form of `make bench ONLY=resuming`."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos import resuming
+from bench.scale import resuming
 
 pytestmark = pytest.mark.integration
 
 
 def test_clients_with_a_topic_each_continue_after_the_leader_is_killed(tmp_path: Path) -> None:
-    result = resuming.run(tmp_path, clients=50, topics=500, kills_leader=True, election_timeout_s=2)
-    assert result["wrong_clients"] == 0
+    result = resuming.run(tmp_path, clients=50, topics=500, kills_leader=True, patient=True)
+    assert result[resuming.WRONG] == 0

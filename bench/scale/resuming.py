@@ -1,33 +1,30 @@
 """Kill a node whose clients each follow their own topic, and measure how long all of them need to continue.
 
-    python -m tests.chaos.resuming --clients 10000 --topics 100000
-
 Three nodes run on loopback. One ordered history has an event for each topic. All clients are on one node, which is
 killed: first the leader, and in a second cluster a follower. The clients reconnect at once to the other two nodes,
 subscribe, and call `wampha.history.resume`. Each topic gets one event while its client is away, and one afterwards.
 
 The exit status is 1 if a client lacks an event, gets one twice or gets `missed`, or if a node loses its lease after the
-cluster has recovered from the kill. While no leader is elected, the nodes may be without a lease; that is reported too.
+cluster has recovered from the kill.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import json
-import resource
-import sys
 import tempfile
 import time
-from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from bench.rig.command import Report, new_parser, run_benchmark
+from bench.rig.process import cpu_s
 from tests.chaos.mass import MassSession, join_at
 from tests.support.nodes import ALL_RIGHTS, REALM, Cluster, NodeProcess
 from tests.support.wampclient import CALL, PUBLISH, SUBSCRIBE, AnsweredError, ConnectionEndedError
 
+WRONG: Final = "clients lack an event, got one twice or got `missed`"
+_LEASES: Final = "leases lost while they resume"
 _WAIT_S: Final = 120.0
 _IN_FLIGHT: Final = 1000  # unacknowledged events, and clients that connect at once before the kill
 
@@ -39,7 +36,7 @@ class Follower:
         self.topic: Final = f"user.{number}"
         self.values: Final[list[Any]] = []
         self.missed = False
-        self.failures: Final[list[str]] = []  # of attempts to connect and catch up
+        self.failures = 0  # of attempts to connect and catch up
         self.session: MassSession
         self._position: int | None = None
         self._epoch: str | None = None
@@ -52,11 +49,11 @@ class Follower:
                 self.session = await join_at("127.0.0.1", ports[attempt % len(ports)], _WAIT_S, self._on_live)
                 await self._catch_up()
                 return time.monotonic()
-            except AnsweredError as error:
-                self.failures.append(str(error).partition("{}, ")[2][:80])
+            except AnsweredError:
                 self.session.drop()
-            except (OSError, ConnectionEndedError) as error:
-                self.failures.append(type(error).__name__)
+            except (OSError, ConnectionEndedError):
+                pass
+            self.failures += 1
             await asyncio.sleep(0.5)
         raise TimeoutError(self.topic)
 
@@ -98,11 +95,7 @@ def _leases_lost(nodes: Sequence[NodeProcess]) -> int:
     return sum(node.status()["counters"].get("leases_lost", 0) for node in nodes)
 
 
-def _cpu_s(nodes: Sequence[NodeProcess]) -> float:
-    return sum(int(Path(f"/proc/{node.pid}/schedstat").read_text().split()[0]) for node in nodes) / 1e9
-
-
-async def _trial(cluster: Cluster, clients: int, topics: int, *, kills_leader: bool) -> dict[str, Any]:
+async def _trial(cluster: Cluster, clients: int, topics: int, *, kills_leader: bool) -> dict[str, float]:
     publisher = await join_at("127.0.0.1", cluster["a"].port, _WAIT_S)
     await _publish(publisher, topics, "before")
     victim = next(node for node in cluster if (node is cluster.leader()) == kills_leader)
@@ -112,68 +105,54 @@ async def _trial(cluster: Cluster, clients: int, topics: int, *, kills_leader: b
         await asyncio.gather(*(each.attach([victim.port]) for each in followers[first : first + _IN_FLIGHT]))
     publisher.drop()
     publisher = await join_at("127.0.0.1", ports[0], _WAIT_S)
-    lost_before = _leases_lost(survivors)
-    killed_at = time.monotonic()
     victim.kill()
     await _publish(publisher, clients, "away")
     lost_by_kill, started_at = _leases_lost(survivors), time.monotonic()
-    cpu_before_s = _cpu_s(survivors)
+    cpu_before_s = cpu_s(pids := [node.pid for node in survivors])
     ends = sorted(await asyncio.gather(*(each.attach(ports[:: 1 - n % 2 * 2]) for n, each in enumerate(followers))))
-    cpu_s = _cpu_s(survivors) - cpu_before_s
+    used_s = cpu_s(pids) - cpu_before_s
     await _publish(publisher, clients, "after")
     async with asyncio.timeout(_WAIT_S):
         while any("after" not in each.values for each in followers):
             await asyncio.sleep(0.1)
-    result = {
-        "killed": "leader" if kills_leader else "follower",
-        "clients": clients,
-        "topics": topics,
-        "recovery_and_publishing_s": round(started_at - killed_at, 2),
-        "half_continued_s": round(ends[clients // 2] - started_at, 2),
-        "all_continued_s": round(ends[-1] - started_at, 2),
-        "cpu_of_both_nodes_s": round(cpu_s, 2),
-        "failed_attempts": Counter(failure for each in followers for failure in each.failures),
-        "wrong_clients": sum(each.missed or each.values != ["away", "after"] for each in followers),
-        "leases_lost_by_kill": lost_by_kill - lost_before,
-        "leases_lost_by_clients": _leases_lost(survivors) - lost_by_kill,
-        "longest_iteration_s": max(node.status()["turns"]["longest_s"] for node in survivors),
-    }
     for session in (publisher, *(each.session for each in followers)):
         session.drop()
-    return result
+    return {
+        "until all have resumed, s": ends[-1] - started_at,
+        "CPU time of both other nodes, s": used_s,
+        "failed attempts": sum(each.failures for each in followers),
+        "longest iteration, s": max(node.status()["turns"]["longest_s"] for node in survivors),
+        _LEASES: _leases_lost(survivors) - lost_by_kill,
+        WRONG: sum(each.missed or each.values != ["away", "after"] for each in followers),
+    }
 
 
-def run(folder: Path, clients: int, topics: int, *, kills_leader: bool, **cluster_settings: Any) -> dict[str, Any]:
+def run(folder: Path, clients: int, topics: int, *, kills_leader: bool, patient: bool = False) -> dict[str, float]:
     """Run one trial in a new cluster, and return its figures."""
-    cluster = Cluster(folder)
+    cluster = Cluster(folder, patient=patient)
     history = {"uri": "user.*", "ordered": True, "limit": 500_000, "bytes_max": 256 << 20, "topic_limit": 10}
     for node in cluster:
         node.settings["realms"] = [{"name": REALM, "roles": [ALL_RIGHTS], "history": [history]}]
-        node.settings["log"]["level"] = "info"
-        node.settings["cluster"].update(cluster_settings)
     try:
-        cluster.start()
-        return asyncio.run(_trial(cluster, clients, max(topics, clients), kills_leader=kills_leader))
+        return asyncio.run(_trial(cluster.start(), clients, topics, kills_leader=kills_leader))
     finally:
-        for node in cluster:
-            if node.running():
-                node.kill()
+        for node in filter(NodeProcess.running, cluster):
+            node.kill()
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--clients", type=int, default=10_000)
-    parser.add_argument("--topics", type=int, default=100_000, help="topics in the history")
-    given = parser.parse_args()
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    failed = False
+def main(argv: Sequence[str], report: Report) -> int:
+    parser = new_parser(__doc__)
+    parser.add_argument("--clients", type=int, default=10_000, help="the history has ten times as many topics")
+    clients, trials = parser.parse_args(argv).clients, []
     for kills_leader in (True, False):
         with tempfile.TemporaryDirectory() as folder:
-            result = run(Path(folder), given.clients, given.topics, kills_leader=kills_leader)
-        print(json.dumps(result), flush=True)
-        failed |= bool(result["wrong_clients"] or result["leases_lost_by_clients"])
-    return int(failed)
+            trials.append(run(Path(folder), clients, 10 * clients, kills_leader=kills_leader))
+    if wrong := sum(each.pop(WRONG) for each in trials):
+        report.fault(f"{wrong} {WRONG}")
+    for name in trials[0]:
+        report.add(name, [each[name] for each in trials], goal=0 if name == _LEASES else None)
+    return int(any(each[_LEASES] for each in trials))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_benchmark(main)

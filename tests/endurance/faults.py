@@ -156,8 +156,8 @@ class Injector:
     def change_voters(self, voters: Sequence[str]) -> None:
         """Reload all nodes with this list, and start the new voters. Former voters go on as observers."""
         cluster, self._fault.text = self._cluster, ", ".join(voters)
-        cluster.voters = tuple(voters)
         new = [cluster.observer(name) for name in voters if name not in cluster.nodes]
+        cluster.voters = tuple(voters)
         cluster.prepare()
         for node in cluster:
             node.expect_log("cannot be reached|refuses this node")

@@ -94,7 +94,7 @@ class Traffic:
             while kind is None and time.monotonic() < quiet_since + LATE_S:
                 time.sleep(0.1)
                 if self._unread or not self.verdict.violations:
-                    self.verdict, quiet_since = self._check(), time.monotonic()
+                    self.verdict, quiet_since = self.check(), time.monotonic()
                 if not self.verdict.violations:
                     break
 
@@ -133,7 +133,8 @@ class Traffic:
         """Return the sessions that the router has ended, each with the reason."""
         return {who: each.reason for who, (each,) in self.run.connections.items() if each.end < math.inf}
 
-    def _check(self) -> Verdict:
+    def check(self) -> Verdict:
+        """Judge the records so far."""
         verdict, ends, run = Verdict(), self.ends(), self._run
         for who, reason in ends.items():
             if (connection := run.connections[who][0]).node not in self._ending:

@@ -36,8 +36,7 @@ def power(size: Size) -> Rows:
     yield Row(Setup(), [Writers()], [_kill("a b", Outdated("c"), stops.NewDisk())], whole, "new disk")
     late = kept | {"time until two serve, worst": LONG_WAIT_S + 15.0}
     yield Row(Setup(), [Writers()], [_kill("b", Outdated("c"))], late, "one voter gone")
-    steps = [Step("restart", "c", workloads=[Returning("abc")])]
-    yield Row(Setup(), [stops.Standalone(), Writers(rests=True)], steps, whole, "one node to three")
+    yield Row(Setup(), [stops.Standalone(), Writers(rests=True)], [Step("restart", "c")], whole, "one node to three")
     refilled = _kill("all", Returning("ab"))  # the disks that were full must have all data by now
     steps = [step for names in ("a", "ab") for step in (_kill("all", stops.FullDisks(names)), refilled)]
     yield Row(Setup(), [stops.SmallDisks(), Writers()], steps, whole | majority, "full disks")

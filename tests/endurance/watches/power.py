@@ -183,7 +183,9 @@ class Standalone(Feature):
         section = single.settings.pop("cluster")
         single.launch().wait_until_serving()
         single.settings["cluster"] = section
-        yield from ()
+        yield Phase.REMOVED
+        for node in trial.survivors:
+            node.launch()
 
 
 class SmallDisks(Feature):

@@ -23,6 +23,7 @@ from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Stage, Trial, Watching
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess, eventually
+from tests.support.wampclient import Session
 from tests.support.web import ask
 
 _TESTS: Final = Path(__file__).parents[2]
@@ -106,12 +107,16 @@ class JobWorkers(Feature):
     def watch(self, trial: Trial) -> Watching:
         first, case = len(self._acknowledged), trial.step.case
         self._is_calm &= case == "calm"
+        with trial.node.session() as session:
+            eventually(lambda: _count_workers(session) == len(self._workers), START_S, "all workers", poll_s=0.2)
         with ThreadPoolExecutor() as threads:
             publishing = threads.submit(self._publish_all, trial, iter(range(first, first + self._jobs)))
             while len(self._acknowledged) < first + self._jobs // 2 and not publishing.done():
                 time.sleep(0.01)
             host, worker = self._workers[(trial.fault.number - 1) // 2 % len(self._workers)]
             if case == "worker killed":
+                worker.process.send_signal(signal.SIGSTOP)
+                time.sleep(0.5)  # so that it dies with unfinished jobs
                 worker.kill()
                 with host.inside():
                     worker.start()
@@ -142,6 +147,11 @@ class JobWorkers(Feature):
                     assert attempt < 20, f"job {number} is never accepted: {error!r}"
                     trial.total(f"publications answered {str(error)!r}", 1)
                     await asyncio.sleep(1)
+
+
+def _count_workers(session: Session) -> int:
+    (registration,) = session.call("wamp.registration.lookup", [QUEUE["call"]])[0]
+    return int(session.call("wamp.registration.count_callees", [registration])[0][0]) if registration else 0
 
 
 def _empty_queue(stage: Stage) -> dict[str, Any]:

@@ -108,18 +108,17 @@ class JobWorkers(Feature):
         first, case = len(self._acknowledged), trial.step.case
         self._is_calm &= case == "calm"
         with trial.node.session() as session:
-            eventually(lambda: _count_workers(session) == len(self._workers), START_S, "all workers", poll_s=0.2)
+            eventually(lambda: self._has_all_workers(session), START_S, "all workers", poll_s=0.2)
         with ThreadPoolExecutor() as threads:
             publishing = threads.submit(self._publish_all, trial, iter(range(first, first + self._jobs)))
             while len(self._acknowledged) < first + self._jobs // 2 and not publishing.done():
                 time.sleep(0.01)
-            host, worker = self._workers[(trial.fault.number - 1) // 2 % len(self._workers)]
+            _, worker = self._workers[(trial.fault.number - 1) // 2 % len(self._workers)]
             if case == "worker killed":
                 worker.process.send_signal(signal.SIGSTOP)
                 time.sleep(0.5)  # so that it dies with unfinished jobs
                 worker.kill()
-                with host.inside():
-                    worker.start()
+                self._start_ended_workers()
             elif case == "worker frozen":
                 worker.process.send_signal(signal.SIGSTOP)
                 _empty_queue(trial)  # the others do its jobs too
@@ -127,6 +126,18 @@ class JobWorkers(Feature):
             yield Phase.HEALED
             publishing.result()
         trial.total("steps", 1)
+
+    def _start_ended_workers(self) -> None:
+        """Act as their supervisor. Autobahn|JS ends its process if a connection is refused."""
+        for host, worker in self._workers:
+            if worker.process.poll() is not None:
+                with host.inside():
+                    worker.start()
+
+    def _has_all_workers(self, session: Session) -> bool:
+        self._start_ended_workers()
+        (found,) = session.call("wamp.registration.lookup", [QUEUE["call"]])[0]
+        return bool(found) and session.call("wamp.registration.count_callees", [found])[0] == [len(self._workers)]
 
     def _publish_all(self, trial: Trial, numbers: Iterator[int]) -> None:
         async def publish_all() -> None:
@@ -147,11 +158,6 @@ class JobWorkers(Feature):
                     assert attempt < 20, f"job {number} is never accepted: {error!r}"
                     trial.total(f"publications answered {str(error)!r}", 1)
                     await asyncio.sleep(1)
-
-
-def _count_workers(session: Session) -> int:
-    (registration,) = session.call("wamp.registration.lookup", [QUEUE["call"]])[0]
-    return int(session.call("wamp.registration.count_callees", [registration])[0][0]) if registration else 0
 
 
 def _empty_queue(stage: Stage) -> dict[str, Any]:

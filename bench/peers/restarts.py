@@ -20,7 +20,7 @@ from bench.peers.stored_load import NatsClient
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import Launch, RouterProcess
-from tests.chaos.many_retained import LIMIT_S, Run
+from bench.rig.timed import LIMIT_S, Run
 from tests.support.journals import TOPICS, write_histories
 from tests.support.nodes import REALM, eventually
 from tests.support.ports import free_ports

@@ -18,7 +18,7 @@ from typing import Final
 
 from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.process import listening_rss_kib
-from tests.chaos.many_retained import Run
+from bench.rig.timed import Run
 from tests.support.wampclient import PUBLISH
 from wampha.cli.exit_status import CommandFailed
 from wampha.cli.operate.admin_client import fetch_list

@@ -25,7 +25,7 @@ from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
-from tests.chaos import many_retained
+from bench.rig import timed
 from tests.support import mqtt
 from tests.support.mqtt import Client, Message, connect_packet, field, packet, publish_packet
 from wampha.limits import KIB
@@ -38,7 +38,7 @@ _PACKET_BYTES: Final = 1_990_000
 _MAPPINGS: Final = [{"uri": f"{each}.*", "type": "native", "serializer": each} for each in ("json", "cbor")]
 
 
-class Run(many_retained.Run):
+class Run(timed.Run):
     def __init__(self, folder: Path, voters: int, share: float, pause_s: float = 0.3) -> None:
         """`pause_s` follows each step, so that the measurement includes its aftermath."""
         super().__init__(folder, voters, round(100_000 * share))

@@ -15,8 +15,6 @@ from tests.chaos.results import FILE, Figure
 
 Run = dict[str, Any]  # a line of results.jsonl
 
-_COMPARISON: Final = "against"  # it compares two commits, and the page describes only one
-
 _INTRODUCTION: Final = """\
 ## Failover times and message loss
 
@@ -42,7 +40,7 @@ def introduction(runs: Sequence[Run]) -> str:
 
 def sections(runs: Sequence[Run]) -> Iterator[tuple[str, str, list[page.Figure], list[str]]]:
     """Yield each command's title, method, figures and violations. Without a `Measurement`, all its figures show."""
-    for command in dict.fromkeys(run["command"] for run in runs if run["command"] != _COMPARISON):
+    for command in dict.fromkeys(run["command"] for run in runs):
         own = [run for run in runs if run["command"] == command]
         names = dict.fromkeys(figure.name for run in own for figure in _figures(run))
         everything = Measurement(command, "", tuple(Line(name, re.escape(name) + "$") for name in names))

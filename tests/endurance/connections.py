@@ -73,6 +73,7 @@ class WebSocketLink:
             compression="deflate" if way.transport == "compressed" else None,
             additional_headers=headers,
             ping_interval=None,
+            max_size=None,
             max_queue=None,
             proxy=None,
         )

@@ -55,14 +55,7 @@ class Roaming:
     """The observations of a client in the other process, in the format of `rolling_restart.py`."""
 
     lives: list[Life] = field(default_factory=list)
-    gaps_s: list[float] = field(default_factory=list)
-    problems: tuple[str, ...] = ()
     failed_s: tuple[float, ...] = ()
-
-    def add(self, life: Life) -> None:
-        """Record a session."""
-        self.gaps_s.append(life.began - self.lives[-1].ended if self.lives else 0.0)
-        self.lives.append(life)
 
 
 class Mixed(Outcome):
@@ -91,7 +84,7 @@ def roaming(cluster: Cluster) -> Iterator[list[Roaming]]:
     for line in said.splitlines():
         life = json.loads(line)
         heard, answers = [tuple(number) for number in life.pop("heard")], Counter(life.pop("answers"))
-        crowd[life["client"]].add(Life(**{**life, "node": names[life["node"]]}, heard=heard, answers=answers))
+        crowd[life["client"]].lives.append(Life(**{**life, "node": names[life["node"]]}, heard=heard, answers=answers))
 
 
 class Watch:
@@ -225,7 +218,7 @@ def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
                     converse_between(cluster["c"], node)
         time.sleep(SETTLE_S)
     outcome = Mixed(crowd, stops)
-    assert not outcome.problems(), "\n".join([*outcome.report(), *outcome.problems()[:20]])
+    assert not outcome.problems(), "\n".join(outcome.problems()[:20])
     assert {life.node for life in outcome.lives} == {"a", "b", "c"}
     assert len(outcome.lives) >= 2 * CLIENTS
 

@@ -21,7 +21,7 @@ from bench.rig import brokers
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import new_directory
-from tests.chaos.many_retained import LIMIT_S, Run
+from bench.rig.timed import LIMIT_S, Run
 from tests.support.journals import TOPICS, write_histories
 from tests.support.nodes import REALM, eventually
 from tests.support.ports import free_ports

@@ -20,6 +20,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
+from tests.chaos.proxy import Proxy
 from tests.integration.cookies import Browser
 from tests.integration.library_logins import KEYS, LIBRARIES, LIMIT_S, TICKETS, Told, ask
 from tests.integration.logins import AUTH, AUTHENTICATE_URI, LIMITS, NONCE, PUBKEY, RIGHT, hello, prove, tampered
@@ -246,9 +247,9 @@ def listeners(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Listeners]:
 class Cases:
     """Builds the input of a library's script, with a tampering proxy where needed."""
 
-    def __init__(self, listeners: Listeners, meddler: Meddler) -> None:
+    def __init__(self, listeners: Listeners, proxy: Proxy) -> None:
         self._listeners: Final = listeners
-        self._meddler: Final = meddler
+        self._proxy: Final = proxy
         # Each node has another authenticator, and a cookie is valid only with the one that approved it.
         self._cookies = {each: self._cookie(*each) for each in itertools.product(KINDS, ("right", "undecided"))}
 
@@ -285,7 +286,7 @@ class Cases:
         deeds = self._replayed(name, kind) if what == "replayed" else DEEDS.get(what)
         if deeds is None:
             return port
-        return self._meddler.before(port, deeds, self._listeners.folder / "joe" if secure else None)
+        return self._proxy.run(Meddler(port, deeds, self._listeners.folder / "joe" if secure else None)).port
 
     def _replayed(self, name: str, kind: str) -> Deeds:
         """Return a tampering rule that replaces each challenge with an earlier one."""
@@ -314,8 +315,8 @@ def told(listeners: Listeners) -> dict[str, Told]:
     with ExitStack() as stack:
         for asks, answers in ("ab", "bc", "ca"):
             stack.enter_context(Authenticator(listeners.cluster[answers].session(), asks))
-        meddler, pool = stack.enter_context(Meddler()), stack.enter_context(ThreadPoolExecutor())
-        cases = Cases(listeners, meddler)
+        proxy, pool = stack.enter_context(Proxy()), stack.enter_context(ThreadPoolExecutor())
+        cases = Cases(listeners, proxy)
         running = {library: pool.submit(ask, library, cases.of(library)) for library in LIBRARIES}
         return {library: future.result() for library, future in running.items()}
 

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
-import select
 import signal
-import socket
 import sys
 import threading
 from collections.abc import Iterator
@@ -16,10 +14,11 @@ from typing import Any, Final
 
 import pytest
 
+from tests.chaos.proxy import running
 from tests.support import warm
 from tests.support.nodes import ALL_RIGHTS, MEANT, REALM, START_S, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.threaded_server import serving
+from tests.support.proxies import BreakingLine
 from tests.support.wampclient import EVENT, INVOCATION, Session
 from wampha_client import Result, WampError
 from wampha_client.blocking import Client
@@ -37,8 +36,8 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         "listeners": [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth}],
         "realms": [{"name": REALM, "roles": [MEANT], "history": [{"uri": "kept.*", "ordered": True, "limit": 1000}]}],
     }
-    with NodeProcess(tmp_path_factory.mktemp("node"), "node", port, settings).serving() as running:
-        yield running
+    with NodeProcess(tmp_path_factory.mktemp("node"), "node", port, settings).serving() as started:
+        yield started
 
 
 @pytest.fixture
@@ -116,16 +115,8 @@ def test_a_lazy_receiver_list_is_read_in_the_calling_thread(node: NodeProcess, p
 
 
 def test_an_event_whose_answer_is_lost_is_stored_once_through_the_next_url(node: NodeProcess, peer: Session) -> None:
-    def lose_published(client: socket.socket) -> None:
-        with socket.create_connection(("127.0.0.1", node.port)) as router:
-            while True:
-                for source in select.select([client, router], [], [])[0]:
-                    if not (data := source.recv(1 << 16)) or (source is router and b"[17," in data):
-                        return
-                    (client if source is router else router).sendall(data)
-
     peer.subscribe("kept.once")
-    with serving(lose_published) as port, Client([f"ws://127.0.0.1:{port}/ws", node.url], **LOGIN) as client:
+    with running(BreakingLine(node.port, [b"[17,"] * 100)) as line, Client([line.url, node.url], **LOGIN) as client:
         client.publish("kept.once", 1)
         assert client.publish("kept.once", 2, key="two") == client.publish("kept.once", 2, key="two")
     assert events(peer, "kept.once") == [1, 2]

@@ -10,9 +10,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.chaos.followers import AUTH, LIBRARIES, Followers
-from tests.integration.feeds import Line, publish, seen, switch
+from tests.chaos.proxy import running
+from tests.integration.feeds import publish, seen, switch
 from tests.support.nodes import ALL_RIGHTS, START_S, Cluster, NodeProcess, eventually
 from tests.support.provider import Provider
+from tests.support.proxies import BreakingLine
 from tests.support.threaded_server import serving
 from tests.support.wampclient import EVENT, INVOCATION
 
@@ -111,9 +113,8 @@ def test_tokens_are_renewed_and_an_outage_logs_nobody_out(
         node.settings["realms"][0]["history"] = HISTORY
         node.settings["listeners"][0]["auth"]["ticket"] = {"tokens": ["users"]}
         node.launch().wait_until_serving()
-        lines = [Line(node.port, ()) for _ in LIBRARIES]
-        ports = [stack.enter_context(serving(line.serve)) for line in lines]
-        urls = {name: [[f"ws://127.0.0.1:{port}/ws"]] for name, port in zip(LIBRARIES, ports, strict=True)}
+        lines = [stack.enter_context(running(BreakingLine(node.port))) for _ in LIBRARIES]
+        urls = {name: [[line.url]] for name, line in zip(LIBRARIES, lines, strict=True)}
         token_port = stack.enter_context(serving(tokens.serve))
         followers = stack.enter_context(Followers(tmp_path / "clients", urls, {"room": "exact"}, token_port=token_port))
         followers.wait_until_live()

@@ -16,11 +16,12 @@ from typing import Any, Final
 import pytest
 
 from tests.chaos.followers import AUTH, LIBRARIES, Followers
-from tests.integration.feeds import Line, publish, seen, switch
+from tests.chaos.proxy import Proxy
+from tests.integration.feeds import publish, seen, switch
 from tests.support import warm
 from tests.support.nodes import ALL_RIGHTS, MEANT, REALM, START_S, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.threaded_server import serving
+from tests.support.proxies import BreakingLine
 from tests.support.wampclient import EVENT, INVOCATION
 from tools.release.files import ROOT, pack_clients, run
 
@@ -58,20 +59,19 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield running
 
 
-Start = Callable[..., tuple[Followers, list[Line]]]
+Start = Callable[..., tuple[Followers, list[BreakingLine]]]
 
 
 @pytest.fixture
 def start(node: NodeProcess, tmp_path: Path) -> Iterator[Start]:
     """Yield a function that starts a client in each library, each behind its own line."""
-    with ExitStack() as stack:
+    with Proxy() as proxy, ExitStack() as stack:
 
         def start(
             feeds: dict[str, str] = FEEDS, breaks_at: Iterable[bytes] = (), *, is_old: bool = False, **plan: Any
-        ) -> tuple[Followers, list[Line]]:
-            lines = [Line(node.port, breaks_at, is_old=is_old) for _ in LIBRARIES]
-            ports = [stack.enter_context(serving(line.serve)) for line in lines]
-            urls = {name: [[f"ws://127.0.0.1:{port}/ws"] * 3] for name, port in zip(LIBRARIES, ports, strict=True)}
+        ) -> tuple[Followers, list[BreakingLine]]:
+            lines = [proxy.run(BreakingLine(node.port, breaks_at, is_old=is_old)) for _ in LIBRARIES]
+            urls = {name: [[line.url] * 3] for name, line in zip(LIBRARIES, lines, strict=True)}
             return stack.enter_context(Followers(tmp_path / "clients", urls, feeds, **plan)), lines
 
         yield start

@@ -22,9 +22,10 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.hashes import SHA256
 
+from tests.chaos.proxy import running
 from tests.support.commands import WAMPHA, Commands, commands, environment
-from tests.support.forward_proxy import company_proxy
 from tests.support.nodes import ALL_RIGHTS, NodeProcess, free_ports
+from tests.support.proxies import CompanyProxy
 from tests.support.wampclient import INVOCATION, YIELD
 from wampha.certs import CA, Authority, write
 from wampha.cli.exit_status import Exit
@@ -480,7 +481,7 @@ def test_commands_use_the_proxy_from_the_environment(door: Door, wampha: Command
     for scheme, (variable, port) in ports.items():
         place = "router.example.com:443"
         call = ("call", "--url", f"{scheme}://{place}/ws", "--insecure", "wamp.session.count")
-        with company_proxy(port) as proxy:
+        with running(CompanyProxy(port)) as proxy:
             assert wampha(*call, **{variable: f"http://joe:p%40ss@{proxy.address}"}).code == 0
         assert proxy.asked == [
             f"CONNECT {place} HTTP/1.1\r\nHost: {place}\r\nProxy-Authorization: Basic am9lOnBAc3M=\r\n\r\n"
@@ -489,7 +490,7 @@ def test_commands_use_the_proxy_from_the_environment(door: Door, wampha: Command
 
 @pytest.mark.parametrize("scheme", ["http", "socks5"])
 def test_commands_connect_directly_if_the_proxy_fails(door: Door, wampha: Commands, scheme: str) -> None:
-    with company_proxy(door.port, b"HTTP/1.1 403 Forbidden\r\n\r\n") as proxy:
+    with running(CompanyProxy(door.port, b"HTTP/1.1 403 Forbidden\r\n\r\n")) as proxy:
         near = f"ws://127.1:{door.port}/ws"  # stands in for a neighbouring host
         told = wampha("call", "--url", near, "wamp.session.count", ALL_PROXY=f"{scheme}://{proxy.address}")
     assert (told.code, told.err) == (0, "")
@@ -510,7 +511,7 @@ def test_commands_connect_directly_if_the_proxy_fails(door: Door, wampha: Comman
 )
 def test_an_error_from_the_proxy_is_reported(door: Door, wampha: Commands, answer: str, words: str) -> None:
     said = f"HTTP/1.1 {answer}\r\n\r\n" if answer else "SSH-2.0-OpenSSH_9.2\r\n"
-    with company_proxy(door.port, said.encode()) as proxy:
+    with running(CompanyProxy(door.port, said.encode())) as proxy:
         told = wampha("call", "--url", f"ws://{UNKNOWN}/ws", "wamp.session.count", HTTP_PROXY=proxy.address)
     assert told.code == Exit.UNREACHABLE
     assert words in told.err

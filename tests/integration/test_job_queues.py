@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import select
 import shutil
-import socket
 import subprocess
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -18,6 +16,7 @@ from typing import Any
 import pytest
 
 from tests.chaos.job_queue import JAVASCRIPT, PYTHON, QUEUE, Worker, connect, finished, prepare
+from tests.chaos.proxy import running
 from tests.integration.dashboard import HOSTILE
 from tests.integration.growing import reload as reload_cluster
 from tests.integration.growing import start_others
@@ -26,7 +25,7 @@ from tests.support.browser import HOW, browser, program
 from tests.support.commands import Commands, commands
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.threaded_server import serving
+from tests.support.proxies import BreakingLine
 from tests.support.wampclient import ERROR, INVOCATION, YIELD, Session
 from tests.support.web import ask
 
@@ -146,32 +145,19 @@ def test_an_autobahn_worker_gets_jobs_from_wamp_mqtt_and_http(site: Site, tmp_pa
 
 @pytest.mark.parametrize("package", ["python", "js"])
 def test_a_package_repeats_a_job_whose_acknowledgement_was_lost(site: Site, package: str) -> None:
-    connections = []
-
-    def relay(client: socket.socket) -> None:
-        """Pass a connection on. End the first one instead of passing PUBLISHED."""
-        connections.append(client)
-        with socket.create_connection(("127.0.0.1", site.nodes[1].port)) as server:
-            other = {client: server, server: client}
-            while ready := select.select(list(other), [], [], START_S)[0]:
-                data = ready[0].recv(65536)
-                if not data or (len(connections) == 1 and ready[0] is server and b"[17," in data):
-                    return
-                other[ready[0]].sendall(data)
-
     async def publish(url: str) -> int:
         async with connect([url]) as client:
             return int(await client.publish("jobs.work", "python package"))
 
-    with serving(relay) as port:
-        url = f"ws://127.0.0.1:{port}/ws"
+    with running(BreakingLine(site.nodes[1].port, [b"[17,"])) as line:  # PUBLISHED
+        url = line.url
         script = JS_PUBLISHER % (Path(__file__).parents[2] / "clients/js/dist/node.js").as_uri()
         command = ["node", "--input-type=module", "-e", script, url]
         job = asyncio.run(publish(url)) if package == "python" else subprocess.check_output(command, timeout=START_S)
     site.await_counts("work", 1, 0)
     with site.nodes[0].session() as worker:
         worker.register("work.do", invoke="roundrobin")
-        assert (finish(worker), len(connections)) == ((int(job), f"{package} package"), 2)
+        assert (finish(worker), line.accepted) == ((int(job), f"{package} package"), 2)
         site.await_counts("work", 0, 0)
 
 

@@ -8,18 +8,19 @@ import shutil
 import socket
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, nullcontext, suppress
+from contextlib import ExitStack, suppress
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 import pytest
 
+from tests.chaos.proxy import running
 from tests.helm.balancer import Balancer, Target
 from tests.support.browser import HOW, Page, browser, program
 from tests.support.longpoll import LongPollClient
-from tests.support.losing_proxy import losing_proxy
 from tests.support.nodes import START_S, Cluster, NodeProcess, client_settings, eventually, free_ports
+from tests.support.proxies import LosingProxy
 from tests.support.wampclient import Session
 
 LIBRARY: Final = Path(__file__).with_name("js") / "node_modules/autobahn-browser/autobahn.min.js"
@@ -77,12 +78,6 @@ PATHS: Final = [
 ]
 
 
-class Here:
-    """This process's network, in the form that `Balancer` needs."""
-
-    inside = staticmethod(nullcontext)
-
-
 class Site(NamedTuple):
     """The address that clients connect to. Each connection may reach a different process."""
 
@@ -105,7 +100,7 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
             stack.callback(cluster.end)
             cluster.start()
             targets = [Target(node.name, "127.0.0.1", node.port) for node in cluster]
-            balancer = stack.enter_context(Balancer(cast(Any, Here()), lambda: targets))
+            balancer = stack.enter_context(Balancer(None, lambda: targets))
             yield Site(balancer.port, cluster["a"].session, balancer.is_over)
             cluster.check_logs()
         else:
@@ -284,16 +279,16 @@ def test_a_page_from_an_allowed_origin_is_accepted(page: Page, site: Site) -> No
     assert joined(page, site, WHO, "/lp", other)[:2] == [None, "unreachable"]
 
 
-def _every_fifth_event() -> Callable[[bytes, bytes], bool]:
+def _every_fifth_event() -> Callable[[bytes], bool]:
     numbers = count(1)
-    return lambda request, answer: b"\r\n\r\n[36," in answer and next(numbers) % 5 == 0
+    return lambda answer: b"\r\n\r\n[36," in answer and next(numbers) % 5 == 0
 
 
 @pytest.mark.parametrize(
     ("path", "host"), [("/lp", "127.0.0.1"), ("/public", "localhost")], ids=["cookie", "no cookie"]
 )
 def test_a_repeated_request_recovers_messages_that_a_proxy_lost(page: Page, site: Site, path: str, host: str) -> None:
-    with losing_proxy(site.port, _every_fifth_event()) as proxy:
+    with running(LosingProxy(site.port, _every_fifth_event())) as proxy:
         found = joined(page, site._replace(port=proxy.port), EVENTS, path, host)
         assert found == [list(range(50)), "closed", "wamp.close.normal"]
         assert proxy.lost >= 5

@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
-import select
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from functools import partial
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from tests.chaos.proxy import End, Line, Proxy, Send
 from tests.support.browser import Page, browser
 from tests.support.commands import LIMIT_S, environment
 from tests.support.nodes import eventually
 from tests.support.ports import free_ports
-from tests.support.threaded_server import serving
 
 ROOT: Final = Path(__file__).parents[2]
 EXAMPLE: Final = ROOT / "examples/inbox"
@@ -130,32 +128,40 @@ class Example:
         return str(json.loads(self.request(BACKEND, "/health"))["node"])
 
 
-class Line:
+class Network:
     """A user's network. `deaf` loses the answers on earlier connections. `cut` holds all data, like TCP."""
 
     def __init__(self) -> None:
         self.state: Literal["up", "deaf", "cut"] = "up"
         self.address = 0  # after a change, the earlier connections stay open and never carry anything again
 
-    def serve(self, port: int, page: socket.socket) -> None:
-        address, is_new = self.address, self.state == "deaf"
-        with socket.create_connection(("127.0.0.1", port)) as node:
-            while self.address >= 0:
-                ready = select.select([page, node], [], [], 0.02)[0]
-                if self.state == "cut" or self.address != address:
-                    select.select([], [], [], 0.02)
-                    continue
-                for source in ready:
-                    if not (data := source.recv(1 << 16)):
-                        return
-                    if source is page or is_new or self.state == "up":
-                        (page if source is node else node).sendall(data)
+
+class _Line(Line):
+    """The way from a user's network to one node."""
+
+    def __init__(self, port: int, network: Network) -> None:
+        super().__init__(port)
+        self._network: Final = network
+
+    async def forward(self, source: End, send: Send) -> None:
+        network = self._network
+        address, is_heard = network.address, network.state == "deaf" or not source.is_server
+        while True:
+            data = b""
+            with suppress(OSError):  # a cut holds a reset too
+                data = await source.reader.read(1 << 16)
+            while network.state == "cut" or network.address != address:
+                await asyncio.sleep(0.02)
+            if not data:
+                return
+            if is_heard or network.state == "up":
+                await send(data)
 
 
 class User:
     """A user's tab."""
 
-    def __init__(self, name: str, page: Page, line: Line, example: Example) -> None:
+    def __init__(self, name: str, page: Page, line: Network, example: Example) -> None:
         self.name: Final = name
         self.page: Final = page
         self.line: Final = line
@@ -208,15 +214,12 @@ class User:
 @contextmanager
 def users(example: Example) -> Iterator[list[User]]:
     """Yield two tabs. Ann's page tries node1 first, and Bob's node2."""
-    with ExitStack() as stack:
+    with Proxy() as proxy, ExitStack() as stack:
         tab, opened = stack.enter_context(browser(example.directory)), []
         ports = [example.ports[node] for node in NODES]
         for first, name in enumerate((ANN, BOB)):
-            line, page = Line(), stack.enter_context(tab())
-            proxies = [
-                stack.enter_context(serving(partial(line.serve, port))) for port in ports[first:] + ports[:first]
-            ]
-            stack.callback(setattr, line, "address", -1)
+            line, page = Network(), stack.enter_context(tab())
+            proxies = [proxy.run(_Line(port, line)).port for port in ports[first:] + ports[:first]]
             urls = {f"ws://127.0.0.1:{a}/ws": f"ws://127.0.0.1:{b}/ws" for a, b in zip(ports, proxies, strict=True)}
             page.call("Page.addScriptToEvaluateOnNewDocument", source=_PRELUDE % (json.dumps(urls), _USERS, _ROWS))
             opened.append(User(name, page, line, example))

@@ -7,10 +7,9 @@ import socket
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from queue import Queue
-from types import SimpleNamespace
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
@@ -73,8 +72,7 @@ class Site:
     @contextmanager
     def balancer(self, nodes: list[str]) -> Iterator[int]:
         """Yield a port that leads to these nodes in turn. The caller may change the list."""
-        here: Any = SimpleNamespace(inside=nullcontext)
-        with Balancer(here, lambda: [Target(each, "127.0.0.1", self.ports[each]["only"]) for each in nodes]) as made:
+        with Balancer(None, lambda: [Target(each, "127.0.0.1", self.ports[each]["only"]) for each in nodes]) as made:
             yield made.port
 
 

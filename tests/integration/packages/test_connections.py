@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import os
-import select
 import shutil
 import socket
 import subprocess
@@ -16,11 +15,11 @@ from typing import Any, Final
 
 import pytest
 
+from tests.chaos.proxy import End, Line, connect, running
 from tests.support import warm
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.releases import ROOT
-from tests.support.threaded_server import serving
 
 HERE: Final = Path(__file__).parent
 HISTORIES: Final = [{"uri": "jobs.*", "ordered": True}, {"uri": "few.*", "ordered": True, "limit": 3}]
@@ -31,16 +30,17 @@ OWNER: Final = {
 }
 
 
-def proxy(client: socket.socket) -> None:
-    """Serve a CONNECT request. Each name leads to this machine."""
-    if base64.b64encode(b"ann:hidden@") not in (head := client.recv(4096)):
-        client.sendall(b"HTTP/1.1 407 Log in\r\nContent-Length: 0\r\n\r\n")
-        return
-    with socket.create_connection(("127.0.0.1", int(head.split()[1].split(b":")[-1]))) as router:
-        client.sendall(b"HTTP/1.0 200 OK\r\n")
-        client.sendall(b"\r\n")
-        while data := (source := select.select([client, router], [], [])[0][0]).recv(1 << 16):
-            (client if source is router else router).sendall(data)
+class Tunnel(Line):
+    """An HTTP forward proxy with a login. Each name leads to this machine."""
+
+    async def dial(self, client: End) -> End:
+        if base64.b64encode(b"ann:hidden@") not in (head := await client.reader.readuntil(b"\r\n\r\n")):
+            client.writer.write(b"HTTP/1.1 407 Log in\r\nContent-Length: 0\r\n\r\n")
+            raise ConnectionRefusedError
+        router = await connect(("127.0.0.1", int(head.split()[1].split(b":")[-1])))
+        client.writer.write(b"HTTP/1.0 200 OK\r\n")
+        client.writer.write(b"\r\n")
+        return router
 
 
 def has_remaining(node: NodeProcess) -> bool:
@@ -72,11 +72,11 @@ def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Any]]:
     }
     with (
         NodeProcess(folder, "node", port, settings).serving() as node,
-        serving(proxy) as proxy_port,
+        running(Tunnel()) as proxy,
         socket.create_server(("127.0.0.2", port), backlog=0) as silent,
         socket.create_connection(silent.getsockname()),  # its queue is now full
     ):
-        proxy_url = f"http://ann:hidden%40@127.0.0.1:{proxy_port}"
+        proxy_url = f"http://ann:hidden%40@127.0.0.1:{proxy.port}"
         yield {
             "has_remaining": has_remaining(node),
             "port": port,

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import resource
 import signal
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from tests.chaos.nodes import HostNode
 from tests.chaos.proxy import Proxy
 from tests.support import mqtt
+from tests.support.commands import commands
 from tests.support.mqtt import CONNACK, Message, Reply
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
@@ -44,6 +47,17 @@ def mqtt_cluster(folder: Path, *, proxy: Proxy | None = None, workers: int = 1, 
     finally:
         for node in cluster:
             kill(node)
+
+
+def accept_many(node: NodeProcess, **limits: int) -> None:
+    """Add MQTT to a node before its start, and raise the limit of open files for this process and its children."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    mqtt.accept_mqtt(node)
+    node.settings["limits"] = limits
+
+
+def cpu_s(*nodes: NodeProcess) -> float:
+    return sum(int(Path(f"/proc/{node.pid}/schedstat").read_text().split()[0]) for node in nodes) / 1e9
 
 
 def kill(node: NodeProcess) -> None:
@@ -78,6 +92,21 @@ def gauge(name: str, *nodes: NodeProcess) -> int:
     return sum(node.status()["gauges"][f"mqtt_{name}"] for node in nodes)
 
 
+def drain(node: NodeProcess) -> None:
+    """Drain a node with `wampha drain`, and admit clients again."""
+    socket = ("--socket", f"{node.settings['node']['run_dir']}/admin.sock")
+    with commands(node.log_path.parent) as wampha:
+        done = wampha("drain", "--keep-running", "--wait", *socket)
+        assert not done.code, done.err
+        assert not gauge("offline_sessions", node), "the command waits for the kept sessions too"
+        done = wampha("take-back", *socket)
+        assert not done.code, done.err
+
+
+def address_of(node: NodeProcess) -> tuple[str, int]:
+    return node.host.address if isinstance(node, HostNode) else "127.0.0.1", node.port
+
+
 class Connection(asyncio.Protocol):
     """A connection that passes each packet, CONNACK too, to `on_packet`."""
 
@@ -89,10 +118,10 @@ class Connection(asyncio.Protocol):
         self.transport: asyncio.Transport
         self._unread = bytearray()
 
-    async def open(self, port: int, client_id: str, **options: Any) -> Reply | None:
+    async def open(self, node: NodeProcess, client_id: str, **options: Any) -> Reply | None:
         """Connect, and return CONNACK, or None if there is none. `options` are those of `connect_packet`."""
         try:
-            await asyncio.get_running_loop().create_connection(lambda: self, "127.0.0.1", port)
+            await asyncio.get_running_loop().create_connection(lambda: self, *address_of(node))
         except OSError as error:
             self.connection_lost(error)
         self.send(mqtt.connect_packet(client_id, self.version, **options))

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from contextlib import ExitStack
 
 import pytest
 
-from tests.chaos import mqtt_hops
+from tests.endurance.watches.hops import Traffic
 from tests.support import releases
 from tests.support.mqtt import DISCONNECT, Client, Message, accept_mqtt, connect, connect_packet
-from tests.support.mqtt_cluster import gauge, mqtt_cluster, stop
+from tests.support.mqtt_cluster import drain, gauge, mqtt_cluster, stop
 from tests.support.nodes import START_S, eventually
 from tests.support.plugins import reload
 from tests.support.provider import Provider
@@ -69,7 +70,7 @@ def test_a_reload_ends_the_sessions_that_lose_a_permission_a_role_or_their_user(
                 assert client.subscribe("mail", "mail/1", "mail/2", "mail/3", options=1) == (1,) * 4
                 if state != "online":
                     client.disconnect()
-        mqtt_hops.drain(a)
+        drain(a)
         with connect(c.port) as sender:
             sender.publish("mail", "secret", 1)
         assert gauge("offline_sessions", *nodes) == 2 * len(USERS)
@@ -97,7 +98,7 @@ def test_an_expired_token_closes_the_connection_and_leaves_the_kept_session(node
         assert [each.reason for each in client.until_closed()] == [0xA0]
     with connect(c.port) as sender:
         sender.publish("mail", "later", 1)
-    mqtt_hops.drain(a)
+    drain(a)
     connect(b.port, "bearer", username="-", password=provider.token(lifetime_s=-1), reason=0x86, **KEPT).close()
     with connect(b.port, "bearer", username="-", password=provider.token(), **KEPT) as client:
         assert client.connack.present
@@ -115,7 +116,7 @@ def test_a_drain_waits_for_a_slow_hand_over_and_the_sessions_still_share_a_messa
     threading.Timer(5.0, c.resume).start()  # later than the drain's limit for other sessions
     with Client(a.port) as claiming:  # the drain finds its claim under way
         claiming.send(connect_packet("sharer0", **KEPT))
-        mqtt_hops.drain(a)
+        drain(a)
     assert 100_000 < gauge("queued_bytes", *nodes) < 300_000
     for number in range(20):
         with connect(b.port, f"sharer{number}", **KEPT) as client:
@@ -144,7 +145,9 @@ def test_sessions_move_between_the_workers_of_a_standalone_node(fresh_node):
     accept_mqtt(node)
     node.settings["node"]["workers"] = 2
     node.launch().wait_until_serving()
-    assert mqtt_hops.hop([node.port], 2, 2.0)["faults"] == []
+    with (traffic := Traffic([node], seed=2)).flowing():
+        time.sleep(2)
+    assert traffic.verdict.violations == []
     with connect(node.port) as watcher, ExitStack() as stack:
         watcher.subscribe("status")
         for number in range(8):

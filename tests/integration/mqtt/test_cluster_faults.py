@@ -6,6 +6,7 @@ The tests share a cluster, and each leaves it whole.
 from __future__ import annotations
 
 import asyncio
+import signal
 import threading
 import time
 from contextlib import ExitStack, suppress
@@ -13,10 +14,11 @@ from operator import attrgetter
 
 import pytest
 
-from tests.chaos import mqtt_fleet, mqtt_hops
 from tests.chaos.proxy import FAIR, Proxy, Weather
+from tests.endurance.watches.fleet import Fleet
+from tests.endurance.watches.hops import PREFIX, Hopped, Traffic
 from tests.support.mqtt import CONNACK, DISCONNECT, Client, Message, connect, connect_packet, packet, publish_packet
-from tests.support.mqtt_cluster import mqtt_cluster, wait_until_ready
+from tests.support.mqtt_cluster import drain, mqtt_cluster, stop, wait_until_ready
 from tests.support.ports import free_ports
 
 KEPT = {"clean": False, "session_expiry": 600}
@@ -234,18 +236,27 @@ def test_a_minority_serves_nobody_and_all_nodes_agree_after_the_split(nodes, pro
 @pytest.mark.limit("_RETRY_MAX_S")
 @pytest.mark.parametrize("trial", ["clean-kill", "asleep-stop"])
 def test_a_fleet_reconnects_at_once(nodes, trial):
-    wrong = asyncio.run(mqtt_fleet.run_trial(nodes, trial, 350))["wrong"]
-    assert wrong.keys() <= {"leases_lost"}, "only a quiet machine keeps every lease"
+    node = next(each for each in nodes if each is not nodes.leader())
+    fleet = Fleet(trial, 350, node, [each for each in nodes if each is not node])
+    with asyncio.Runner() as runner:
+        runner.run(fleet.connect())
+        node.kill() if trial.endswith("kill") else node.ask_to_end()
+        assert runner.run(fleet.fail_over()) == []
+    assert trial.endswith("kill") or node.exit_status() in (0, -signal.SIGTERM)
 
 
 def test_hopping_clients_lose_nothing_in_a_drain_and_a_rolling_restart(nodes, proxy):
-    def disturb():
-        mqtt_hops.drain(nodes["b"])
-        mqtt_hops.restart_each(nodes, proxy, slow)
-
     slow = Weather(delay_s=0.005, jitter_s=0.01)
     proxy.set(slow, "b", "c")
-    assert mqtt_hops.hop([node.port for node in nodes], 1, 2.0, disturb)["faults"] == []
+    with (traffic := Traffic(list(nodes), seed=1)).flowing():
+        time.sleep(1)
+        drain(nodes["b"])
+        for node in nodes:
+            stop(node)
+            proxy.set(FAIR)  # far from its leader, a node gets no lease while the log grows (protocol rule 13)
+            wait_until_ready(node.launch())
+            proxy.set(slow, "b", "c")
+    assert traffic.verdict.violations == []
 
 
 @pytest.mark.parametrize(
@@ -255,8 +266,15 @@ def test_hopping_clients_lose_nothing_in_a_drain_and_a_rolling_restart(nodes, pr
         ([0, 1, 0, 1, 2], 1, ""),
         ([0, 2], 1, "lost"),
         ([0, 2, 1], 1, "reordered"),
-        ([0, 1, 1, 2], 2, "repeated"),
+        ([0, 1, 1, 2], 2, "doubled"),
     ],
 )
 def test_the_checker_of_the_hops_finds_each_kind_of_fault(got, qos, fault):
-    assert [each.split()[0] for each in mqtt_hops.faults_of({"p2": [0, 1, 2]}, {"p2": got}, qos)] == fault.split()
+    traffic = Traffic([], seed=1)
+    for number in range(3):
+        for what in ("sent", "done"):
+            traffic.record("p2", what, PREFIX, "p2", number)
+    for number in got:
+        traffic.record(f"s{qos}", "got", PREFIX, "p2", number)
+    Hopped(traffic.run, traffic.verdict, PREFIX).check_arrivals([f"s{qos}"])
+    assert [each.kind.split()[1] for each in traffic.verdict.violations] == fault.split()

@@ -6,9 +6,9 @@ from itertools import count
 
 import pytest
 
-from tests.chaos.mqtt_limits import publish, subscribe, unsubscribe
 from tests.support.mqtt import CONNACK, DISCONNECT, PINGREQ, SUBACK, Message, Reply, connect_packet, packet, variable
 from tests.support.mqtt_node import MqttNode
+from tests.support.mqtt_packets import publish, subscribe, unsubscribe
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Publish
 from wampha.messages.payload import Payload

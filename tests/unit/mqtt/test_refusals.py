@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.chaos.mqtt_limits import subscribe
 from tests.support.core import FakeClock, auth_for
 from tests.support.mqtt import DISCONNECT, PUBACK, SUBACK, Message, Reply, connect_packet, publish_packet
 from tests.support.mqtt_node import MqttNode, held_bytes
+from tests.support.mqtt_packets import subscribe
 from wampha.limits import KIB, Limits
 from wampha.mqtt import repeats
 from wampha.mqtt.repeats import Repeats

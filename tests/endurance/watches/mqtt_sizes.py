@@ -1,90 +1,65 @@
-"""Measure MQTT at its limits: the longest event-loop iteration, the nodes' CPU time, and their memory.
-
-    python -m tests.chaos.mqtt_limits                     # a standalone node, all parts
-    python -m tests.chaos.mqtt_limits --share 0.1         # a tenth of each size, to see how the costs grow
-    python -m tests.chaos.mqtt_limits --voters 3 retained clients
-
-Each part starts new nodes. Each line has the longest iteration of any node in CPU time. The exit status is 1 if one
-could cost a lease, or if a client misses a message.
-"""
+"""MQTT at its limits. No client may miss a message, and no event-loop iteration may be long enough to cost a lease."""
 
 from __future__ import annotations
 
-import argparse
-import os
-import re
-import resource
 import socket
 import sys
-import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
-from tests.chaos import many_retained
+from tests.endurance.cluster import FeatureCluster
+from tests.endurance.feature import Feature
+from tests.endurance.trial import Trial, Watching
 from tests.support import mqtt
-from tests.support.mqtt import Client, Message, connect_packet, field, packet, publish_packet
-from wampha.limits import KIB
+from tests.support.mqtt import Client, Message, connect_packet, field, packet
+from tests.support.mqtt_cluster import accept_many, address_of, cpu_s
+from tests.support.mqtt_packets import publish, subscribe, unsubscribe
+from tests.support.nodes import NodeProcess
 from wampha.mqtt.wire.packets import FAILURE
 
-LEASE_S: Final = 0.5
+_LEASE_S: Final = 0.5
 _PATIENCE_S: Final = 240.0
 _WAVE: Final = 500  # clients that connect at once
 _PACKET_BYTES: Final = 1_990_000
 _MAPPINGS: Final = [{"uri": f"{each}.*", "type": "native", "serializer": each} for each in ("json", "cbor")]
 
 
-class Run(many_retained.Run):
-    def __init__(self, folder: Path, voters: int, share: float, pause_s: float = 0.3) -> None:
-        """`pause_s` follows each step, so that the measurement includes its aftermath."""
-        super().__init__(folder, voters, round(100_000 * share))
-        self._sockets: Final[list[socket.socket]] = []
-        self.share: Final = share
-        self.pause_s: Final = pause_s
-        for node in self.nodes:
-            mqtt.accept_mqtt(node, payloads=_MAPPINGS)
-            node.settings["log"]["level"] = "warn"
+def configure(node: NodeProcess) -> None:
+    accept_many(node, retained_topics_max=200_000, retained_bytes_max=2**31)
+    mqtt.accept_mqtt(node, payloads=_MAPPINGS)
+    node.settings["node"]["data_dir"] = f"{node.name}.data"
 
-    def stop(self) -> None:
-        super().stop()
-        for each in self._sockets:
-            each.close()
+
+class Run(ExitStack):
+    """The clients of a part, at a `share` of its full size. Each of its steps runs inside `measured`."""
+
+    def __init__(
+        self,
+        nodes: Sequence[NodeProcess],
+        share: float,
+        measured: Callable[[str], AbstractContextManager[object]] = nullcontext,
+    ) -> None:
+        super().__init__()
+        self._nodes: Final = nodes
+        self.share: Final = share
+        self.measured: Final = measured
 
     def scaled(self, number: int) -> int:
         return max(1, round(number * self.share))
 
-    def _cpu_s(self) -> float:
-        fields = [Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in self.nodes]
-        return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
-
-    def memory(self) -> int:
-        """Return the first node's resident bytes."""
-        return KIB * int(re.findall(r"VmRSS:\s*(\d+)", Path(f"/proc/{self.nodes[0].pid}/status").read_text())[0])
-
-    @contextmanager
-    def measured(self, name: str) -> Iterator[None]:
-        offsets, cpu_s = {node: self._times(node).stat().st_size for node in self.nodes}, self._cpu_s()
-        yield
-        time.sleep(self.pause_s)
-        times = [float(line) for node, at in offsets.items() for line in self._times(node).read_text()[at:].split()]
-        longest = max(times, default=0.0)
-        self.longest_s = max(self.longest_s, longest)
-        print(
-            f"{name:78} {longest * 1000:5.0f} ms {self._cpu_s() - cpu_s:7.2f} s {self.memory() / 1e6:6.0f} MB",
-            flush=True,
-        )
-
     def client(self, node: int = 0, buffer_bytes: int = 0) -> Client:
-        self._sockets.append(line := socket.socket())
+        line = self.enter_context(socket.socket())
         if buffer_bytes:
             line.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
         line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         line.settimeout(_PATIENCE_S)
-        line.connect(("127.0.0.1", self.nodes[node].port))
+        line.connect(address_of(self._nodes[node]))
         return Client(line)
 
     def connect(self, node: int = 0, buffer_bytes: int = 0, **options: Any) -> Client:
@@ -102,19 +77,6 @@ class Run(many_retained.Run):
                 yield client
 
 
-def subscribe(filters: Iterable[str], options: int = 0, **given: Any) -> bytes:
-    body = b"".join(field(each) + bytes((options,)) for each in filters)
-    return packet(mqtt.SUBSCRIBE, b"\0\1" + mqtt.properties(5, given) + body, 2)
-
-
-def unsubscribe(filters: Iterable[str]) -> bytes:
-    return packet(mqtt.UNSUBSCRIBE, b"\0\1\0" + b"".join(map(field, filters)), 2)
-
-
-def publish(topic: str, payload: bytes = b"", qos: int = 0, retain: bool = False, **given: Any) -> bytes:
-    return publish_packet(5, Message(topic, payload, qos, retain, given, int(bool(qos))))
-
-
 def publish_all(client: Client, topics: list[str], payload: bytes, *, retain: bool = True) -> None:
     for first in range(0, len(topics), 1000):
         part = topics[first : first + 1000]
@@ -123,7 +85,8 @@ def publish_all(client: Client, topics: list[str], payload: bytes, *, retain: bo
 
 
 def retained(run: Run) -> None:
-    topics = [run.topic(number).replace(".", "/") for number in range(run.topics)]
+    count = run.scaled(100_000)
+    topics = [f"big/device{number * 7919 % count}/state" for number in range(count)]  # not in the order of their names
     publisher = run.connect()
     with run.measured(f"retain {len(topics)} topics with QoS 1"):
         publish_all(publisher, topics, b"0".ljust(100))
@@ -135,7 +98,7 @@ def retained(run: Run) -> None:
             publish_all(publisher, topics[::100], (b"%d" % version).ljust(100))
             client.reply(mqtt.SUBACK)
             publisher.publish("big/end", qos=1)
-            time.sleep(10 * run.pause_s * is_slow)
+            time.sleep(3 * run.share * is_slow)
             last: dict[str, bytes] = {}
             while (message := client.message()).topic != "big/end":
                 assert message.payload >= last.get(message.topic, b""), "an older message came later"
@@ -153,11 +116,10 @@ def retained(run: Run) -> None:
 
 
 def clients(run: Run) -> None:
-    count, publisher, before = run.scaled(10_000), run.connect(-1), run.memory()
+    count, publisher = run.scaled(10_000), run.connect(-1)
     will = Message("status", b"offline")
     with run.measured(f"{count} clients connect, each with a will and two filters"):
         devices = list(run.waves(count, lambda number: ("all", f"device/{number}/+"), keep_alive=600, will=will))
-    print(f"    {(run.memory() - before) / count / 1000:.1f} kB per client")
     with run.measured("10 broadcasts with QoS 1"):
         publish_all(publisher, ["all"] * 10, b"x" * 100, retain=False)
         for device in devices:
@@ -183,13 +145,12 @@ def clients(run: Run) -> None:
 
 
 def offline(run: Run) -> None:
-    count, publisher, before = run.scaled(50_000), run.connect(-1), run.memory()
+    count, publisher = run.scaled(50_000), run.connect(-1)
     with run.measured(f"{count} clients connect, subscribe to two topics, and leave their sessions"):
         for device in run.waves(count, lambda number: ("all", f"device/{number}"), session_expiry=3600):
             device.send(packet(mqtt.DISCONNECT))
             device.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")  # it frees the port
             device.close()
-    print(f"    {(run.memory() - before) / count / 1000:.1f} kB per session")
     with run.measured("a message with QoS 1 for each"):
         publish_all(publisher, [f"device/{number}" for number in range(count)], b"x" * 100, retain=False)
     with run.measured("3 broadcasts with QoS 1"):
@@ -258,32 +219,37 @@ def packets(run: Run) -> None:
 PARTS: Final = {each.__name__: each for each in (retained, clients, packets, offline)}
 
 
-def measure(folder: Path, part: str, voters: int, share: float) -> float:
-    """Run a part on new nodes, and return the longest iteration in seconds."""
-    run = Run(folder, voters, share)
-    try:
-        run.start(run.nodes)
-        PARTS[part](run)
-        for node in run.nodes:
-            node.check_log()
-    finally:
-        run.stop()
-    return run.longest_s
+class AtSize(Feature):
+    """Run the part that the step's case names, and measure the CPU time and the memory of each of its steps."""
+
+    def __init__(self, share: float) -> None:
+        self._share: Final = share
+
+    def prepare(self, cluster: FeatureCluster) -> None:
+        for node in cluster:
+            configure(node)
+            node.prefix[:] = [sys.executable, "-m", "tests.chaos.timed_twistd", str(_times(node))]
+            node.environment["PYTHONPATH"] = str(Path(__file__).parents[3])
+
+    def watch(self, trial: Trial) -> Watching:
+        with trial.cluster.clients.inside(), Run(list(trial.cluster), self._share, partial(_measured, trial)) as run:
+            PARTS[trial.case](run)
+        yield from ()
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("parts", nargs="*", default=PARTS, help=f"some of: {', '.join(PARTS)}")
-    parser.add_argument("--voters", type=int, default=0, help="0 for a standalone node")
-    parser.add_argument("--share", type=float, default=1.0, help="of the full sizes")
-    options, longest_s = parser.parse_args(), 0.0
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    print(f"{'':78}  longest       CPU    memory")
-    for part in options.parts:
-        with tempfile.TemporaryDirectory() as folder:
-            longest_s = max(longest_s, measure(Path(folder), part, options.voters, options.share))
-    return int(longest_s > LEASE_S)
+def _times(node: NodeProcess) -> Path:
+    return node.log_path.with_suffix(".times")
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@contextmanager
+def _measured(trial: Trial, name: str) -> Iterator[None]:
+    nodes, first = list(trial.cluster), trial.cluster["a"]
+    offsets, before_s, size = [_times(node).stat().st_size for node in nodes], cpu_s(*nodes), first.resident_bytes()
+    yield
+    time.sleep(0.3)  # for the step's aftermath
+    texts = [_times(node).read_text()[at:] for node, at in zip(nodes, offsets, strict=True)]
+    trial.most(f"{name}: longest iteration", longest_s := max(map(float, " ".join(texts).split()), default=0.0), "s")
+    trial.most(f"{name}: CPU time", cpu_s(*nodes) - before_s, "s")
+    trial.most(f"{name}: growth of memory", (first.resident_bytes() - size) / 1e6, "MB")
+    if longest_s > _LEASE_S:
+        trial.broken(f"{name}: an iteration of {longest_s} s could cost a lease")

@@ -1,4 +1,4 @@
-"""Run twistd without one wait in the move of a kept MQTT session. `MUTANT` names it (see `mqtt_hops.py`)."""
+"""Run twistd without one wait in the move of a kept MQTT session. `MUTANT` names it (see `watches/hops.py`)."""
 
 from __future__ import annotations
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import json
+import math
 import re
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from paho.mqtt import client as paho
 from paho.mqtt.enums import CallbackAPIVersion
@@ -18,6 +20,7 @@ from tests.endurance.records import OWN
 
 PORT: Final = 1883
 TOKEN_S: Final = 24 * 3600  # MQTT cannot renew a token
+_PENDING_MAX: Final = 10  # above paho's limit of 20, it changes the order of its messages
 _STEP: Final = re.compile(r"Received PUBREC \(Mid: (\d+)\)|Sending PUBLISH \(d., q2, r., m(\d+)\)")
 
 
@@ -29,6 +32,7 @@ class Device:
     ) -> None:
         self.name: Final = name
         self.sender: Final = client_id or name
+        self.version: Final = version
         self.is_up = False
         self.session_present = False
         self.pending: Final[dict[int, tuple[str, str, int]]] = {}  # packet id -> unacknowledged message
@@ -130,3 +134,71 @@ class Device:
             self._received.add(int(step[1]))
         elif step and int(step[2]) in self._received:
             self._load.record(self.name, "republished", *self.pending[int(step[2])])
+
+
+def announce(load: Load, name: str, kind: str, prefixes: tuple[str, ...], *, is_steady: bool) -> None:
+    """Record a client whose session is of this kind."""
+    load.record(name, "client", detail=is_steady)
+    load.record(name, kind)
+    for prefix in prefixes:
+        load.record(name, "wants", prefix)
+
+
+class Roamer:
+    """A device that keeps its session. It subscribes to `prefixes`, or publishes if there are none.
+
+    It leaves its node after `stays_s`, and goes to the next one after `sleeps_s`.
+    """
+
+    kind: ClassVar[str]  # of its session
+    port: ClassVar[int]
+    published: ClassVar[tuple[tuple[str, int], ...]]  # prefixes with their QoS
+    period_s: ClassVar[float]
+
+    def __init__(
+        self,
+        load: Load,
+        name: str,
+        version: int,
+        prefixes: tuple[str, ...] = (),
+        *,
+        stays_s: float = math.inf,
+        sleeps_s: float = 0.1,
+    ) -> None:
+        self._load, self._prefixes, self._stays_s, self._sleeps_s = load, prefixes, stays_s, sleeps_s
+        self._device, self._numbers = Device(load, name, version, kept=True, port=self.port), itertools.count(1)
+        self._is_subscribed = self._has_session = False
+        announce(load, name, self.kind, prefixes, is_steady=stays_s == math.inf)
+        nodes = load.route()
+        load.thread(name, lambda: self._run(nodes))
+
+    def _attach(self) -> None:
+        """Subscribe on a new connection if necessary, and set `_is_subscribed` and `_has_session`."""
+        raise NotImplementedError
+
+    def _run(self, nodes: list[str]) -> None:
+        load, device = self._load, self._device
+        for node in itertools.cycle(nodes):
+            if device.connect(node):
+                load.saw(f"{self.kind} MQTT sessions", device.session_present)
+                if self._has_session and not device.session_present:
+                    load.record(device.name, "forgotten", detail="session present: 0")
+                self._attach()
+                if self._is_subscribed and self._work():
+                    wakes = time.monotonic() + self._sleeps_s
+                    while load.sending and time.monotonic() < wakes:
+                        time.sleep(0.1)
+            time.sleep(0.1)
+
+    def _work(self) -> bool:
+        """Use the connection until it ends. Return True if the device has ended it."""
+        load, device, leaves = self._load, self._device, time.monotonic() + self._stays_s
+        while device.run(self.period_s):
+            if load.sending and not self._prefixes and len(device.pending) < _PENDING_MAX:
+                number = next(self._numbers)
+                for prefix, qos in self.published:
+                    device.publish(f"{prefix}{device.name}", number, qos)
+            if load.sending and time.monotonic() > leaves:
+                device.vanish()
+                return True
+        return False

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import itertools
 import math
-import time
 from collections import Counter
 from typing import Final
 
-from tests.endurance.devices import PORT, TOKEN_S, Device
+from tests.endurance.devices import PORT, TOKEN_S, Roamer, announce
 from tests.endurance.feature import Config, Feature
 from tests.endurance.features.mqtt import PAHO
 from tests.endurance.load import Load
@@ -24,7 +22,6 @@ _PORT: Final = PORT + 1
 _PUBLISHED: Final = ((QOS1, 1), (QOS2, 2), (JOBS, 1))  # with their QoS
 _KILL_S: Final = 0.5  # from the beginning of that fault until all processes are dead
 _LOSABLE_S: Final = 2.0  # before a crash of all nodes
-_PENDING_MAX: Final = 10  # above paho's limit of 20, it changes the order of its messages
 
 
 class Durable(Feature):
@@ -37,8 +34,8 @@ class Durable(Feature):
         )
 
     def start(self, load: Load) -> None:
-        _Client(load, "meter-3", 3, ())
-        _Client(load, "meter-5", 5, (), stays_s=4)
+        _Client(load, "meter-3", 3)
+        _Client(load, "meter-5", 5, stays_s=4, sleeps_s=0)
         _Client(load, "panel-5", 5, (QOS2, QOS1))
         _Client(load, "dozer-3", 3, (QOS2, QOS1), stays_s=3, sleeps_s=2)
         _Client(load, "worker-3", 3, (JOBS,))
@@ -73,15 +70,8 @@ class MoreDurable(Feature):
         _javascript(load, "worker-js-5", 5, (JOBS,), stays_s=5, sleeps_s=5)
 
 
-def _announce(load: Load, name: str, prefixes: tuple[str, ...], *, is_steady: bool) -> None:
-    load.record(name, "client", detail=is_steady)
-    load.record(name, "durable")
-    for prefix in prefixes:
-        load.record(name, "wants", prefix)
-
-
 def _javascript(load: Load, name: str, version: int, prefixes: tuple[str, ...], **naps: float) -> None:
-    _announce(load, name, prefixes, is_steady=not naps)
+    announce(load, name, _Client.kind, prefixes, is_steady=not naps)
     plan = {"name": name, "version": version, "prefixes": prefixes, "group": "workers" * (JOBS in prefixes), **naps}
     nodes = [(node, load.addresses[node]) for node in load.route()]
     login = {"nodes": nodes, "port": _PORT, "token": load.token(name, TOKEN_S), "keepalive_s": round(load.patience_s)}
@@ -123,52 +113,15 @@ def _has_reconnect(run: Run, message: Message, clients: tuple[str, ...], until: 
     return any(message.sent - IN_FLIGHT_S <= end <= until for end in ends)
 
 
-class _Client:
-    """It subscribes once to `prefixes`, or publishes if there are none. It may change its node every `stays_s`."""
+class _Client(Roamer):
+    """It subscribes only once."""
 
-    def __init__(
-        self,
-        load: Load,
-        name: str,
-        version: int,
-        prefixes: tuple[str, ...],
-        *,
-        stays_s: float = math.inf,
-        sleeps_s: float = 0,
-    ) -> None:
-        self._load, self._prefixes, self._stays_s, self._sleeps_s = load, prefixes, stays_s, sleeps_s
-        self._device, self._numbers = Device(load, name, version, kept=True, port=_PORT), itertools.count(1)
-        _announce(load, name, prefixes, is_steady=stays_s == math.inf)
-        nodes = load.route()
-        load.thread(name, lambda: self._run(nodes))
+    kind, port, published, period_s = "durable", _PORT, _PUBLISHED, 0.6
 
-    def _run(self, nodes: list[str]) -> None:
-        load, device, has_session = self._load, self._device, False
-        group = "workers" if JOBS in self._prefixes else ""
-        for node in itertools.cycle(nodes):
-            if device.connect(node):
-                load.saw("durable MQTT sessions", device.session_present)
-                if has_session and not device.session_present:
-                    load.record(device.name, "forgotten", detail="session present: 0")
-                for prefix in self._prefixes if has_session else ():
-                    load.record(device.name, "attached", prefix)
-                has_session = has_session or not self._prefixes or device.subscribe(*self._prefixes, group=group)
-                load.saw("shared subscriptions", has_session and group)
-                if has_session and self._work():
-                    wakes = time.monotonic() + self._sleeps_s
-                    while load.sending and time.monotonic() < wakes:
-                        time.sleep(0.1)
-            time.sleep(0.1)
-
-    def _work(self) -> bool:
-        """Use the connection until it ends. Return True if the device has ended it."""
-        load, device, leaves = self._load, self._device, time.monotonic() + self._stays_s
-        while device.run(0.6):
-            if load.sending and not self._prefixes and len(device.pending) < _PENDING_MAX:
-                number = next(self._numbers)
-                for prefix, qos in _PUBLISHED:
-                    device.publish(f"{prefix}{device.name}", number, qos)
-            if load.sending and time.monotonic() > leaves:
-                device.vanish()
-                return True
-        return False
+    def _attach(self) -> None:
+        device, prefixes, group = self._device, self._prefixes, "workers" if JOBS in self._prefixes else ""
+        for prefix in prefixes if self._has_session else ():
+            self._load.record(device.name, "attached", prefix)
+        self._is_subscribed = self._is_subscribed or not prefixes or device.subscribe(*prefixes, group=group)
+        self._has_session = self._is_subscribed
+        self._load.saw("shared subscriptions", self._has_session and group)

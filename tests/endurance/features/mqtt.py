@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import itertools
-import math
-import time
 from typing import Final
 
-from tests.endurance.devices import PORT, Device
+from tests.endurance.devices import PORT, Roamer
 from tests.endurance.feature import Config, Feature
 from tests.endurance.features.ordered import PREFIX as ORDERED
 from tests.endurance.features.resumable import fatal_death, lost_with_session
@@ -25,7 +22,6 @@ REPEATED: Final = Excuse("G13d")
 AT_LEAST_ONCE: Final = Excuse("G13a")
 PAHO: Final = Excuse("G13e")
 _FILTERS: Final = (QOS1, QOS2, ORDERED)
-_PENDING_MAX: Final = 10  # above paho's limit of 20, it changes the order of its messages
 
 
 class Mqtt(Feature):
@@ -39,12 +35,12 @@ class Mqtt(Feature):
     def start(self, load: Load) -> None:
         Python(load, Plan("gateway-in", subscribes=[QOS1, QOS2]))
         Python(load, Plan("gateway-out", publishes=[f"{QOS1}wamp"], period_s=0.5))
-        _Kept(load, "sensor-3", 3, publishes=True).start()
-        _Kept(load, "sensor-5", 5, publishes=True, stays_s=4).start()
-        _Kept(load, "display-3", 3).start()
-        _Kept(load, "display-5", 5).start()
-        _Kept(load, "sleeper-3", 3, stays_s=3, sleeps_s=2).start()
-        _Kept(load, "hopper-5", 5, stays_s=2).start()
+        _Kept(load, "sensor-3", 3)
+        _Kept(load, "sensor-5", 5, stays_s=4)
+        _Kept(load, "display-3", 3, _FILTERS)
+        _Kept(load, "display-5", 5, _FILTERS)
+        _Kept(load, "sleeper-3", 3, _FILTERS, stays_s=3, sleeps_s=2)
+        _Kept(load, "hopper-5", 5, _FILTERS, stays_s=2)
 
     def check(self, run: Run, verdict: Verdict) -> None:
         _Qos(run, verdict, QOS1).check()
@@ -91,62 +87,16 @@ class _Qos(Stream):
         )
 
 
-class _Kept:
-    """A publisher or subscriber with a kept session, which may change its node every `stays_s`."""
+class _Kept(Roamer):
+    """It subscribes again if its session is lost. With MQTT 5.0, it has a delayed will."""
 
-    def __init__(
-        self,
-        load: Load,
-        name: str,
-        version: int,
-        *,
-        publishes: bool = False,
-        stays_s: float = math.inf,
-        sleeps_s: float = 0.1,
-    ) -> None:
-        self._load: Final = load
-        self._device: Final = Device(load, name, version, kept=True)
-        if version == 5:
-            self._device.leave_will(f"{DELAYED_WILLS}will", 1, delay_s=120)
-        self._publishes: Final = publishes
-        self._stays_s: Final = stays_s
-        self._sleeps_s: Final = sleeps_s
-        self._numbers: Final = itertools.count(1)
-        self._is_subscribed = publishes
-
-    def start(self) -> None:
-        load, name = self._load, self._device.name
-        load.record(name, "client", detail=self._stays_s == math.inf)
-        load.record(name, "kept")
-        for prefix in () if self._publishes else _FILTERS:
-            load.record(name, "wants", prefix)
-        nodes = load.route()
-        load.thread(name, lambda: self._run(nodes))
+    kind, port, published, period_s = "kept", PORT, ((QOS1, 1), (QOS2, 2)), 0.4
 
     def _run(self, nodes: list[str]) -> None:
-        load, device, has_session = self._load, self._device, False
-        for node in itertools.cycle(nodes):
-            if device.connect(node):
-                load.saw("kept MQTT sessions", device.session_present)
-                if not device.session_present:
-                    self._is_subscribed = self._publishes
-                    if has_session:
-                        load.record(device.name, "forgotten", detail="session present: 0")
-                has_session = True
-                self._is_subscribed = self._is_subscribed or device.subscribe(*_FILTERS)
-                if self._is_subscribed and self._work():
-                    time.sleep(self._sleeps_s)
-            time.sleep(0.1)
+        if self._device.version == 5:
+            self._device.leave_will(f"{DELAYED_WILLS}will", 1, delay_s=120)
+        super()._run(nodes)
 
-    def _work(self) -> bool:
-        """Use the connection until it ends. Return True if the device has ended it."""
-        load, device, leaves = self._load, self._device, time.monotonic() + self._stays_s
-        while device.run(0.4):
-            if load.sending and self._publishes and len(device.pending) < _PENDING_MAX:
-                number = next(self._numbers)
-                device.publish(f"{QOS1}{device.name}", number, 1)
-                device.publish(f"{QOS2}{device.name}", number, 2)
-            if load.sending and time.monotonic() > leaves:
-                device.vanish()
-                return True
-        return False
+    def _attach(self) -> None:
+        self._has_session, is_kept = True, self._is_subscribed and self._device.session_present
+        self._is_subscribed = is_kept or not self._prefixes or self._device.subscribe(*self._prefixes)

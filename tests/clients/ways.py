@@ -51,7 +51,7 @@ class Library:
     def command(self) -> tuple[str, ...]:
         """Return the command that runs the program, without its arguments."""
         if not self.program.endswith(".js"):
-            return (sys.executable, str(PROGRAMS / self.program))
+            return (sys.executable, str(PROGRAMS / self.program), self.name)
         runner = (sys.executable, str(PROGRAMS / "browser.py")) if self.browser else ("node", str(PROGRAMS / "node.js"))
         return (*runner, self.program.removesuffix(".js"))
 
@@ -78,7 +78,7 @@ class Way:
 _HALF_DEAF: Final = "Over RawSocket, autobahn-js notices a closed connection only when it sends."
 _DEAF: Final = "Over RawSocket, swampyer never notices a closed connection and keeps reading from it."
 LIBRARIES: Final = (
-    Library("autobahn_twisted", "Autobahn\\|Python, Twisted", "autobahn", "autobahn_twisted.py"),
+    Library("autobahn_twisted", "Autobahn\\|Python, Twisted", "autobahn", "autobahn_component.py"),
     Library(
         "autobahn_runner",
         "Autobahn\\|Python, ApplicationRunner",
@@ -86,7 +86,7 @@ LIBRARIES: Final = (
         "autobahn_runner.py",
         serializers=_WEBSOCKET,
     ),
-    Library("autobahn_asyncio", "Autobahn\\|Python, asyncio", "autobahn", "autobahn_asyncio.py"),
+    Library("autobahn_asyncio", "Autobahn\\|Python, asyncio", "autobahn", "autobahn_component.py"),
     Library(
         "autobahn_js",
         "autobahn-js, Node.js",

@@ -1,21 +1,15 @@
 """Autobahn|Python on Twisted, with the older API: an ApplicationSession that its runner reconnects.
 
-    python autobahn_runner.py websocket SERIALIZER URL NAME [TICKET]
-
 It rejoins on the same connection.
 """
 
 from __future__ import annotations
 
-import sys
-import time
-
 from autobahn.twisted.wamp import ApplicationRunner, ApplicationSession
 from autobahn.wamp.serializer import CBORSerializer, JsonSerializer, MsgPackSerializer
-from harness import on_again, tell
+from harness import name, on_again, serializer, ticket, url, use_autobahn
 from twisted.internet import reactor
 
-_, serializer, url, name, *ticket = sys.argv[1:]
 sessions = []
 
 
@@ -36,17 +30,7 @@ class Program(ApplicationSession):
         return ticket[0]
 
     async def onJoin(self, details):  # noqa: N802 - Autobahn's name
-        async def tick(number):
-            tell("answered", await self.call(f"com.example.double.{name}", number) // 2)
-
-        def film(number, _picture):
-            time.sleep(0.2)
-            tell("read", number)
-
-        await self.register(lambda number: 2 * number, f"com.example.double.{name}")
-        await self.subscribe(tick, "com.example.tick")
-        await self.subscribe(film, "com.example.film")
-        tell("joined")
+        await use_autobahn(self)
 
     def onLeave(self, details):  # noqa: N802 - Autobahn's name
         if self.again:

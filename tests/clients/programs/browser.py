@@ -1,7 +1,5 @@
 """Run a program from this directory in Chromium, on a page served from the router's host.
 
-    python browser.py LIBRARY TRANSPORT SERIALIZER URL NAME [TICKET]
-
 LIBRARY is `autobahn` or `wampy`. The page loads the library's published browser bundle.
 """
 
@@ -19,12 +17,11 @@ from urllib.parse import urlsplit
 HERE = Path(__file__).parent
 sys.path.insert(0, str(HERE.parents[2]))
 
-from harness import on_again, tell  # noqa: E402
+from harness import library, name, on_again, serializer, tell, ticket, transport, url  # noqa: E402
 
 from tests.support.browser import browser  # noqa: E402 - the folder comes first
 
 MODULES = HERE.parents[1] / "integration/js/node_modules"
-library, transport, serializer, url, name, *ticket = sys.argv[1:]
 SCRIPTS = {
     "autobahn": [MODULES / "autobahn-browser/autobahn.min.js"],
     # The second file has the serializers, but not the client.

@@ -1,23 +1,15 @@
-"""xconn on asyncio.
-
-    python xconn_asyncio.py TRANSPORT SERIALIZER URL NAME [TICKET]
-
-The library does not reconnect. This program does, one second after the library reports the loss.
-"""
+"""xconn on asyncio. The library does not reconnect. This program does, one second after the reported loss."""
 
 from __future__ import annotations
 
 import asyncio
-import sys
-import time
 
-from harness import on_again, tell
+from harness import DOUBLE, FILM, TICK, name, on_again, read_slowly, serializer, tell, ticket, url
 from wampproto.auth import AnonymousAuthenticator, TicketAuthenticator
 from wampproto.serializers import CBORSerializer, JSONSerializer, MsgPackSerializer
 from xconn.async_client import AsyncClient
 from xconn.types import Result
 
-_, serializer, url, name, *ticket = sys.argv[1:]  # the URL says which transport
 client = AsyncClient(
     TicketAuthenticator(name, ticket[0]) if ticket else AnonymousAuthenticator(""),
     {"json": JSONSerializer, "msgpack": MsgPackSerializer, "cbor": CBORSerializer}[serializer](),
@@ -56,16 +48,15 @@ async def joined(session):
         return Result([2 * invocation.args[0]])
 
     async def tick(event):
-        result = await session.call(f"com.example.double.{name}", event.args)
+        result = await session.call(DOUBLE, event.args)
         tell("answered", result.args[0] // 2)
 
     async def film(event):
-        time.sleep(0.2)
-        tell("read", event.args[0])
+        read_slowly(*event.args)
 
-    await session.register(f"com.example.double.{name}", double)
-    await session.subscribe("com.example.tick", tick)
-    await session.subscribe("com.example.film", film)
+    await session.register(DOUBLE, double)
+    await session.subscribe(TICK, tick)
+    await session.subscribe(FILM, film)
     tell("joined")
 
 

@@ -1,22 +1,15 @@
-"""xconn-core, a thread-based library.
-
-    python xconn_core_threads.py TRANSPORT SERIALIZER URL NAME [TICKET]
-
-The library does not reconnect. This program does, one second after the loss.
-"""
+"""xconn-core, a thread-based library. It does not reconnect. This program does, one second after the loss."""
 
 from __future__ import annotations
 
-import sys
 import time
 
-from harness import on_again, tell
+from harness import DOUBLE, FILM, TICK, name, on_again, read_slowly, serializer, tell, ticket, url
 from xconn_core import Client
 from xconn_core.auth import TicketAuthenticator
 from xconn_core.serializers import CBORSerializer, JSONSerializer, MsgPackSerializer
 from xconn_core.types import Result
 
-_, serializer, url, name, *ticket = sys.argv[1:]  # the URL says which transport
 client = Client(
     TicketAuthenticator(name, ticket[0]) if ticket else None,
     {"json": JSONSerializer, "msgpack": MsgPackSerializer, "cbor": CBORSerializer}[serializer](),
@@ -26,16 +19,12 @@ sessions = []
 
 def joined(session):
     def tick(event):
-        result = session.call(f"com.example.double.{name}").arg(event.args[0]).execute()
+        result = session.call(DOUBLE).arg(event.args[0]).execute()
         tell("answered", result.args[0] // 2)
 
-    def film(event):
-        time.sleep(0.2)
-        tell("read", event.args[0])
-
-    session.register(f"com.example.double.{name}", lambda call: Result([2 * call.args[0]])).execute()
-    session.subscribe("com.example.tick", tick).execute()
-    session.subscribe("com.example.film", film).execute()
+    session.register(DOUBLE, lambda call: Result([2 * call.args[0]])).execute()
+    session.subscribe(TICK, tick).execute()
+    session.subscribe(FILM, lambda event: read_slowly(*event.args)).execute()
     tell("joined")
 
 

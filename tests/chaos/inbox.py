@@ -205,21 +205,23 @@ class Run:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=Path, help="for the screenshots, and for the logs of a failed run")
-    shots = parser.parse_args().directory
+    parser.add_argument("--small", action="store_true", help="run only three of the faults")
+    options = parser.parse_args()
+    shots = options.directory
     shots.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as directory:
         example = Example(Path(directory))
         try:
             with example.running(TOKEN_S=str(TOKEN_S)), users(example) as (ann, bob):
-                run_all(Run(example, ann, bob, shots))
+                run_all(Run(example, ann, bob, shots), is_small=options.small)
         finally:
             for log in Path(directory).glob("*.log"):
                 (shots / log.name).write_bytes(log.read_bytes())
 
 
-def run_all(run: Run) -> None:
+def run_all(run: Run, *, is_small: bool) -> None:
     run.begin()
-    for fault in (
+    faults = (
         run.kill_the_browsers_node,
         run.kill_the_backends_node,
         run.cut_the_network,
@@ -228,7 +230,8 @@ def run_all(run: Run) -> None:
         run.rotate_the_key,
         run.stop_the_provider,
         run.let_a_token_expire_without_renewal,
-    ):
+    )
+    for fault in faults[1:6:2] if is_small else faults:
         run.wait_for_three_nodes()
         print(f"{fault.__name__.replace('_', ' ')}: {run.check(fault)}", flush=True)
     run.log_out_and_in(waits_for_the_leave=True)

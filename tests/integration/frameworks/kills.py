@@ -1,4 +1,4 @@
-"""Django, Flask and Celery publish and call while ten nodes are killed: `make test-frameworks`.
+"""Django, Flask and Celery publish and call while nodes are killed.
 
 The programs are the files of docs/build/python.md. Only the client of the HTTP bridge repeats requests.
 """
@@ -25,9 +25,11 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final
 
+import pytest
 import yaml
 
 from tests.support.manual import files_of
+from tests.support.mqtt_cluster import wait_until_ready
 from tests.support.nodes import ALL_RIGHTS, REALM, Cluster, eventually
 from tests.support.ports import free_ports
 from wampha_client.asyncio import Client
@@ -35,7 +37,6 @@ from wampha_client.asyncio import Client
 ROOT: Final = Path(__file__).parents[3]
 BIN: Final = ROOT / ".venv-frameworks/bin"
 PAGE: Final = (ROOT / "docs/build/python.md").read_text().partition("## Django, Flask")[2]
-KILLS: Final = 10
 TOPIC: Final = "com.example.orders.new"
 WAIT_S: Final = 90
 SERVERS: Final = {
@@ -55,11 +56,10 @@ def post(port: int, path: str, document: Any = None) -> Any:
 
 
 def cluster_of_the_page(folder: Path) -> Cluster:
-    cluster, page = Cluster(folder), yaml.safe_load(re.findall(r"(?s)```yaml\n(.*?)```", PAGE)[0])
+    cluster, page = Cluster(folder, patient=True), yaml.safe_load(re.findall(r"(?s)```yaml\n(.*?)```", PAGE)[0])
     page["realms"][0]["roles"].append(ALL_RIGHTS)
     for node in cluster:
         node.settings["realms"] = page["realms"]
-        node.settings["cluster"]["election_timeout_s"] = 2
         (listener,) = node.settings["listeners"]
         listener["auth"] |= page["listeners"][0]["auth"]
         bridge = {"path": "/publish", "type": "publisher", "realm": REALM, "role": "web"}
@@ -170,7 +170,8 @@ def keep_ordering(name: str, place: Callable[[str], None], stop: threading.Event
     return orders
 
 
-def test_no_event_is_lost_or_doubled_and_no_call_fails(tmp_path: Path) -> None:
+@pytest.mark.parametrize("kills", [2, 10], ids=["small", "full"])
+def test_no_event_is_lost_or_doubled_and_no_call_fails(tmp_path: Path, kills: int) -> None:
     cluster, stop_orders, stop_shop = cluster_of_the_page(tmp_path), threading.Event(), threading.Event()
     shop = Shop([node.url for node in cluster])
     with ThreadPoolExecutor(20) as pool, ExitStack() as stack:
@@ -193,14 +194,12 @@ def test_no_event_is_lost_or_doubled_and_no_call_fails(tmp_path: Path) -> None:
             counts = Counter(order.partition(":")[0] for order, _ in shop.events[since:])
             return all(counts[name] >= 10 for name in places)
 
-        for kill, node in zip(range(KILLS), itertools.cycle(cluster), strict=False):
+        for kill, node in zip(range(kills), itertools.cycle(cluster), strict=False):
             eventually(partial(have_progressed, len(shop.events)), WAIT_S, "all programs publish")
-            victim = cluster.leader() if kill % 4 == 3 else node
+            victim = cluster.leader() if kill % 4 == 1 else node
             victim.kill()
             eventually(partial(have_progressed, len(shop.events)), WAIT_S, "all programs publish after a kill")
-            votes = victim.log().count("votes again")
-            victim.launch().wait_until_serving()
-            eventually(lambda: victim.log().count("votes again") > votes, WAIT_S, "the node votes")  # noqa: B023 - used at once
+            wait_until_ready(victim.launch())
         stop_orders.set()
         orders = [*(f"{name}:first" for name in SERVERS), *(order for load in loads for order in load.result())]
         eventually(lambda: len(shop.events) >= len(orders), WAIT_S, "all events have arrived")

@@ -1,4 +1,4 @@
-"""The client packages catch up over a very slow link that keeps breaking: `make test-slow-link`."""
+"""The client packages catch up over a very slow link that keeps breaking."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from tests.chaos.followers import AUTH, LIBRARIES, Followers
 from tests.chaos.proxy import Proxy, Weather
 from tests.integration.packages.web import site
@@ -15,7 +17,6 @@ from tests.support.browser import browser
 from tests.support.nodes import START_S, NodeProcess, client_settings, eventually
 from tests.support.ports import free_ports
 
-EVENTS: Final = 2000
 LIMIT_S: Final = 1800
 PAGE: Final = """<script type="module">
 import { Client } from "./wampha-client.js";
@@ -25,16 +26,17 @@ window.got = got;
 </script>"""
 
 
-def test_all_missed_events_arrive_once_and_in_order(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("events", "lifetime_s"), [(2000, 30), (70, 15)], ids=["full", "small"])
+def test_all_missed_events_arrive_once_and_in_order(tmp_path: Path, events: int, lifetime_s: float) -> None:
     def numbers() -> list[list[object]]:
         feeds = [followers.records(f"{name}@board")[1:] for name in followers.names]
         return [*([each[3] if each[0] == "event" else each[0] for each in feed] for feed in feeds), page.value("got")]
 
     (port,) = free_ports(1)
     settings = client_settings(port)
-    settings["realms"][0]["history"] = [{"uri": "board", "ordered": True, "limit": EVENTS, "bytes_max": 16 << 20}]
+    settings["realms"][0]["history"] = [{"uri": "board", "ordered": True, "limit": events, "bytes_max": 16 << 20}]
     settings["listeners"][0]["auth"] = AUTH
-    slow = Weather(delay_s=0.6, bytes_per_s=10_000, breaks_after_s=30)
+    slow = Weather(delay_s=0.6, bytes_per_s=10_000, breaks_after_s=lifetime_s)
     with ExitStack() as stack:
         node = stack.enter_context(NodeProcess(tmp_path, "node", port, settings).serving())
         proxy = stack.enter_context(Proxy())
@@ -51,22 +53,24 @@ def test_all_missed_events_arrive_once_and_in_order(tmp_path: Path) -> None:
 
         for link in links.values():
             link.weather, link.accepted = Weather(refuses=True), 0
+            link.hang_up()
         followers.wait_for("state")
         with node.session() as session:
-            for number in range(EVENTS):
+            for number in range(events):
                 session.publish("board", ["test", number, "x" * 2000])
         assert numbers() == [[]] * len(links)
         proxy.set(slow)
         started = time.monotonic()
         eventually(
-            lambda: min(map(len, numbers())) >= EVENTS,
+            lambda: min(map(len, numbers())) >= events,
             LIMIT_S,
             "all arrive",
             lambda: str([*map(len, numbers())]),
-            poll_s=10,
+            poll_s=events / 200,
         )
         print(
             f"{time.monotonic() - started:.0f} s; connections:",
             {name: each.accepted for name, each in links.items()},
         )
-        assert numbers() == [list(range(EVENTS))] * len(links)
+        assert numbers() == [list(range(events))] * len(links)
+        assert all(each.accepted > 1 for each in links.values()), "a break interrupts each catch-up"

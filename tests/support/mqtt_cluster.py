@@ -7,6 +7,7 @@ import contextlib
 import os
 import resource
 import signal
+import tempfile
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -95,7 +96,7 @@ def gauge(name: str, *nodes: NodeProcess) -> int:
 def drain(node: NodeProcess) -> None:
     """Drain a node with `wampha drain`, and admit clients again."""
     socket = ("--socket", f"{node.settings['node']['run_dir']}/admin.sock")
-    with commands(node.log_path.parent) as wampha:
+    with tempfile.TemporaryDirectory() as folder, commands(Path(folder)) as wampha:
         done = wampha("drain", "--keep-running", "--wait", *socket)
         assert not done.code, done.err
         assert not gauge("offline_sessions", node), "the command waits for the kept sessions too"

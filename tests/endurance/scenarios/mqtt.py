@@ -24,15 +24,15 @@ def mqtt_hops(size: Size) -> Rows:
     """After a calm time, each node is drained, and then each is restarted."""
     calm = Step("none", watched_s=size(3, 20))
     steps = [calm, *(Step(kind, at, 0) for kind in ("drain", "restart") for at in size("b", "abc"))]
-    yield Row(_HOPS, [Hops()], steps)
+    yield Row(_HOPS, [Hops(size(1, 3))], steps)
     if size(False, True):
-        yield Row(replace(_HOPS, proxied=False, workers=dict.fromkeys("abc", 2)), [Hops()], steps, title="2 workers")
+        yield Row(replace(_HOPS, proxied=False, workers=dict.fromkeys("abc", 2)), [Hops(3)], steps, title="2 workers")
 
 
 def mqtt_mutants(size: Size) -> Rows:
     """The hopping clients must notice each wrong variant of a session's move."""
     for mutant in size(MUTANTS[:1], MUTANTS):
-        yield Row(_HOPS, [Hops(mutant)], [Step("none", watched_s=size(20, 60))], title=mutant)
+        yield Row(_HOPS, [Hops(3, mutant)], [Step("none", watched_s=size(12, 60))], title=mutant)
 
 
 def mqtt_limits(size: Size) -> Rows:

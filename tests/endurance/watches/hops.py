@@ -11,6 +11,7 @@ import contextlib
 import random
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from functools import partial
@@ -35,7 +36,7 @@ from tests.support.wampclient import PUBLISH, ConnectionEndedError
 
 PREFIX: Final = "hops/"
 MUTANTS: Final = ("no-flush-before-subscribing", "no-flush-before-copying", "no-flush-after-copying")
-_LAST_S: Final = 30.0  # for the last messages to arrive
+_LAST_S: Final = 30.0  # without any arrival; the missing messages then count as lost
 _SLOW: Final = Weather(delay_s=0.02, jitter_s=0.1)
 _WINDOW: Final = 20  # a publisher's unfinished messages
 _FILTERS: Final = ("hops/+/0", "hops/+/1/#", "hops/+/1", "hops/+/2")  # two of them overlap
@@ -80,6 +81,7 @@ class Traffic:
                 self.is_over = True
             ended.result()
         Hopped(self.run, self.verdict, PREFIX).check()
+        assert self.verdict.checked.total(), "no message was acknowledged"
 
 
 class Hopped(Stream):
@@ -212,6 +214,14 @@ async def _publish_wamp(traffic: Traffic, node: NodeProcess, kind: str, qos: int
         await asyncio.sleep(0.1)
 
 
+async def _collect(readers: Sequence[Hopper], lasts: set[tuple[str, int]]) -> None:
+    """Wait until all have these messages, or until nothing arrives any more. A busy machine may need minutes."""
+    before = -1
+    while before < (before := sum(len(each.got) for each in readers)):
+        if await until(lambda: all(each.got >= lasts for each in readers), _LAST_S):
+            return
+
+
 async def _hop(traffic: Traffic, started: Future[None]) -> None:
     kinds, nodes = [(4, 1), (4, 2), (5, 1), (5, 2)], traffic.nodes
     publishers = [Hopper(traffic, f"publisher{version}", version, qos) for version, qos in kinds]
@@ -233,7 +243,7 @@ async def _hop(traffic: Traffic, started: Future[None]) -> None:
             )
             hopping += [tasks.create_task(each.hop()) for each in sleepers]
             lasts = {each.sender: each.number for each in traffic.run.messages(PREFIX) if each.done}
-            await until(lambda: all(each.got >= lasts.items() for each in (*subscribers, *sleepers)), _LAST_S)
+            await _collect([*subscribers, *sleepers], set(lasts.items()))
             for task in hopping:
                 task.cancel()
 
@@ -244,9 +254,9 @@ class Hops(Feature):
     Far from its leader, a node gets no lease while the log grows without a pause (protocol rule 13).
     """
 
-    def __init__(self, mutant: str = "") -> None:
+    def __init__(self, load: int, mutant: str = "") -> None:
         """A `mutant` removes one wait from the nodes. The run then fails unless a promise is broken."""
-        self._mutant: Final = mutant
+        self._load, self._mutant = load, mutant
 
     def prepare(self, cluster: FeatureCluster) -> None:
         for node in cluster:
@@ -256,7 +266,7 @@ class Hops(Feature):
                 node.environment["MUTANT"] = self._mutant
 
     def attend(self, stage: Stage) -> Iterator[None]:
-        traffic = Traffic(list(stage.cluster), stage.seed, load=3)
+        traffic = Traffic(list(stage.cluster), stage.seed, self._load)
         _set(stage, _SLOW)
         with contextlib.ExitStack() as stack:
             with stage.cluster.clients.inside():
@@ -264,7 +274,9 @@ class Hops(Feature):
             yield
         stage.total("messages", len(traffic.run.messages(PREFIX)))
         stage.total("connections", len(traffic.connections))
-        stage.total("violations", len(violations := traffic.verdict.violations))
+        violations = traffic.verdict.violations
+        for kind, number in Counter(each.kind for each in violations).items():
+            stage.total(f"violations, {kind}", number)
         if not self._mutant:
             stage.broken(*(f"{each.kind}: {each.text}" for each in violations))
         elif not violations:

@@ -222,14 +222,14 @@ test-node-red: $(READY) $(NODE_RED)/node_modules/.package-lock.json # run Node-R
 
 .PHONY: test-frameworks
 test-frameworks: $(READY) .venv-frameworks/.ready # run Django, Flask and Celery with the blocking client through ten kills (a few minutes)
-	$(BIN)/python -m pytest -s tests/integration/frameworks/kills.py
+	$(BIN)/python -m pytest -s -k full tests/integration/frameworks/kills.py
 
 .PHONY: test-pages test-slow-link
 test-pages: $(READY) js has-browser $(PAGES)/node_modules/.package-lock.json # run the JavaScript client in Vue, React and Svelte, in a browser
 	$(BIN)/python -m pytest $(PAGES)/pages.py
 
 test-slow-link: $(READY) js has-browser # let the client packages catch up at 10 kB/s, with a break every 30 s (20 minutes)
-	$(BIN)/python -m pytest --capture no -o faulthandler_timeout=0 tests/integration/packages/slow_link.py
+	$(BIN)/python -m pytest --capture no -o faulthandler_timeout=0 -k full tests/integration/packages/slow_link.py
 
 .PHONY: endurance
 FAULTS ?= 300

@@ -23,7 +23,6 @@ from bench.rig.errors import BenchError
 from bench.rig.process import new_directory
 from tests.support import mqtt as packets
 from tests.support.rawclients import ws_frame
-from tests.support.transports import websocket_request
 from tests.support.wampclient import NO_MASK
 from wampha import certs
 
@@ -37,7 +36,10 @@ _CLOSE: Final = b"\x88"  # the first byte of a WebSocket close frame
 _BIND_ADDRESS_NO_PORT: Final = 24  # of Linux
 _END: Final = b"THE-END"  # of an event's payload
 _EVENTS: Final = select.EPOLLIN | select.EPOLLOUT | select.EPOLLET
-_UPGRADE: Final = websocket_request()
+_UPGRADE: Final = (
+    b"GET /ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
+    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: wamp.2.json\r\n\r\n"
+)
 
 
 class Dialect(NamedTuple):

@@ -15,6 +15,7 @@ from bench.figures import plots, results
 from bench.figures.results import Figure
 from bench.figures.tables import Tables
 from tests.chaos import report as faults
+from tests.chaos.results import recorded
 
 DOCS: Final = Path(__file__).parents[2] / "docs"
 PAGE: Final = DOCS / "reference" / "figures.md"
@@ -73,7 +74,7 @@ def _faults(runs: Sequence[faults.Run]) -> Iterator[str]:
 
 def current() -> dict[Path, str]:
     """Return the files for the recorded figures."""
-    return files(results.read(), faults.recorded())
+    return files(results.read(), recorded())
 
 
 def write() -> None:

@@ -14,6 +14,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -187,12 +188,12 @@ def fill_until_refused(run: Run) -> tuple[int, str]:
     return acknowledged, refusal
 
 
-def full(run: Run, report: Report) -> None:
-    """Fill nodes with 512 MiB until they refuse. Then restart each, and all. The kernel must kill none."""
+def full(run: Run, report: Report, mib: int) -> None:
+    """Fill nodes with a memory limit until they refuse. Then restart each, and all. The kernel must kill none."""
     with ExitStack() as stack:
         for node in run.nodes:
             node.settings["limits"]["retained_topics_max"] = 1_000_000
-            stack.enter_context(memory_limit(node, 512 << 20))
+            stack.enter_context(memory_limit(node, mib << 20))
         run.start(run.nodes)
         with run.measured("publish until the nodes refuse"):
             acknowledged, refusal = fill_until_refused(run)
@@ -211,10 +212,12 @@ def full(run: Run, report: Report) -> None:
 
 
 def main(argv: Sequence[str], report: Report) -> int:
-    cases, parser = {each.__name__: each for each in (requests, far, full)}, new_parser(__doc__)
-    parser.add_argument("case", choices=cases)
+    parser = new_parser(__doc__)
+    parser.add_argument("case", choices=("requests", "far", "full"))
+    parser.add_argument("--mib", type=int, default=512, help="each node's memory limit in the case `full`")
     parser.add_argument("--topics", type=int, default=500_000, help="a multiple of 1,000")
     options, longest_s = parser.parse_args(argv), 0.0
+    cases = {"requests": requests, "far": far, "full": partial(full, mib=options.mib)}
     topics, tenth = options.topics, options.topics // 10_000 * 1000
     for voters, size in ((3, tenth), (3, topics), (0, topics)) if options.case == "requests" else ((3, topics),):
         if size:

@@ -1,4 +1,4 @@
-"""The fault matrix. A test that injects a fault has the marker `fault(NUMBER)`, and figures cite the same numbers."""
+"""The fault matrix. A test that injects a fault has the marker `fault(NUMBER)`."""
 
 from __future__ import annotations
 

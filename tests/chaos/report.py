@@ -1,19 +1,15 @@
-"""Summarize the recorded fault tests for the page of figures. Only the latest run of each command and case counts."""
+"""Summarize the recorded fault tests for the page of figures."""
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from bench.figures import results as page
 from tests.chaos.measurements import MEASUREMENTS, Line, Measurement
-from tests.chaos.results import FILE, Figure
-
-Run = dict[str, Any]  # a line of results.jsonl
+from tests.chaos.results import Figure, Run
 
 _INTRODUCTION: Final = """\
 ## Failover times and message loss
@@ -24,12 +20,6 @@ recorded {operations:,.0f} operations, with {violations} violations of promises 
 Some runs had smaller sizes: `tests/chaos/results.jsonl` has each run's arguments, figures and goals.
 `make chaos` records new ones.
 """
-
-
-def recorded(file: Path = FILE) -> list[Run]:
-    """Return the latest run of each command and case."""
-    runs = map(json.loads, file.read_text().splitlines())
-    return list({(run["command"], run["case"]): run for run in runs}.values())
 
 
 def introduction(runs: Sequence[Run]) -> str:
@@ -56,7 +46,7 @@ def matching(line: Line, runs: Sequence[Run]) -> list[Figure]:
 
 
 def _figures(run: Run) -> list[Figure]:
-    return [Figure(**{**fields, "rows": tuple(fields["rows"])}) for fields in run["figures"]]
+    return [Figure(**fields) for fields in run["figures"]]
 
 
 def _shown(measurement: Measurement, runs: Sequence[Run]) -> list[tuple[str, Figure]]:

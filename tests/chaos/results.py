@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import argparse
+import fcntl
 import json
 import os
 import platform
-import statistics
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -18,16 +17,16 @@ from typing import Any, Final
 FILE: Final = Path(__file__).with_name("results.jsonl")
 _ROOT: Final = Path(__file__).parents[2]
 
+Run = dict[str, Any]  # a line of the file
+
 
 @dataclass(frozen=True)
 class Figure:
     """A measured or counted value.
 
-    `rows` are the fault matrix rows that it covers. `goal` is an upper limit for `value`, or a lower limit if `least`
-    is set. None means no goal.
+    `goal` is an upper limit for `value`, or a lower limit if `least` is set. None means no goal.
     """
 
-    rows: tuple[int, ...]
     name: str
     value: float
     unit: str = ""
@@ -65,18 +64,6 @@ def number(value: float) -> str:
     return f"{value:.0f}" if abs(value) >= 100 or value == int(value) else f"{value:.3g}"
 
 
-def times(
-    rows: tuple[int, ...], name: str, seconds: Sequence[float], goal: float, median: float | None = None
-) -> list[Figure]:
-    """Return figures for the median and the worst duration, each with its goal."""
-    if not seconds:
-        return []
-    return [
-        Figure(rows, f"{name}, median of {len(seconds)}", statistics.median(seconds), "s", median),
-        Figure(rows, f"{name}, worst of {len(seconds)}", max(seconds), "s", goal),
-    ]
-
-
 @dataclass
 class Report:
     """The results of one run of a command."""
@@ -85,9 +72,6 @@ class Report:
     case: str = ""
     figures: list[Figure] = field(default_factory=list)
     violations: list[str] = field(default_factory=list)  # violated guarantees; there must be none
-
-    def add(self, *figures: Figure) -> None:
-        self.figures.extend(figures)
 
     @property
     def verdict(self) -> str:
@@ -105,19 +89,22 @@ class Report:
             print(f"  {figure}")
         print(f"{self.command} {self.case}: {self.verdict}".replace(" :", ":"), flush=True)
 
-    def record(self, file: Path = FILE) -> None:
-        """Append this run to the results, with its code version and machine."""
-        line = {
-            "command": self.command,
-            "case": self.case,
-            "date": datetime.now(UTC).isoformat(timespec="seconds"),
-            **circumstances(),
-            "verdict": self.verdict,
-            "violations": self.violations[:20],
-            "figures": [asdict(figure) for figure in self.figures],
-        }
-        with file.open("a") as results:
-            results.write(json.dumps(line) + "\n")
+
+def recorded(file: Path = FILE) -> list[Run]:
+    """Return the recorded run of each command and case."""
+    return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
+
+
+def record(reports: Sequence[Report], file: Path = FILE, *, is_whole: bool = False) -> None:
+    """Replace the recorded runs of the reports' cases. A whole run also removes its command's other cases."""
+    origin = {"date": datetime.now(UTC).isoformat(timespec="seconds"), **circumstances()}
+    with file.open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # scenarios may run at the same time
+        commands = {report.command for report in reports if is_whole}
+        runs = {(run["command"], run["case"]): run for run in recorded(file) if run["command"] not in commands}
+        for report in reports:
+            runs[report.command, report.case] = {**asdict(report), "violations": report.violations[:20], **origin}
+        file.write_text("".join(json.dumps(run) + "\n" for run in runs.values()))
 
 
 def circumstances() -> dict[str, Any]:
@@ -134,20 +121,3 @@ def circumstances() -> dict[str, Any]:
 
 def _git(*arguments: str) -> str:
     return subprocess.run(("git", *arguments), cwd=_ROOT, capture_output=True, text=True, check=False).stdout.strip()
-
-
-def options(description: str | None) -> argparse.ArgumentParser:
-    """Return a parser with the options that all commands share."""
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--record", action="store_true", help=f"append the figures to {FILE.relative_to(_ROOT)}")
-    return parser
-
-
-def finish(reports: Sequence[Report], record: bool) -> None:
-    """Print all reports again, record them if requested, and exit with 1 if a guarantee was violated."""
-    print()
-    for report in reports:
-        report.print()
-        if record:
-            report.record()
-    sys.exit(any(report.violations for report in reports))

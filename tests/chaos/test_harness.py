@@ -127,14 +127,14 @@ def test_resources_of_another_running_test_are_kept(network: Network) -> None:
 
 @pytest.mark.needs_no_hosts
 def test_a_figure_shows_whether_its_goal_was_reached() -> None:
-    assert Figure((1,), "x", 2.0, "s", goal=2.0).kept
-    assert not Figure((1,), "x", 2.1, "s", goal=2.0).kept
-    assert str(Figure((1,), "x", 99.8, "%", goal=99.9, least=True)) == "x: 99.8 % (at least 99.9 %: MISSED)"
+    assert Figure("x", 2.0, "s", goal=2.0).kept
+    assert not Figure("x", 2.1, "s", goal=2.0).kept
+    assert str(Figure("x", 99.8, "%", goal=99.9, least=True)) == "x: 99.8 % (at least 99.9 %: MISSED)"
 
 
 @pytest.mark.needs_no_hosts
 def test_a_report_lists_violations_before_goals() -> None:
-    report = Report("kills", figures=[Figure((1,), "x", 3, goal=2)])
+    report = Report("kills", figures=[Figure("x", 3, goal=2)])
     assert report.verdict == "every promise kept; 1 goals missed"
     report.violations.append("P4: twice")
     assert report.verdict.startswith("BROKEN")

@@ -10,8 +10,8 @@ import pytest
 from bench.figures import page
 from tests.chaos.matrix import FAULTS
 from tests.chaos.measurements import MEASUREMENTS
-from tests.chaos.report import matching, recorded
-from tests.chaos.results import Figure, Report
+from tests.chaos.report import matching
+from tests.chaos.results import Figure, Report, record, recorded
 from tests.support.markers import marked
 from tools import programs
 
@@ -33,8 +33,8 @@ def test_every_table_row_matches_a_recorded_figure() -> None:
 
 def test_the_worst_rate_is_the_lowest_even_if_some_cases_have_no_goal(tmp_path: Path) -> None:
     file = tmp_path / "results.jsonl"
-    Report("weather", "flapping", [Figure((9,), "events heard", 99.0, "%")]).record(file)
-    Report("weather", "5% loss", [Figure((10,), "events heard", 80.0, "%", 30.0, least=True)]).record(file)
+    record([Report("weather", "flapping", [Figure("events heard", 99.0, "%")])], file)
+    record([Report("weather", "5% loss", [Figure("events heard", 80.0, "%", 30.0, least=True)])], file)
     assert "healthy network: 80 %\n" in page_of(file)
 
 
@@ -45,17 +45,20 @@ def test_every_fault_of_the_matrix_has_a_test() -> None:
 def test_the_last_run_of_a_case_counts(tmp_path: Path) -> None:
     file = tmp_path / "results.jsonl"
     for value in (7.0, 3.0):
-        Report("kills", "leader", [Figure((1,), "worst", value, "s", 2.0)]).record(file)
-    Report("kills", "follower", [Figure((2,), "worst", 1.0, "s", 2.0)]).record(file)
+        record([Report("kills", "leader", [Figure("worst", value, "s", 2.0)])], file)
+    record([Report("kills", "follower", [Figure("worst", 1.0, "s", 2.0)])], file)
     found = recorded(file)
     assert [(run["case"], run["figures"][0]["value"]) for run in found] == [("leader", 3.0), ("follower", 1.0)]
     text = page_of(file)
     assert "* worst (leader): 3 s, **misses 2**" in text and ": 7 s" not in text
     assert json.loads(file.read_text().splitlines()[0])["cores"] > 0
+    record([Report("weather")], file)
+    record([Report("kills", "observer")], file, is_whole=True)
+    assert [(run["command"], run["case"]) for run in recorded(file)] == [("weather", ""), ("kills", "observer")]
 
 
 def test_a_new_command_shows_all_its_figures_and_its_violations(tmp_path: Path) -> None:
     file = tmp_path / "results.jsonl"
-    Report("floods", "", [Figure((1,), "lost (all)", 4.0)], ["an event was lost"]).record(file)
+    record([Report("floods", "", [Figure("lost (all)", 4.0)], ["an event was lost"])], file)
     assert "### floods\n\n* lost (all): 4\n" in page_of(file)
     assert "* **Broken promise:** an event was lost" in page_of(file)

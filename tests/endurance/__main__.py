@@ -67,9 +67,10 @@ def rows(options: argparse.Namespace) -> Iterator[Row]:
 
 
 def main() -> None:
-    parser = results.options(__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("scenario", nargs="?", choices=SCENARIOS, help="see `scenarios/`")
     parser.add_argument("--small", action="store_true", help="run the scenario's small size")
+    parser.add_argument("--record", action="store_true", help="store its figures for the page of figures")
     parser.add_argument("--faults", type=int, help="how many in each cluster (without a scenario: 300, for an hour)")
     parser.add_argument("--seed", type=int, default=1)
     kinds = ",".join(faults.KINDS)
@@ -104,7 +105,12 @@ def main() -> None:
         if not (verdict.violations or options.keep):
             shutil.rmtree(directory)
     if options.scenario:
-        results.finish(reports, options.record)
+        print()
+        for each in reports:
+            each.print()
+        if options.record:
+            results.record(reports, is_whole=not options.only)
+        sys.exit(any(each.violations for each in reports))
     sys.exit(bool(verdict.violations))
 
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import math
 import re
+import statistics
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace
 
-from tests.chaos.results import Figure, Report, times
+from tests.chaos.results import Figure, Report
 from tests.endurance.records import Run
 from tests.endurance.scenario import AtLeast, Goals, Row
 from tests.endurance.verdict import Verdict
@@ -38,9 +38,10 @@ def reports(name: str, row: Row, seed: int, run: Run, verdict: Verdict) -> list[
 
 def _summary(name: str, how: str, unit: str, values: list[float]) -> list[Figure]:
     if how == "times":
-        return [replace(figure, goal=None) for figure in times((), name, values, math.inf)]
+        summaries = {"median": statistics.median, "worst": max} if values else {}
+        return [Figure(f"{name}, {what} of {len(values)}", each(values), "s") for what, each in summaries.items()]
     value = {"total": sum, "none": sum, "most": max, "least": min}[how](values)
-    return [Figure((), name, value, unit, 0 if how == "none" else None)]
+    return [Figure(name, value, unit, 0 if how == "none" else None)]
 
 
 def _with_goals(figures: list[Figure], goals: Goals) -> Iterator[Figure]:
@@ -50,4 +51,4 @@ def _with_goals(figures: list[Figure], goals: Goals) -> Iterator[Figure]:
         yield replace(figure, goal=goal, least=isinstance(goal, AtLeast))
     for start in goals:
         if not any(re.match(start, figure.name) for figure in figures):
-            yield Figure((), f"goals without a figure: {start}", 1, goal=0)
+            yield Figure(f"goals without a figure: {start}", 1, goal=0)

@@ -145,6 +145,7 @@ class NodeProcess:
         self._checked = 0  # number of log characters already checked
         self._launched = 0  # size of the log in bytes when the process started
         self._process: subprocess.Popen[bytes] | warm.Fork | None = None
+        self._has_resumed = False
 
     @property
     def pid(self) -> int:
@@ -184,8 +185,14 @@ class NodeProcess:
         return spawn([*enter, *self.prefix, twistd(), *arguments], self._folder, log, self.environment)
 
     def wait_until_serving(self) -> None:
-        """Wait until a client can join. Fail with the log if the process exits or takes too long."""
-        eventually(self._accepts_a_session, START_S, f"a session on node {self.name}", self.log)
+        """Wait until a client can join. Fail with the log if the process exits or takes too long.
+
+        After a pause, the first client may connect just before the node is fenced and closes its port. That client
+        still joins, so only a second one shows that the port is open.
+        """
+        for _ in range(2 if self._has_resumed else 1):
+            eventually(self._accepts_a_session, START_S, f"a session on node {self.name}", self.log)
+        self._has_resumed = False
 
     @contextmanager
     def serving(self) -> Iterator[NodeProcess]:
@@ -221,6 +228,7 @@ class NodeProcess:
     def resume(self) -> None:
         """Send SIGCONT."""
         os.kill(self.pid, signal.SIGCONT)
+        self._has_resumed = True
 
     def running(self) -> bool:
         """Return True if the process is alive."""

@@ -12,17 +12,15 @@ from __future__ import annotations
 import argparse
 import math
 import multiprocessing
-import os
 import random
 import signal
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
 from itertools import count
 from multiprocessing.connection import Connection
-from pathlib import Path
 from typing import Final
 
 from bench.peers.clients import EVENT_BYTES
@@ -30,10 +28,10 @@ from bench.rig import fleet
 from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
 from bench.rig.fleet import Client, Dialect, Fleet
+from bench.rig.memory_limit import memory_limit
 from bench.rig.process import Server, start
 from bench.rig.routers import Wampha, tls_port
 from wampha.limits import MIB
-from wampha.system import cgroups
 
 PING_S: Final = 120
 PER_PROCESS: Final = 17_000  # sockets, within a limit of 20,000 open files
@@ -152,29 +150,12 @@ def churn(stack: ExitStack, options: argparse.Namespace, report: Report) -> bool
     return growth <= GROWTH_MAX and not clients.lost and not failing.up
 
 
-@contextmanager
-def limited_group(size: int) -> Iterator[Path]:
-    """Create a cgroup with a memory limit, and return the file through which a process enters it."""
-    is_v2 = (cgroups.GROUPS / "cgroup.controllers").exists()
-    parent = cgroups.GROUPS if is_v2 else cgroups.directories(cgroups.GROUPS, cgroups.OWN, "memory")[0]
-    group = parent / f"wampha-bench-{os.getpid()}"
-    try:
-        group.mkdir()
-    except OSError as error:
-        raise BenchError(f"Cannot create the cgroup {group}: {error.strerror}. Run this as root.") from None
-    try:
-        (group / ("memory.max" if is_v2 else "memory.limit_in_bytes")).write_text(str(size))
-        yield group / "cgroup.procs"
-    finally:
-        group.rmdir()
-
-
 def limit(stack: ExitStack, options: argparse.Namespace, report: Report) -> bool:
     total, clients = options.clients or 19_000, Fleet(keep_alive_s=PING_S, retries=False)
-    node, entry = ROUTER.node().configure(limits=LIMITS), stack.enter_context(limited_group(options.mib * MIB))
+    node = ROUTER.node().configure(limits=LIMITS)
     port = tls_port(node, fleet.certificate())
     fill = f"head -c {options.mib}M /dev/zero > cache && sync cache"  # page cache must not count
-    node.prefix[:] = ["sh", "-c", f'echo $$ > "$0" && {fill} && exec "$@"', str(entry)]
+    stack.enter_context(memory_limit(node, options.mib * MIB, first=fill))
     start(stack, [node])
     numbers = count()
 

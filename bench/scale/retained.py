@@ -9,25 +9,24 @@ Each line has the longest event-loop iteration of any node in CPU time. The exit
 
 from __future__ import annotations
 
-import os
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Final
 
 from bench.rig.command import Report, new_parser, run_benchmark
+from bench.rig.memory_limit import memory_limit
 from bench.rig.timed import LIMIT_S, PATIENCE_S, Run, megabytes
 from tests.chaos.proxy import Proxy, Weather
 from tests.endurance.traffic import Flow, Traffic
-from tests.support.nodes import NodeProcess, eventually
+from tests.support.nodes import eventually
 from tests.support.wampclient import EVENT, PUBLISH, SUBSCRIBE, AnsweredError
 from wampha.cli.operate.admin_client import fetch_list, fetch_status
 from wampha.cli.operate.stored_delete import await_journals, request_deletion
-from wampha.system import cgroups
 
 _FLOOD: Final = Flow("flood", 0.001, ["flood"], {"acknowledge": True}, paddings=[50_000], burst=5, waits=True)
 # name of a figure -> the step that it times
@@ -154,23 +153,6 @@ def far(run: Run, report: Report) -> None:
     report.add("the flood, MB/s", [len(events) / 20 / (time.monotonic() - events[0].sent)])
     report.add("its longest wait, s", [max(each.answered - each.sent for each in events)])
     report.add("most on a disk, MB", [max(sizes) / 10**6], goal=disk_max / 10**6)
-
-
-@contextmanager
-def memory_limit(node: NodeProcess, size: int) -> Iterator[None]:
-    """Let the node start in its own cgroup below that of this process. Version 2 must delegate the controller."""
-    is_v1 = (cgroups.GROUPS / "memory").is_dir()
-    group = cgroups.directories(cgroups.GROUPS, cgroups.OWN, "memory" * is_v1)[0] / f"wampha-{os.getpid()}-{node.name}"
-    group.mkdir()
-    try:
-        (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(size))
-        (group / ("memory.swappiness" if is_v1 else "memory.swap.max")).write_text("0")
-        node.prefix[:0] = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
-        yield
-    finally:
-        if node.running():
-            node.kill()
-        group.rmdir()
 
 
 def fill_until_refused(run: Run) -> tuple[int, str]:

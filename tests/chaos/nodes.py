@@ -30,7 +30,6 @@ CLIENT_PORT: Final = 8080
 PEER_PORT: Final = 8071
 DOMAIN: Final = "chaos.test"
 VOTES_S: Final = 15.0  # a restarted voter votes again after little more than a second
-EQUAL_LOOK_S: Final = 0.1
 _NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
 
 

@@ -117,10 +117,6 @@ class Network:
             if since is not None and not path.cuts:
                 self._send_again(path, self.timeline.time - since)
 
-    def heal_all(self) -> None:
-        for why in dict.fromkeys(why for path in self._paths.values() for why in path.cuts):
-            self.heal(why)
-
     def _send_again(self, path: Path, cut_s: float) -> None:
         """Resend a path's held segments. The retransmission delay grows with the length of the cut."""
         held, path.held = path.held, []

@@ -209,7 +209,8 @@ def main(argv: Sequence[str], report: Report) -> int:
                 for node in run.nodes:
                     node.check_log()
             longest_s = max(longest_s, run.longest_s)
-    report.add("longest iteration of all, ms", [1000 * longest_s], case=f"{topics:,} topics", goal=1000 * LIMIT_S)
+    case = f"{options.mib} MiB" if options.case == "full" else f"{topics:,} topics"
+    report.add("longest iteration of all, ms", [1000 * longest_s], case=case, goal=1000 * LIMIT_S)
     return int(any(figure.misses_goal for figure in report.figures))
 
 

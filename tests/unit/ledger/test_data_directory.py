@@ -1,4 +1,4 @@
-"""The data directory on file systems that cannot sync a directory."""
+"""The data directory on file systems that cannot sync a directory, or have no hard links."""
 
 from __future__ import annotations
 
@@ -28,3 +28,15 @@ def test_a_failed_sync_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(os, "fsync", Mock(side_effect=OSError(errno.EIO, "Input/output error")))
     with pytest.raises(OSError, match="Input/output"):
         DataDirectory(tmp_path).sync_names()
+
+
+def test_without_hard_links_a_file_is_kept_as_a_whole_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EPERM, "Operation not permitted")))
+    (tmp_path / "journal").write_bytes(b"events")
+    directory = DataDirectory(tmp_path)
+    directory.keep("journal", "kept")
+    assert ((tmp_path / "kept").read_bytes(), (tmp_path / "kept").stat().st_mode & 0o777) == (b"events", 0o600)
+    monkeypatch.setattr(os, "fdatasync", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+    with pytest.raises(OSError, match="No space"):
+        directory.keep("journal", "partial")
+    assert not directory.exists("partial")

@@ -65,6 +65,23 @@ def test_a_standalone_node_becomes_a_voter_and_keeps_its_data(tmp_path: Path) ->
     assert content(later.machine) == content(voter.machine)
 
 
+def test_a_voter_whose_disk_has_fallen_behind_does_not_offer_its_data_as_intact(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("wampha.ledger.disk.journal.WAITING_BYTES_MAX", 5000)
+    voter, released = Voter(tmp_path / "running"), []
+    voter.found()
+    voter.journal._writer._queue(lambda _: soon(lambda: bool(released)), b"")
+    for number in range(100):
+        voter.keep(retained(number, data=b"x" * 100))
+    released.append(True)
+    voter.settle()
+    later = Voter(shutil.copytree(tmp_path / "running", tmp_path / "after a power failure"))
+    voter.end()
+    later.end()
+    assert not later.storage.intact
+
+
 def test_a_standalone_node_keeps_writing_the_first_format(tmp_path: Path) -> None:
     node = Process(tmp_path)
     node.keep(retained(1))

@@ -458,7 +458,7 @@ def test_answers_keep_their_order_when_events_are_dropped() -> None:
 # the sessions with the longest queues end or lose half their events, as slow_clients says
 @pytest.mark.limit("detached_bytes_max")
 def test_at_the_node_limit_the_largest_queues_end_or_lose_events() -> None:
-    rules = ResumptionRules(GRACE_S, MIB, 10)
+    rules = ResumptionRules(GRACE_S, 4 * MIB, 10)  # so that a session's own limit does not act first
     for policy in SlowPolicy:
         node = Node(resumption=rules, slow_clients=policy, limits=Limits(detached_bytes_max=MIB))
         large, small, publisher = joined(node), joined(node), node.join()

@@ -184,6 +184,7 @@ class _Commands(click.Group):
             if error.errno == EPIPE:  # click handles a closed pipe
                 raise
             click.echo(f"wampha: cannot use {error.filename or 'standard output'}: {error.strerror}", err=True)
+            standard_files.discard_stdout()
             ctx.exit(1)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

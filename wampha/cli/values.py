@@ -14,6 +14,7 @@ import click
 
 from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed, Exit
+from wampha.node.standard_files import discard_stdout
 
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 
@@ -102,10 +103,10 @@ class Printer:
         try:
             print(self._encodable(text), flush=True)
         except BrokenPipeError:
-            _discard_stdout()
+            discard_stdout()
             raise CommandFailed(Exit.DONE) from None
         except OSError as error:
-            _discard_stdout()
+            discard_stdout()
             raise CommandFailed(Exit.FAILED, f"cannot write to standard output: {error.strerror}") from None
 
     def _encodable(self, text: str) -> str:
@@ -115,11 +116,6 @@ class Printer:
         except UnicodeEncodeError:
             return _NOT_ASCII.sub(lambda found: json.dumps(found[0])[1:-1], text)
         return text
-
-
-def _discard_stdout() -> None:
-    """Redirect standard output to /dev/null, so that Python's final flush does not fail again."""
-    sys.stdout = open("/dev/null", "w")  # noqa: SIM115 - it stays open
 
 
 def print_note(message: str) -> None:

@@ -31,6 +31,11 @@ def open_missing() -> None:
             setattr(sys, f"__{name}__", file)  # twistd writes to sys.__stderr__
 
 
+def discard_stdout() -> None:
+    """Redirect standard output to /dev/null, so that Python's final flush does not fail again."""
+    sys.stdout = open(os.devnull, "w")  # noqa: SIM115 - it stays open
+
+
 def escape_unencodable() -> None:
     """Make stdout escape characters that its encoding lacks, as in `\\u03a9`, so that no log line is lost."""
     if isinstance(sys.stdout, io.TextIOWrapper):

@@ -25,6 +25,8 @@ COMPILE := $(BIN)/pip-compile --quiet --strip-extras --allow-unsafe --generate-h
 
 # Without cached bytecode, each process that a test starts would compile all its imports.
 unexport PYTHONDONTWRITEBYTECODE
+# Most users have buffered output, so the tests must have it too.
+unexport PYTHONUNBUFFERED
 
 .DEFAULT_GOAL := help
 .PHONY: help run cluster router test quick lint docs reference format bench features soak chaos reliability wheel lock chart venv clean

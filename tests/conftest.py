@@ -75,6 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(skips.Record(config.option.skipped))
     if not skips.has_javascript() and not os.environ.get("CI"):
         config.pluginmanager.register(skips.WithoutJavaScript())
+        config.addinivalue_line("filterwarnings", "ignore::ResourceWarning")  # it stops a test before its clean-up
     if config.option.durations is not None:
         config.pluginmanager.register(CpuTime())
     if hasattr(config, "workerinput") and os.nice(0) > 0:

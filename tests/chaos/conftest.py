@@ -26,9 +26,13 @@ def _permitted() -> Iterator[str | None]:
 
 @pytest.fixture(autouse=True)
 def namespaces_are_permitted(request: pytest.FixtureRequest, _permitted: str | None) -> None:
-    """Skip with a reason if network namespaces are unavailable. In CI, fail instead."""
-    if _permitted is None or request.node.get_closest_marker("needs_no_hosts"):
-        return
-    if os.environ.get("CI"):
-        pytest.fail(f"CI must run the chaos tests, but {_permitted}")
-    pytest.skip(_permitted)
+    if not request.node.get_closest_marker("needs_no_hosts"):
+        skip_because(_permitted)
+
+
+def skip_because(reason: str | None) -> None:
+    """Skip if there is a reason why network namespaces are unavailable. In CI, fail instead."""
+    if reason:
+        if os.environ.get("CI"):
+            pytest.fail(f"CI must run the chaos tests, but {reason}")
+        pytest.skip(reason)

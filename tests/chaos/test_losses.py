@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.chaos.conftest import skip_because
 from tests.chaos.mass import dial
 from tests.chaos.namespaces import Host
 from tests.chaos.nodes import CLIENT_PORT, HostCluster, HostNode
@@ -20,8 +21,9 @@ _NUMBERS = itertools.count(1)
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HostCluster]:
+def cluster(tmp_path_factory: pytest.TempPathFactory, _permitted: str | None) -> Iterator[HostCluster]:
     """Start three nodes with the default timeouts."""
+    skip_because(_permitted)  # this fixture starts before those of a single test
     folder: Path = tmp_path_factory.mktemp("losses")
     with HostCluster(folder) as cluster:
         cluster.start().wait_until_whole()

@@ -136,7 +136,10 @@ def test_an_unwritable_twistd_file_is_reported_in_one_line(node: NodeProcess, op
     node.arguments = ["-n", "--pidfile=", f"--{option}=/proc/node", *PLUGIN]
     assert node.launch().exit_status() == 1
     (line,) = node.log().splitlines()
-    assert line.startswith(f"wampha cannot start: --{option}: /proc/node cannot be written: No such file or directory;")
+    if option == "pidfile" and not os.access("/proc", os.W_OK):  # only root passes the check before the start
+        assert line.startswith("wampha: cannot write /proc/node; choose another path")
+    else:
+        assert line.startswith(f"wampha cannot start: --{option}: /proc/node cannot be written: No such file or")
 
 
 def test_a_truncated_log_from_shell_redirection_has_no_null_bytes(node: NodeProcess, tmp_path: Path) -> None:

@@ -124,7 +124,9 @@ def finish(worker: Session) -> Any:
     return job["id"], value
 
 
-@pytest.mark.parametrize("worker", [PYTHON, JAVASCRIPT], ids=["python", "javascript"])
+@pytest.mark.parametrize(
+    "worker", [PYTHON, pytest.param(JAVASCRIPT, marks=pytest.mark.javascript)], ids=["python", "javascript"]
+)
 def test_an_autobahn_worker_gets_jobs_from_wamp_mqtt_and_http(site: Site, tmp_path: Path, worker: Any) -> None:
     a, b, c = site.nodes
     with a.session(serializer="cbor") as session:

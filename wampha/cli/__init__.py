@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from difflib import get_close_matches
-from errno import EPIPE
 from importlib import import_module
 from typing import Any, Final
 
@@ -180,12 +179,15 @@ class _Commands(click.Group):
         except (KeyboardInterrupt, click.Abort):
             click.echo(err=True)  # the terminal shows ^C
             ctx.exit(INTERRUPTED)
+
+    def main(self, *args: Any, **options: Any) -> Any:
+        """Report an error of a file or of the output in one line, also for --help. Click handles a closed pipe."""
+        try:
+            return super().main(*args, **options)
         except OSError as error:
-            if error.errno == EPIPE:  # click handles a closed pipe
-                raise
             click.echo(f"wampha: cannot use {error.filename or 'standard output'}: {error.strerror}", err=True)
             standard_files.discard_stdout()
-            ctx.exit(1)
+            raise SystemExit(1) from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands in --help under their headings, without importing them."""

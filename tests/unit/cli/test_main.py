@@ -219,7 +219,7 @@ def test_ctrl_c_at_any_time_has_its_exit_status(monkeypatch: pytest.MonkeyPatch,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["schema", "keygen cluster", "completion bash"])
+@pytest.mark.parametrize("command", ["schema", "keygen cluster", "completion bash", "--help"])
 @pytest.mark.parametrize(("to", "status"), [("> /dev/full", 1), (">&-", 0), ("| true", None)])
 def test_an_output_error_gives_no_traceback(command: str, to: str, status: int | None) -> None:
     line = f"PYTHONUNBUFFERED= {sys.executable} -m wampha {command} {to}"

@@ -85,6 +85,7 @@ def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: in
         if not _NAME.fullmatch(name):
             raise click.UsageError(f'"{name}" is not a valid name; use letters, digits, dots and hyphens')
     hosts = tuple(map(_checked_host, hosts)) or ("localhost", "127.0.0.1")
+    written = []
     try:
         folder.mkdir(parents=True, exist_ok=True)
         authority = Authority.of(folder, nodes=node)
@@ -93,13 +94,16 @@ def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: in
             _warn(f'"{host}" is not a valid host name, so the certificate omits it. For a node name, use --node')
         for name in names:
             write(folder, name, *authority.sign(name, hosts, days))
-            click.echo(f"{folder / name}.pem, {folder / name}.key")
+            written.append(folder / name)
     except FileExistsError as error:
         raise click.ClickException(f"{error.filename} already exists; delete it, or choose another name") from None
     except OSError as error:
-        raise click.ClickException(f"cannot use {error.filename}: {error.strerror}") from None
+        raise click.ClickException(f"cannot use {error.filename or folder}: {error.strerror}") from None
     except ValueError as error:
         raise click.ClickException(str(error)) from None
+    finally:
+        for path in written:
+            click.echo(f"{path}.pem, {path}.key")
 
 
 def _checked_host(host: str) -> str:

@@ -107,7 +107,7 @@ class LongPollLink:
     def _connect(self) -> HTTPConnection:
         for host in self._hosts:
             connection = HTTPConnection(host, CLIENT_PORT, timeout=3 * WAIT_S)
-            with contextlib.suppress(ConnectionRefusedError):
+            with contextlib.suppress(ConnectionRefusedError, ConnectionResetError):
                 connection.connect()
                 return connection
         raise ConnectionEndedError

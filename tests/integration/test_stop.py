@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -93,8 +92,7 @@ def test_a_drain_disconnects_clients_gradually_and_refuses_new_ones(
         last.subscribe("test.topic")
         terminate(node)
         assert sessions[0].is_sent_away()
-        with pytest.raises(ConnectionRefusedError):
-            socket.create_connection(("127.0.0.1", node.port)).close()
+        eventually(node.refuses, 0.5, "the port is closed")
         status = node.status()
         assert (status["stage"], status["ready"]) == ("draining", False)
         last.publish("test.topic", ["still served"], exclude_me=False)

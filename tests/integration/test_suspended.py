@@ -120,7 +120,7 @@ def test_a_fenced_node_disconnects_its_clients_and_stops_listening_until_it_serv
             with pytest.raises(ConnectionEndedError, match="connect to another node") as ended:
                 session.next(GOODBYE, FENCED_S)
             assert ended.value.sent_away
-            eventually(lambda: refuses(node), REFUSED_S, "nobody listens")
+            eventually(node.refuses, REFUSED_S, "nobody listens")
     for each in cluster:
         each.wait_until_serving()
     with node.session() as subscriber, cluster["a"].session() as publisher:
@@ -128,12 +128,3 @@ def test_a_fenced_node_disconnects_its_clients_and_stops_listening_until_it_serv
         publisher.publish("test.topic", ["again"])
         assert subscriber.next(EVENT)[4] == ["again"]
     assert [each.name for each in cluster if "fenced" in each.log()] == ["c"], "the others only stood still"
-
-
-def refuses(node: NodeProcess) -> bool:
-    """Return True if the node's port refuses connections."""
-    try:
-        socket.create_connection(("127.0.0.1", node.port)).close()
-    except ConnectionRefusedError:
-        return True
-    return False

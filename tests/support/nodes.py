@@ -9,6 +9,7 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -229,6 +230,14 @@ class NodeProcess:
         """Send SIGCONT."""
         os.kill(self.pid, signal.SIGCONT)
         self._has_resumed = True
+
+    def refuses(self) -> bool:
+        """Return True if the client port is closed."""
+        try:
+            socket.create_connection(("127.0.0.1", self.port)).close()
+        except ConnectionError as error:  # a reset means that the port has closed during this handshake
+            return isinstance(error, ConnectionRefusedError)
+        return False
 
     def running(self) -> bool:
         """Return True if the process is alive."""

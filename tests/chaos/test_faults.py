@@ -135,6 +135,7 @@ def test_a_partial_partition_with_a_bridge_node_is_tolerated() -> None:
     play("partitions", "bridge between leader and follower")
 
 
+@pytest.mark.alone  # it allows no lost lease, and the leader's lasts half a second at any election timeout
 def test_faulty_plug_ins_and_reloads_disturb_no_other_client() -> None:
     play("plugins")
 

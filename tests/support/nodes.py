@@ -355,7 +355,10 @@ class Cluster(Nodes[NodeProcess]):
     """A cluster on loopback: voters `a`, `b`, `c`, ... and any added observers."""
 
     def __init__(self, folder: Path, size: int = 3, *, patient: bool = False) -> None:
-        """A `patient` cluster keeps its leader if a node gets no CPU time for a second or two."""
+        """A `patient` cluster keeps its leader if a node gets no CPU time for a second or two.
+
+        Its leader is still suspended after half a second. So a test that allows no lost lease needs the marker `alone`.
+        """
         names = [chr(ord("a") + index) for index in range(size)]
         ports = free_ports(2 * size)
         self._folder: Final = folder

@@ -49,7 +49,7 @@ def rude(size: Size) -> Rows:
 
 
 def plugins(size: Size) -> Rows:
-    """No node may lose its lease. The small size is for a busy machine."""
+    """No node may lose its lease."""
     steps = [Step("none", "a", case=case, watched_s=size(0.5, 10)) for case in MARKS]
     yield Row(Setup(election_timeout_s=size(2, None)), [FaultyPlugin(size(1, 4))], steps)
 

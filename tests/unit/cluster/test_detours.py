@@ -14,8 +14,8 @@ from wampha.limits import Limits
 pytestmark = pytest.mark.usefixtures("logged")  # fails on a logged exception
 
 
-def cluster(network: Network, *observers: str) -> list[Peer]:
-    peers = [Peer(network, name, wait_s=8.0).start() for name in (*VOTERS, *observers)]
+def cluster(network: Network, *observers: str, **changes) -> list[Peer]:
+    peers = [Peer(network, name, wait_s=8.0, **changes).start() for name in (*VOTERS, *observers)]
     for peer in peers:
         for other in peers:
             if other is not peer:
@@ -189,6 +189,26 @@ def test_a_slow_receiver_pauses_the_sender_and_fills_no_memory_of_the_intermedia
     near.unblock()
     settle(network.clock, 0.5)
     assert received(two, one) == list(range(200)) and not one.links.behind
+
+
+def test_a_receiver_that_stops_its_flow_pauses_the_tunnel_until_it_resumes(network):
+    links, heard = [], []
+
+    def hear(_owner, relayed):
+        heard.append(relayed.publication)
+        if relayed.publication == 2:
+            links[-1].stop_flow()
+
+    one, two, _ = cluster(network, on_chunk=links.append, on_data=hear)
+    cut(network, two, one, "reset")
+    settle(network.clock, 1)
+    for number in range(200):
+        one.links.forward(two.owner, forward(number, bytes(100_000)))
+    settle(network.clock, 0.5)
+    assert (heard, list(one.links.behind), via(one, two)) == ([0, 1, 2], [two.owner], "n3")
+    links[-1].resume()
+    settle(network.clock, 0.5)
+    assert heard == list(range(200)) and not one.links.behind
 
 
 def test_the_intermediary_sends_its_own_messages_between_the_pieces(network):

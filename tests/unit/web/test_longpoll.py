@@ -174,6 +174,12 @@ def test_reordered_messages_are_put_in_order() -> None:
     assert [each.answer().status for each in late] == [204, 204]
 
 
+def test_a_repeated_message_is_answered_and_routed_once() -> None:
+    client = Client(longpoll())
+    assert [client.send(b'[16,%d,{},"a.b"]' % number).status for number in (1, 1, 2)] == [204] * 3
+    assert [message[1] for message in client.conversation.received] == [1, 2]
+
+
 def test_a_message_waits_for_the_lease() -> None:
     website = longpoll()
     client = Client(website)

@@ -176,8 +176,8 @@ bench: $(READY) ## compare speed with Crossbar.io, or run other benchmarks (make
 	@$(RUN_PROGRAMS) bench/programs.toml $(patsubst %,'%',$(or $(ONLY),crossbar)) -- $(ARGS)
 
 .PHONY: test-bench scenarios
-test-bench: $(READY) has-chaos # run the short form of all five scenarios to check that they work (as root)
-	$(BIN)/python -m pytest -m benchmark tests/integration/test_scenarios.py
+test-bench: $(READY) has-chaos # run the short forms of the five scenarios and of the comparison with NATS (as root)
+	$(BIN)/python -m pytest -m benchmark tests/integration/test_scenarios.py tests/integration/test_bench_nats.py
 
 scenarios: $(READY) # compare routers in five scenarios and record the figures (an hour; make scenarios ONLY=ram)
 	@$(RUN_PROGRAMS) bench/programs.toml $(patsubst %,'scenario-%',$(or $(ONLY),*)) -- $(ARGS)
@@ -331,7 +331,7 @@ $(READY): $(ROUTER)
 	@$(BIN)/pip install $(QUIETLY) --require-hashes --no-deps --no-build-isolation --no-compile --target .venv-websocket -r $<
 	@touch $@
 
-# Tests are skipped if their tools are missing. In CI they fail.
+# Tests are skipped if their tools are missing. In CI, `make test` then fails (tests/support/skips.py).
 .PHONY: tools debian-tools chaos-tools container-tools browser systemd mosquitto-clients scenario-tools
 tools: new-node debian-tools promtool ## install the system packages for all tests (on Debian, as root; some start a service)
 

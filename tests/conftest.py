@@ -73,7 +73,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(huge_pages.HugePages())
     if config.option.skipped and not hasattr(config, "workerinput"):
         config.pluginmanager.register(skips.Record(config.option.skipped))
-    if not skips.has_javascript() and not os.environ.get("CI"):
+    if not skips.has_javascript():
         config.pluginmanager.register(skips.WithoutJavaScript())
         config.addinivalue_line("filterwarnings", "ignore::ResourceWarning")  # it stops a test before its clean-up
     if config.option.durations is not None:

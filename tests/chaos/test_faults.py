@@ -5,7 +5,6 @@ These tests assert no timings, which would be meaningless on two shared cores.
 
 from __future__ import annotations
 
-import os
 import shutil
 import tempfile
 from pathlib import Path
@@ -115,7 +114,7 @@ def test_members_come_and_go_and_move() -> None:
 
 @pytest.mark.fault(26)
 @pytest.mark.alone  # a node that waits half a second for a CPU is suspended, whatever its clock shows
-@pytest.mark.skipif(faketime() is None and "CI" not in os.environ, reason="libfaketime is missing")
+@pytest.mark.skipif(faketime() is None, reason="libfaketime is missing")
 def test_wall_clocks_are_stepped() -> None:
     play("clocks")
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from tests.chaos.namespaces import why_impossible
@@ -11,8 +9,6 @@ from tests.chaos.namespaces import why_impossible
 
 @pytest.fixture(scope="session", autouse=True)
 def namespaces_are_permitted() -> None:
-    """Skip with a reason if network namespaces are unavailable. In CI, fail instead."""
+    """Skip with a reason if network namespaces are unavailable."""
     if (why := why_impossible()) is not None:
-        if os.environ.get("CI"):
-            pytest.fail(f"CI must run the tests of client libraries, but {why}")
         pytest.skip(why)

@@ -158,8 +158,6 @@ def application(tmp_path: Path) -> Iterator[Application]:
 @pytest.fixture
 def page(tmp_path: Path) -> Iterator[Page]:
     if program() is None:
-        if os.environ.get("CI"):
-            pytest.fail(HOW)
         pytest.skip(f"no browser; {HOW}")
     with ExitStack() as stack:
         yield stack.enter_context(stack.enter_context(browser(tmp_path))())

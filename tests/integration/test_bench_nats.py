@@ -8,6 +8,8 @@ from bench.peers import nats
 from bench.rig.brokers import program
 from bench.rig.command import Report
 
+pytestmark = pytest.mark.benchmark
+
 
 @pytest.mark.parametrize(("options", "cases"), [([], ["plain", "stored"] * 2), (["--jobs"], ["jobs"] * 2)])
 def test_a_short_run_measures_both_clusters_under_each_load(options: list[str], cases: list[str]) -> None:

@@ -22,7 +22,7 @@ ERROR: Final = "document.getElementById('error').textContent"
 @pytest.fixture
 def users(tmp_path: Path) -> Iterator[list[User]]:
     if program() is None:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(HOW)
+        pytest.skip(HOW)
     with ExitStack() as stack:
         tab = stack.enter_context(browser(tmp_path))
         yield [User(stack.enter_context(tab())) for _ in range(3)]

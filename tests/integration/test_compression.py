@@ -123,7 +123,7 @@ def test_autobahn_python(node: NodeProcess) -> None:
     assert seen == {"same": len(SIZES), "compressed": 9}  # eight events and WELCOME
 
 
-@pytest.mark.skipif(program() is None and "CI" not in os.environ, reason=HOW)
+@pytest.mark.skipif(program() is None, reason=HOW)
 def test_chromium(node: NodeProcess, tmp_path: Path) -> None:
     with browser(tmp_path) as tab, tab() as page:
         url, plain = node.url, node.url.replace("/ws", "/plain")

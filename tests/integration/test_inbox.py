@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import urllib.error
 from pathlib import Path
@@ -18,7 +17,7 @@ from tests.support.inbox import ROOT, Example, users
 @pytest.fixture
 def example(tmp_path: Path) -> Example:
     if program() is None or not (ROOT / ".venv-inbox/.ready").exists():
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(f"run `make lint`, and {HOW}")
+        pytest.skip(f"run `make lint`, and {HOW}")
     return Example(tmp_path, leave_s=120)  # a failover can be slow on a busy machine
 
 

@@ -1,4 +1,4 @@
-"""The templates in examples/plugins. CI compiles the AssemblyScript one; the others run if you have built them."""
+"""The templates in examples/plugins. CI compiles the AssemblyScript one; the others need `opa` or Rust."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ from typing import Any, Final
 import pytest
 from click.testing import CliRunner
 
+from tests.support.skips import NO_COMPILER
 from wampha.cli import main
 
 ROOT: Final = Path(__file__).parents[2]
 EXAMPLES: Final = ROOT / "examples" / "plugins"
 PACKAGES: Final = Path(__file__).with_name("js") / "node_modules"
+RUST_SHOP: Final = EXAMPLES / "rust/target/wasm32-unknown-unknown/release/shop.wasm"
 ORDER: Final = json.loads((EXAMPLES / "order.json").read_text())
 
 
@@ -80,14 +82,16 @@ def configured(folder: Path, module: Path, config: dict[str, Any]) -> str:
     return str(folder / "config.yaml")
 
 
-def check_policy(folder: Path, module: Path) -> None:
-    options = ("-c", configured(folder, module, {"managers": ["bob"]}))
+@pytest.mark.skipif(not shutil.which("opa"), reason=NO_COMPILER)
+def test_the_policy_of_opa_works(tmp_path: Path) -> None:
+    build = ["opa", "build", "-t", "wasm", "-e", "shop/allow", EXAMPLES / "opa" / "policy.rego"]
+    subprocess.run(build, cwd=tmp_path, check=True)
+    subprocess.run(["tar", "-xzf", "bundle.tar.gz", "/policy.wasm"], cwd=tmp_path, check=True)
+    options = ("-c", configured(tmp_path, tmp_path / "policy.wasm", {"managers": ["bob"]}))
     asked = (("subscribe", "com.shop.news"), ("publish", "com.shop.news"), ("publish", "com.shop.news", "bob"))
     assert [answer("it", "shop.allow", request(*each), *options) for each in asked] == [True, False, True]
 
 
-def test_the_other_examples_work_if_they_are_built(tmp_path: Path) -> None:
-    if (shop := EXAMPLES / "rust/target/wasm32-unknown-unknown/release/shop.wasm").exists():
-        check_shop(shop)
-    if (policy := EXAMPLES / "opa" / "policy.wasm").exists():
-        check_policy(tmp_path, policy)
+@pytest.mark.skipif(not RUST_SHOP.exists(), reason=NO_COMPILER)
+def test_the_rust_template_works() -> None:
+    check_shop(RUST_SHOP)

@@ -37,9 +37,7 @@ def child_of(process: int) -> int | None:
     return next(iter(map(int, Path(f"/proc/{process}/task/{process}/children").read_text().split())), None)
 
 
-@pytest.mark.skipif(
-    bool(why_impossible()) and "CI" not in os.environ, reason=f"a process 1 of one's own: {why_impossible()}"
-)
+@pytest.mark.skipif(bool(why_impossible()), reason=f"a process 1 of one's own: {why_impossible()}")
 @pytest.mark.parametrize("command", [["wampha", "run"], ["twistd", "-n", "--pidfile=", "wampha", "-c"]], ids=" ".join)
 def test_sigterm_stops_the_node_during_startup(tmp_path: Path, command: list[str]) -> None:
     (port,) = free_ports(1)

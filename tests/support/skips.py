@@ -1,4 +1,7 @@
-"""Skip the tests that need a missing Node.js, and list all skipped tests: `python -m tests.support.skips FILE`."""
+"""Skip the tests that need a missing Node.js, and list all skipped tests: `python -m tests.support.skips FILE`.
+
+With CI set, the command fails if a test was skipped, unless `make tools` would not have helped.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +18,10 @@ import pytest
 
 ROOT: Final = Path(__file__).parents[2]
 NO_JAVASCRIPT: Final = "needs Node.js 20.19 or newer, and the packages that `make js` installs"
+NOT_SHARED: Final = "needs shared subscriptions"
+TOO_BUSY: Final = "this machine is too busy to keep a client alive"
+NO_COMPILER: Final = "needs `opa`, or the Rust example's module; `make tools` provides neither"
+_ALLOWED_IN_CI: Final = {NO_COMPILER, NOT_SHARED, TOO_BUSY}
 _INSTALLED: Final = ("tests/integration/js/node_modules", "clients/js/dist")
 _FILES_MAX: Final = 3  # that the list names for one reason
 
@@ -95,4 +102,7 @@ def summary(record: str) -> str:
 
 
 if __name__ == "__main__":
-    print(summary(Path(sys.argv[1]).read_text()))
+    text = Path(sys.argv[1]).read_text()
+    print(summary(text), flush=True)
+    if os.environ.get("CI") and (reasons := {json.loads(line)[1] for line in text.splitlines()} - _ALLOWED_IN_CI):
+        sys.exit(f"CI must not skip tests for these reasons: {sorted(reasons)}")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.skips import NO_JAVASCRIPT, ROOT, summary
+import pytest
+
+from tests.support.skips import NO_JAVASCRIPT, NOT_SHARED, ROOT, summary
 
 CONFTEST = """
 from tests.support import skips
@@ -43,3 +46,13 @@ def test_tests_that_need_javascript_are_skipped_and_listed(tmp_path: Path) -> No
 
 def test_an_empty_list_says_so() -> None:
     assert summary("") == "No test was skipped."
+
+
+@pytest.mark.parametrize(
+    ("ci", "reason", "status"), [("", NO_JAVASCRIPT, 0), ("1", NO_JAVASCRIPT, 1), ("1", NOT_SHARED, 0)]
+)
+def test_only_ci_fails_for_a_missing_tool(tmp_path: Path, ci: str, reason: str, status: int) -> None:
+    (record := tmp_path / "skipped").write_text(json.dumps(["test_some.py", reason]))
+    command = [sys.executable, "-m", "tests.support.skips", str(record)]
+    done = subprocess.run(command, cwd=ROOT, env={**os.environ, "CI": ci}, capture_output=True, text=True, check=False)
+    assert (done.returncode, reason in done.stdout, reason in done.stderr) == (status, True, bool(status))

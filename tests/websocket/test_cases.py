@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -19,7 +18,6 @@ pytestmark = pytest.mark.integration
 @pytest.mark.slow
 def test_all_cases_pass_except_the_intended_failures() -> None:
     if not FOLDER.exists():
-        assert not os.environ.get("CI"), "CI must play the cases: make .venv-websocket/.ready"
         pytest.skip("the cases are missing: make .venv-websocket/.ready")
     groups = [each for each in GROUPS if each != "9"]
     command = [sys.executable, "-m", "tests.websocket", "--messages", "2", *groups]

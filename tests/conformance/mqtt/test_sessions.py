@@ -22,6 +22,7 @@ from tests.support.mqtt import (
     Reply,
     packet,
 )
+from tests.support.skips import NOT_SHARED
 
 TAKEN_OVER = 0x8E
 
@@ -282,7 +283,7 @@ def test_a_group_shares_its_messages_or_is_refused(scene):
 
 def test_a_message_that_a_member_refuses_goes_to_no_other(scene5):
     if not IS_DURABLE:
-        pytest.skip("needs shared subscriptions")
+        pytest.skip(NOT_SHARED)
     first = scene5.subscriber(shared := f"$share/group/{scene5.topic}", options=1)
     scene5.connect().publish(scene5.topic, "refused", 1)
     first.acknowledge(PUBACK, first.message(acknowledge=False).id, FAILURE)

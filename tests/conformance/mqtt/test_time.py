@@ -10,6 +10,7 @@ import pytest
 from tests.conformance.mqtt.brokers import LOGIN
 from tests.conformance.mqtt.scene import Scene, payloads
 from tests.support.mqtt import DISCONNECT, PUBCOMP, PUBREC, PUBREL, Message
+from tests.support.skips import TOO_BUSY
 
 EXPIRED_S = 3.0  # after this time, an interval of 1 s is over, also for a broker that counts whole seconds
 _scripts = {}
@@ -67,7 +68,7 @@ def test_any_packet_keeps_a_client_alive(scene):
         time.sleep(0.5)
         longest_s = max(longest_s, time.monotonic() - start)
         if longest_s > 2:
-            pytest.skip("this machine is too busy to keep a client alive")
+            pytest.skip(TOO_BUSY)
         client.publish(scene.topic)
     assert client.pending() == []
 

@@ -176,8 +176,10 @@ bench: $(READY) ## compare speed with Crossbar.io, or run other benchmarks (make
 	@$(RUN_PROGRAMS) bench/programs.toml $(patsubst %,'%',$(or $(ONLY),crossbar)) -- $(ARGS)
 
 .PHONY: test-bench scenarios
-test-bench: $(READY) has-chaos # run the short forms of the five scenarios and of the comparison with NATS (as root)
-	$(BIN)/python -m pytest -m benchmark tests/integration/test_scenarios.py tests/integration/test_bench_nats.py
+test-bench: $(READY) has-chaos # run the short forms of the five scenarios and of the comparisons with other brokers (as root)
+	@rm -f $(SKIPPED)
+	$(RUN_TESTS) -m benchmark tests/integration/test_scenarios.py tests/integration/test_bench_nats.py
+	@$(BIN)/python -m tests.support.skips $(SKIPPED)
 
 scenarios: $(READY) # compare routers in five scenarios and record the figures (an hour; make scenarios ONLY=ram)
 	@$(RUN_PROGRAMS) bench/programs.toml $(patsubst %,'scenario-%',$(or $(ONLY),*)) -- $(ARGS)

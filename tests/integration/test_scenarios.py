@@ -58,6 +58,7 @@ def test_a_router_crash_during_a_run_gives_no_result() -> None:
     eventually(lambda: not process.exists(), 5, "nothing is left of it")
 
 
+@pytest.mark.benchmark
 @pytest.mark.parametrize("broker", REFERENCES, ids=lambda broker: str(broker.name))
 def test_the_load_generator_works_with_other_brokers(broker: Router) -> None:
     if program(broker.name) is None:

@@ -1,6 +1,6 @@
 """Skip the tests that need a missing Node.js, and list all skipped tests: `python -m tests.support.skips FILE`.
 
-With CI set, the command fails if a test was skipped, unless `make tools` would not have helped.
+With CI set, the command fails if a test was skipped for a reason that `_ALLOWED_IN_CI` does not list.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ ROOT: Final = Path(__file__).parents[2]
 NO_JAVASCRIPT: Final = "needs Node.js 20.19 or newer, and the packages that `make js` installs"
 NOT_SHARED: Final = "needs shared subscriptions"
 TOO_BUSY: Final = "this machine is too busy to keep a client alive"
-NO_COMPILER: Final = "needs `opa`, or the Rust example's module; `make tools` provides neither"
+NO_COMPILER: Final = "needs `opa` on the PATH, or the built Rust template; see docs/reference/plugins.md"
 _ALLOWED_IN_CI: Final = {NO_COMPILER, NOT_SHARED, TOO_BUSY}
 _INSTALLED: Final = ("tests/integration/js/node_modules", "clients/js/dist")
 _FILES_MAX: Final = 3  # that the list names for one reason

@@ -219,13 +219,14 @@ def test_ctrl_c_at_any_time_has_its_exit_status(monkeypatch: pytest.MonkeyPatch,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["schema", "keygen cluster", "completion bash", "--help", "certs {} a"])
+@pytest.mark.parametrize("command", ["schema", "keygen cluster", "completion bash", "--help", "certs {} a b"])
 @pytest.mark.parametrize(("to", "status"), [("> /dev/full", 1), (">&-", 0), ("| true", None)])
 def test_an_output_error_gives_no_traceback(tmp_path: Path, command: str, to: str, status: int | None) -> None:
     line = f"PYTHONUNBUFFERED= {sys.executable} -m wampha {command.format(tmp_path)} {to}"
     done = subprocess.run(["/bin/sh", "-c", line], capture_output=True, text=True, check=False)
     assert status is None or done.returncode == status
     assert "Traceback" not in done.stderr and done.stderr.count("\n") == (status == 1)
+    assert (tmp_path / "b.pem").exists() == command.startswith("certs")
 
 
 def test_help_avoids_slow_imports() -> None:

@@ -13,7 +13,8 @@ SCHEMA_PLUGIN := examples/plugins/json-schema
 PAGES := tests/integration/packages/frameworks
 INBOX := examples/inbox
 INBOX_PACKAGES := $(JS_CLIENT)/dist/node.js $(INBOX)/node_modules/.package-lock.json .venv-inbox/.ready
-CHAOS := kills workers availability partitions detours pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers borrowed power recovery
+CHAOS := kills workers availability partitions detours pauses reconnects churn weather restarts clocks rude mixture infrastructure leavers \
+	components rolling-restart slow-clients power recovery
 DEBIAN := sh tools/debian_packages.sh
 DEBIAN_GROUPS := chaos containers browser systemd mosquitto-clients
 # Not empty if npm is installed, and Node.js is new enough for Vite.

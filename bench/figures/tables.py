@@ -111,7 +111,7 @@ class Tables:
                 cells.append(("Ratio", text(peer.ratio)))
         if figure.misses_goal:
             at = -1 if cells[-1][0] == "Ratio" else 0
-            cells[at] = (cells[at][0], f"{cells[at][1]}, **misses {figure.goal:g}**")
+            cells[at] = (cells[at][0], f"{cells[at][1]}, **misses {figure.goal:,.12g}**")
         yield from cells
 
     def _mark(self, note: str) -> str:

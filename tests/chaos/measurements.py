@@ -153,12 +153,18 @@ MEASUREMENTS: Final = {
             Line("memory for 20 oversized frames", "memory while"),
         ),
     ),
-    "borrowed": Measurement(
-        "Rolling restart and slow clients",
-        "Nodes restart in turn while 60 clients publish. Then 100 subscribers stop reading, under each policy.",
+    "rolling-restart": Measurement(
+        "Rolling restart",
+        "Nodes restart in turn while 60 clients publish.",
         (
             Line("publications lost, duplicated or refused", "problems"),
             Line("time to stop a node", "a node stops after, worst"),
+        ),
+    ),
+    "slow-clients": Measurement(
+        "Slow clients",
+        "100 subscribers stop reading, under each policy.",
+        (
             Line("memory for the slow clients", "memory"),
             Line("p99 latency of others, with / without them", "p99 of the others"),
         ),

@@ -30,8 +30,9 @@ def introduction(runs: Sequence[Run]) -> str:
 
 def sections(runs: Sequence[Run]) -> Iterator[tuple[str, str, list[page.Figure], list[str]]]:
     """Yield each command's title, method, figures and violations. Without a `Measurement`, all its figures show."""
-    for command in dict.fromkeys(run["command"] for run in runs):
-        own = [run for run in runs if run["command"] == command]
+    for command in dict.fromkeys([*MEASUREMENTS, *(run["command"] for run in runs)]):
+        if not (own := [run for run in runs if run["command"] == command]):
+            continue
         names = dict.fromkeys(figure.name for run in own for figure in _figures(run))
         everything = Measurement(command, "", tuple(Line(name, re.escape(name) + "$") for name in names))
         measurement, origin = MEASUREMENTS.get(command, everything), _origin(own)
@@ -59,7 +60,7 @@ def _shown(measurement: Measurement, runs: Sequence[Run]) -> list[tuple[str, Fig
             shown.append((line.label, replace(worst, value=total) if line.total else worst))
     known = [figure for _, figure in shown]
     missed = ((run["case"], each) for run in runs for each in _figures(run) if not each.kept and each not in known)
-    return shown + [(f"{figure.name} ({case})", figure) for case, figure in missed]
+    return shown + [(f"{figure.name} ({case})" if case else figure.name, figure) for case, figure in missed]
 
 
 def _row(label: str, figure: Figure, origin: page.Run) -> page.Figure:

@@ -57,6 +57,15 @@ def test_the_last_run_of_a_case_counts(tmp_path: Path) -> None:
     assert [(run["command"], run["case"]) for run in recorded(file)] == [("weather", ""), ("kills", "observer")]
 
 
+def test_the_order_of_recording_does_not_change_the_page(tmp_path: Path) -> None:
+    file = tmp_path / "results.jsonl"
+    record([Report("churn", "", [Figure("bytes", 1_800_000, "", 1_000_000)])], file)
+    record([Report("kills", "leader", [Figure("events lost", 0)])], file)
+    text = page_of(file)
+    assert text.index("### Node failover") < text.index("### Memory leaks")
+    assert "* bytes: 1,800,000, **misses 1,000,000**" in text
+
+
 def test_a_new_command_shows_all_its_figures_and_its_violations(tmp_path: Path) -> None:
     file = tmp_path / "results.jsonl"
     record([Report("floods", "", [Figure("lost (all)", 4.0)], ["an event was lost"])], file)

@@ -69,12 +69,6 @@ def slow_clients(size: Size) -> Rows:
         yield Row(Setup("a"), [workload], _ONCE, goals, f"{count} clients that never read, {policy}")
 
 
-def borrowed(size: Size) -> Rows:
-    """The page of figures shows these two scenarios together."""
-    yield from rolling_restart(size)
-    yield from slow_clients(size)
-
-
 def bursts(size: Size) -> Rows:
     """`ulimit -Hn` must allow a descriptor for each session."""
     impatient = Limits(ping_interval_s=size(1.0, 15.0), ping_timeout_s=size(1.0, 5.0), busy_timeout_s=0.0)
@@ -92,15 +86,4 @@ def large_messages(size: Size) -> Rows:
         yield Row(Setup(voters), [LargeMessages(*ways, size((2,), (1, 4, 8, 16)), size(1, 5))], _ONCE, title=title)
 
 
-ALL: Final = (
-    churn,
-    leavers,
-    reconnects,
-    rude,
-    plugins,
-    rolling_restart,
-    slow_clients,
-    borrowed,
-    bursts,
-    large_messages,
-)
+ALL: Final = (churn, leavers, reconnects, rude, plugins, rolling_restart, slow_clients, bursts, large_messages)

@@ -196,7 +196,7 @@ SEEDS ?= 100
 soak: $(READY) # simulate SEEDS more seeds of each configuration, continuing soak.log (make soak SEEDS=200)
 	$(BIN)/python -m tests.simulation.soak --seeds $(SEEDS)
 
-chaos: $(READY) has-chaos # run the full fault tests on real nodes and record the figures (three hours, as root)
+chaos: $(READY) has-chaos # run the full fault tests on real nodes and record the figures (over four hours, as root)
 	@$(BIN)/python -m tools.programs tests/faults.toml $(CHAOS) -- --record; status=$$?; \
 	$(MAKE) --no-print-directory reliability; exit $$status
 

@@ -14,10 +14,10 @@ _DEVICES: Final = {"old": (4, 1, ""), "new": (5, 2, ""), "member": (5, 1, "$shar
 def leave_sessions(port: int, batch: str) -> None:
     """Leave subscribers with two queued messages each, and a publisher with an unfinished QoS 2 exchange."""
     for name, (version, qos, prefix) in _DEVICES.items():
-        with _connect(port, f"{batch}-{name}", version) as device:
+        with connect_durably(port, f"{batch}-{name}", version) as device:
             assert device.subscribe(f"{prefix}devices/{batch}/#", options=qos, subscription_id=7) == (qos,)
             device.disconnect()
-    with _connect(port, f"{batch}-publisher") as publisher:
+    with connect_durably(port, f"{batch}-publisher") as publisher:
         publisher.publish(f"devices/{batch}/binary", b"\x00\xff", 1, content_type="a/b", user=("key", "ü"))
         publisher.send(publish_packet(5, _unreleased(batch)))
         publisher.reply(PUBREC)
@@ -26,7 +26,7 @@ def leave_sessions(port: int, batch: str) -> None:
 
 def continue_sessions(port: int, batch: str) -> dict[str, Any]:
     """Repeat the unfinished message, and publish a new one. Return each subscriber's messages."""
-    with _connect(port, f"{batch}-publisher") as publisher:
+    with connect_durably(port, f"{batch}-publisher") as publisher:
         message = _unreleased(batch)._replace(duplicate=True)
         publisher.send(publish_packet(5, message))
         publisher.reply(PUBREC)
@@ -35,7 +35,7 @@ def continue_sessions(port: int, batch: str) -> dict[str, Any]:
         publisher.publish(f"devices/{batch}/later", "the filter has survived", 1)
     found = {}
     for name, (version, _, _) in _DEVICES.items():
-        with _connect(port, f"{batch}-{name}", version) as device:
+        with connect_durably(port, f"{batch}-{name}", version) as device:
             assert device.connack.present, f"the session {batch}-{name} is lost"
             messages = [device.message(acknowledge=False) for _ in range(3)]
             found[f"messages of {batch}-{name}"] = [
@@ -49,5 +49,5 @@ def _unreleased(batch: str) -> Message:
     return Message(f"devices/{batch}/once", b"once", 2, id=99)
 
 
-def _connect(port: int, name: str, version: int = 5) -> Client:
+def connect_durably(port: int, name: str, version: int = 5) -> Client:
     return connect(port, name, version, clean=False, session_expiry=_NEVER_S)

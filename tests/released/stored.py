@@ -12,13 +12,14 @@ import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from threading import Thread
 from typing import Any, Final
 
 from argon2.low_level import Type, hash_secret_raw
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from tests.released import devices
+from tests.released import devices, queues
 from tests.released.checkout import Checkout
 from tests.released.observed import wait_for_problem
 from tests.support.mqtt import accept_mqtt
@@ -43,6 +44,7 @@ from tests.support.web import ask
 SAMPLES: Final = Path(__file__).with_name("samples")
 STANDALONE, VOTER = "standalone", "voter"
 DURABLE: Final = "durable"  # a voter that also has durable MQTT sessions
+QUEUES: Final = "queues"  # a voter that also has jobs, an extended queue and single deletions
 EXPECTED: Final = "expected.json"  # the browsers' cookies, and the answers of the nodes that wrote the sample
 HISTORY_FILE: Final = "status-history"
 
@@ -97,7 +99,8 @@ class Site:
         self.node: Final[NodeProcess] = self.cluster["a"]
         self.monitoring, dynamic = free_ports(2)
         self.ports: Final = {"static": self.node.port, "dynamic": dynamic}  # by the source of the principals
-        roles = [{**ALL_RIGHTS, "name": name} for name in ("backend", "user")]
+        permissions = [*ALL_RIGHTS["permissions"], {"uri": queues.DELETE, "allow": {"call": True}}]
+        roles = [{"name": name, "permissions": permissions} for name in ("backend", "user")]
         for node in self.cluster:
             node.environment.update(checkout.environment)
             node.settings["node"]["data_dir"] = str(folder / node.name)
@@ -105,6 +108,9 @@ class Site:
             node.settings["listeners"] = [_listener("static", node.port)]
             if kind == DURABLE:
                 accept_mqtt(node, **devices.SETTINGS)
+            if kind == QUEUES:
+                accept_mqtt(node, **devices.SETTINGS, extended_queues=True)
+                node.settings["realms"][0]["queues"] = [queues.job_queue(batch) for batch in _BATCHES]
         self.node.settings["listeners"].append(_listener("dynamic", dynamic))
         self.node.settings["monitoring"] = {"endpoint": f"tcp:{self.monitoring}:interface=127.0.0.1"}
         if kind == STANDALONE:
@@ -113,6 +119,8 @@ class Site:
     @contextmanager
     def running(self) -> Iterator[None]:
         """Run the nodes and an authenticator. Fail if a node reports a file that it cannot read."""
+        run_dir = TemporaryDirectory()  # admin.sock needs a short path
+        self.node.settings["node"]["run_dir"] = run_dir.name
         try:
             self.cluster.start()
             with self.node.session() as backend:
@@ -129,6 +137,7 @@ class Site:
             for node in self.cluster:
                 if node.running():
                     node.kill()
+            run_dir.cleanup()
 
     def add_data(self, batch: str) -> dict[str, str]:
         """Log in as each principal, and publish events to store. Return the cookies, by a description of the login."""
@@ -198,6 +207,8 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
         with site.running():
             if kind == DURABLE:
                 devices.leave_sessions(site.node.port, batch)
+            if kind == QUEUES:
+                queues.leave(site.node, batch)
             cookies |= site.add_data(batch)
             answers = site.answers(cookies)
             if batch == "second" and any((checkout.root / "wampha" / "observe").rglob("history_file.py")):
@@ -209,6 +220,10 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
         with site.running():
             for batch in batches:
                 answers |= devices.continue_sessions(site.node.port, batch)
+    if kind == QUEUES:
+        with site.running():
+            for batch in batches:
+                answers |= queues.read(site.node, batch)
     parts = (f'"{name}": {{\n{_lines(part)}\n}}' for name, part in (("cookies", cookies), ("answers", answers)))
     (sample / EXPECTED).write_text("{\n" + ",\n".join(parts) + "\n}\n")
 
@@ -227,6 +242,8 @@ def check_sample(kind: str, checkout: Checkout, folder: Path, sample: Path) -> N
         for batch in _BATCHES:
             if f"messages of {batch}-new" in expected["answers"]:
                 answers |= devices.continue_sessions(site.node.port, batch)
+            if f"list of jobs of {batch}" in expected["answers"]:
+                answers |= queues.read(site.node, batch)
     differences = {name: answers.get(name) for name, each in expected["answers"].items() if answers.get(name) != each}
     assert not differences, f"these answers differ from {sample / EXPECTED}: {differences}"
 

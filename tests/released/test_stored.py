@@ -10,7 +10,7 @@ import pytest
 
 from tests.released import record
 from tests.released.checkout import Checkout
-from tests.released.stored import DURABLE, HISTORY_FILE, SAMPLES, STANDALONE, VOTER, check_sample, write_sample
+from tests.released.stored import DURABLE, HISTORY_FILE, QUEUES, SAMPLES, STANDALONE, VOTER, check_sample, write_sample
 from tests.support.releases import ROOT, commits_of
 from wampha.ledger.disk.journal_file import HEADS
 from wampha.ledger.disk.voter_files import VoterRecord
@@ -31,7 +31,7 @@ def test_cookies_events_and_decoys_of_a_release_survive_an_upgrade(sample: str, 
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("kind", "file"), [(STANDALONE, "decoy.key"), (DURABLE, "voter.json")])
+@pytest.mark.parametrize(("kind", "file"), [(STANDALONE, "decoy.key"), (DURABLE, "voter.json"), (QUEUES, "journal")])
 def test_todays_files_survive_a_rollback(kind: str, file: str, last_release: Checkout, tmp_path: Path) -> None:
     write_sample(kind, Checkout(), tmp_path / "today", tmp_path / "sample", quick=True)
     assert (tmp_path / "sample" / file).exists()
@@ -58,6 +58,16 @@ def test_the_samples_cover_both_journal_formats_and_the_last_release() -> None:
     assert (SAMPLES / f"{LAST}-{STANDALONE}" / "decoy.key").exists()
     assert (SAMPLES / f"{LAST}-{VOTER}" / "voter.json").exists()
     assert b"second-publisher" in (SAMPLES / f"{LAST}-{DURABLE}" / "journal").read_bytes()
+
+
+@pytest.mark.parametrize("batch", ["first", "second"])
+def test_the_last_sample_of_queues_has_jobs_a_gap_and_deletions(batch: str) -> None:
+    sample = SAMPLES / f"{LAST}-{QUEUES}"
+    answers = msgspec.json.decode((sample / "expected.json").read_bytes())["answers"]
+    assert [call[0] for call in answers[f"calls for jobs of {batch}"]] == ["waiting", "also waiting", "failed"]
+    assert answers[f"queue with a gap of {batch}"] == ["before", "after"]
+    assert answers[f"events after deletions of {batch}"] == [["kept"]]
+    assert b"deleted by its id" in (sample / "journal").read_bytes()
 
 
 def test_no_sample_was_changed_or_removed() -> None:

@@ -19,6 +19,7 @@ COMMITS: Final = {
     "0.7.0": "eb81fa23",
     "0.8.0": "f6db3b3d",
     "0.9.0": "5351f02e",
+    "0.10.0": "d10ae96d",
 }
 FIRST: Final = COMMITS["0.1.0"]  # docs/development/decisions.md, 30
 V0_2: Final = COMMITS["0.2.0"]  # the last one whose `wampha certs` made one CA for clients and nodes

@@ -1,0 +1,118 @@
+"""Leave jobs, an extended queue and partly deleted histories in a sample, and read them on other nodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+from tests.released.devices import connect_durably
+from tests.support.mqtt import PUBACK
+from tests.support.nodes import REALM, START_S, NodeProcess, eventually
+from tests.support.wampclient import ERROR, HELLO, INVOCATION, PUBLISH, ROLES, connect
+from tests.support.web import ask
+
+DELETE: Final = "wampha.history.delete"
+_AUTHENTICATE: Final = 5
+_JOBS: Final = ("finished", "failed", "waiting", "also waiting")  # each is the job's argument and its key
+
+
+def job_queue(batch: str) -> dict[str, Any]:
+    return {"name": batch, "uri": f"jobs.{batch}", "call": f"work.{batch}", "attempts": 1}
+
+
+def leave(node: NodeProcess, batch: str) -> None:
+    _leave_jobs(node, batch)
+    _leave_gap_in_queue(node, batch)
+    _delete_events(node, batch)
+
+
+def read(node: NodeProcess, batch: str) -> dict[str, Any]:
+    """Return all that `leave` has stored. This runs the jobs."""
+    return {
+        f"list of jobs of {batch}": _listed(node, batch),
+        f"ids of repeated jobs of {batch}": [_publish_job(node, batch, job) for job in _JOBS],
+        f"calls for jobs of {batch}": _run_jobs(node, batch),
+        f"queue with a gap of {batch}": _queued(node, batch),
+        f"events after deletions of {batch}": _remaining_events(node, batch),
+    }
+
+
+def _leave_jobs(node: NodeProcess, batch: str) -> None:
+    with node.session() as worker:
+        registration = worker.register(f"work.{batch}")
+        _publish_job(node, batch, "finished")
+        worker.answer_invocation(timeout_s=START_S)
+        _publish_job(node, batch, "failed")
+        worker.connection.send([ERROR, INVOCATION, worker.next(INVOCATION)[1], {}, "com.example.error", ["ü"]])
+        eventually(lambda: _listed(node, batch)["waiting"] == 0, START_S, "the end of both jobs")
+        worker.unregister(registration)
+    for job in _JOBS[2:]:
+        _publish_job(node, batch, job)
+
+
+def _publish_job(node: NodeProcess, batch: str, job: str) -> int:
+    """Return the job's id. The publisher logs in, because a key belongs to a name."""
+    with connect(node.port, "websocket", "cbor") as publisher:
+        publisher.send([HELLO, REALM, {"roles": ROLES, "authmethods": ["ticket"], "authid": "plain"}])
+        publisher.receive()
+        publisher.send([_AUTHENTICATE, "password", {}])
+        publisher.receive()
+        publisher.send([PUBLISH, 1, {"acknowledge": True, "_key": job}, f"jobs.{batch}", [job], {"file": b"\x00\xff"}])
+        _, _, publication = publisher.receive(START_S)
+    return publication
+
+
+def _listed(node: NodeProcess, batch: str) -> dict[str, Any]:
+    found = _manage(node, "GET", f"/jobs?search={batch}")
+    failed = [[each["id"], each["time_ms"], each["error"]] for each in found["failed"]]
+    return {"waiting": found["jobs"][0]["waiting"], "failed": failed}
+
+
+def _run_jobs(node: NodeProcess, batch: str) -> list[Any]:
+    _manage(node, "POST", f"/jobs/repeat?realm={REALM}&queue={batch}&jobs=failed")
+    calls = []
+    with node.session() as worker:
+        worker.register(f"work.{batch}")
+        for _ in _JOBS[1:]:
+            (job, argument), kwargs = worker.answer_invocation(timeout_s=START_S)[4:]
+            calls.append([argument, kwargs, job["id"], job["topic"]])
+    return calls
+
+
+def _manage(node: NodeProcess, method: str, target: str) -> Any:
+    return ask(Path(node.settings["node"]["run_dir"]) / "admin.sock", target, method).json
+
+
+def _leave_gap_in_queue(node: NodeProcess, batch: str) -> None:
+    """Acknowledge only the second of three messages. Only an extended queue removes it."""
+    with connect_durably(node.port, f"{batch}-gap") as device:
+        device.subscribe(f"gap/{batch}", options=1)
+        with connect_durably(node.port, f"{batch}-sender") as sender:
+            for text in ("before", "acknowledged", "after"):
+                sender.publish(f"gap/{batch}", text, 1)
+        messages = [device.message(acknowledge=False) for _ in range(3)]
+        device.acknowledge(PUBACK, messages[1].id)
+        device.disconnect()
+
+
+def _queued(node: NodeProcess, batch: str) -> list[str]:
+    with connect_durably(node.port, f"{batch}-gap") as device:
+        return [device.message(acknowledge=False).payload.decode() for _ in range(2)]
+
+
+def _delete_events(node: NodeProcess, batch: str) -> None:
+    """Delete one event and one prefix. Without erasing, the journal keeps the events and their deletions."""
+    topic = f"history.deletions.{batch}"
+    with node.session() as session:
+        session.publish(topic, ["kept"])
+        publication = session.publish(topic, ["deleted by its id"])
+        session.publish(f"{topic}.below", ["deleted by its prefix"])
+        session.call(DELETE, [topic, {"publication": publication, "erase": False}])
+        session.call(DELETE, [f"{topic}.", {"match": "prefix", "erase": False}])
+
+
+def _remaining_events(node: NodeProcess, batch: str) -> list[Any]:
+    with node.session() as session:
+        subscription = session.subscribe("history.", match="prefix")
+        events = session.call("wamp.subscription.get_events", [subscription, 100])[0]
+    return [each["args"] for each in events if each["topic"].startswith(f"history.deletions.{batch}")]

@@ -13,6 +13,7 @@ import time
 
 import txaio
 
+from tests.simulation.applications import command
 from tests.simulation.runs import run
 from tests.simulation.world import World
 
@@ -27,7 +28,14 @@ def main() -> int:
     parser.add_argument("--voters", type=int, default=3)
     parser.add_argument("--observers", type=int, default=1)
     parser.add_argument("--trace", action="store_true", help="tell what happened")
+    modes = parser.add_subparsers(dest="mode", title="other modes")
+    compare = modes.add_parser("compare", help="compare applications on two releases", description=command.__doc__)
+    command.add_arguments(compare)
     options = parser.parse_args()
+    return command.main(options) if options.mode == "compare" else _run_ledgers(options)
+
+
+def _run_ledgers(options: argparse.Namespace) -> int:
     began, ran, failed = time.monotonic(), 0, []
     for seed in range(options.first, options.first + options.seeds):
         if time.monotonic() - began > options.seconds:

@@ -1,0 +1,132 @@
+"""Run generated applications on a release and on today's code, and report those that today's code serves worse.
+
+The exit status is 1 if a seed is worse and not accepted, or broken. A seed is broken if it cannot run, or if the new
+code answers a request twice or logs an error.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+from collections import defaultdict
+from contextlib import ExitStack
+from itertools import chain
+from pathlib import Path
+
+from tests.simulation.applications import details
+from tests.simulation.applications.accepted import ACCEPTED
+from tests.simulation.applications.model.application import generate
+from tests.simulation.applications.traits import Condition, describe
+from tests.simulation.applications.trees import CACHE, CannotRun, Commit, Tree
+from tests.simulation.applications.verdicts import Runs, compare, verdict
+from tests.support import releases
+
+_VERSIONS = {commit: version for version, commit in releases.COMMITS.items()}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("chosen", nargs="+", type=_seed_range, metavar="SEEDS", help="seeds and ranges, such as 7 100..199")
+    add("--against", action="append", metavar="OLD", help="a release or commit; repeatable (default: the last release)")
+    add("--new", metavar="NEW", help="a release or commit to run instead of the checkout")
+    add("--where", action="append", type=Condition, default=[], help="a condition such as 'work.copies>1'; repeatable")
+    add("--list", action="store_true", help="print the applications' traits, and run nothing")
+    add("--details", action="store_true", help="print the requests over time, and the nodes' logs")
+    add("--realm", type=json.loads, default={}, metavar="JSON", help="further settings of the realm")
+    add("--new-realm", type=json.loads, default={}, metavar="JSON", help="the same, only for the new code")
+    add("--cache", type=Path, default=CACHE, metavar="DIRECTORY", help="keeps the runs of commits")
+
+
+def main(options: argparse.Namespace) -> int:
+    try:
+        seeds = _select(options.chosen, options.where)
+        olds, new = _trees(options)
+    except (CannotRun, ValueError) as error:
+        print(f"Cannot compare: {error}", file=sys.stderr)
+        return 2
+    if options.list:
+        print("\n\n".join(describe(generate(seed)) for seed in seeds))
+        return 0
+    report = Report(olds, new, has_details=options.details)
+    with ExitStack() as stack:
+        for tree in (*olds, new):
+            stack.enter_context(tree)
+        for seed in seeds:
+            report.add(seed)
+    report.print_summary()
+    return int(report.has_failed)
+
+
+class Report:
+    """The verdicts on one new tree. It prints each as soon as it is known."""
+
+    def __init__(self, olds: list[Tree], new: Tree, *, has_details: bool = False) -> None:
+        self._seeds: dict[tuple[Tree, str], list[int]] = defaultdict(list)  # old tree and verdict -> seeds
+        self._broken: list[int] = []
+        self._olds = olds
+        self._new = new
+        self._has_details = has_details
+
+    @property
+    def has_failed(self) -> bool:
+        return bool(self._broken) or any(self._seeds[old, "worse"] for old in self._olds)
+
+    def add(self, seed: int) -> None:
+        olds = [Runs(old, seed) for old in self._olds]
+        new = Runs(self._new, seed)
+        try:
+            verdicts = [self._judge(seed, old, new) for old in olds]
+        except CannotRun as error:
+            self._broken.append(seed)
+            print(f"seed {seed} is broken: {error}", flush=True)
+            return
+        if new.violations:
+            self._broken.append(seed)
+        if self._has_details or "worse" in verdicts:
+            print(describe(generate(seed)))
+        for runs in (*olds, new):
+            if runs.violations:
+                print(f"seed {seed} is broken on {runs.tree.name}: {runs.violations[0]}")
+            if self._has_details:
+                details.show(runs)
+        sys.stdout.flush()
+
+    def print_summary(self) -> None:
+        for old in self._olds:
+            counts = [f"{len(self._seeds[old, word])} {word}" for word in ("better", "alike", "accepted", "worse")]
+            print(f"{self._new.name} against {old.name}: {', '.join(counts)} {self._seeds[old, 'worse']}")
+        print(f"{len(self._broken)} broken {self._broken}")
+
+    def _judge(self, seed: int, old: Runs, new: Runs) -> str:
+        differences = compare(old, new)
+        word = verdict(differences)
+        remarks = [str(difference) for difference in differences]
+        reason = ACCEPTED.get(old.tree.name, {}).get(seed)
+        if word == "worse" and reason:
+            word = "accepted"
+            remarks.append(reason)
+        self._seeds[old.tree, word].append(seed)
+        print(f"seed {seed} against {old.tree.name}: {word}", *remarks, sep="; ")
+        return word
+
+
+def _seed_range(text: str) -> range:
+    first, _, last = text.partition("..")
+    return range(int(first), int(last or first) + 1)
+
+
+def _select(ranges: list[range], conditions: list[Condition]) -> list[int]:
+    seeds = [seed for seed in chain(*ranges) if all(condition.holds(generate(seed)) for condition in conditions)]
+    if not seeds:
+        raise ValueError("no seed matches. Use --list without --where to see the traits.")
+    return seeds
+
+
+def _trees(options: argparse.Namespace) -> tuple[list[Tree], Tree]:
+    names = [_VERSIONS.get(name, name) for name in options.against or [releases.LAST]]
+    olds: list[Tree] = [Commit(name, options.cache, options.realm) for name in names]
+    new_realm = options.realm | options.new_realm
+    if options.new:
+        return olds, Commit(options.new, options.cache, new_realm)
+    return olds, Tree("the checkout", releases.ROOT, new_realm)

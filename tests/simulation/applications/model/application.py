@@ -1,0 +1,195 @@
+"""Draw an application from a seed: its backends, its users and one incident.
+
+Each part has its own random numbers. So a new part, or a new draw at the end of a part, leaves the others as they are.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+LOAD_S = 50  # steady users arrive for this long
+REQUESTS_MAX = 2000  # limits the CPU time of a run
+LOGIN_COST = 3  # a connection with its login takes the CPU time of this many requests
+UNLIMITED = 10_000  # more handlers than a run can start
+ACCESS_S_MAX = 4  # a node waits 5 s for an authenticator or authorizer
+DURATION_S_MAX = {"work": 20, "authenticator": ACCESS_S_MAX, "authorizer": ACCESS_S_MAX}
+
+_Value = TypeVar("_Value")
+
+
+@dataclass(frozen=True)
+class Backend:
+    """The copies that provide one service."""
+
+    copies: int
+    style: str  # of the handlers: blocking, pooled or parallel
+    slots: int  # the handlers that a copy can run at once
+    duration_s: float  # a handler's average
+    spread: float  # the standard deviation of the duration's logarithm
+    invoke: str
+    concurrency: int  # 0 sets no limit
+    one_node: bool  # all copies try the same node first
+    transport: str
+
+
+@dataclass(frozen=True)
+class Incident:
+    """The trouble that hits one service. `incidents.py` has the kinds."""
+
+    kind: str
+    service: str
+    all_copies: bool  # otherwise it hits the first copy
+    at_s: float
+    for_s: float
+    error: str  # of a crashing handler
+    lag_s: float  # from `at_s` to the end of the run, all handlers of the service take this much longer
+
+
+@dataclass(frozen=True)
+class Visit:
+    """The requests of each user."""
+
+    login_attempts: int
+    topics: int
+    calls: int
+    together: bool  # the user sends all calls at once
+    think_s: float  # the average pause before a call
+    timeout_s: int  # of a call; 0 sets none
+
+
+@dataclass(frozen=True)
+class Load:
+    """The arrival of the users."""
+
+    kind: str  # steady or crowd
+    users: int
+    from_s: float
+    over_s: float
+
+
+@dataclass(frozen=True)
+class Application:
+    """Everything that is the same in all runs of a seed."""
+
+    seed: int
+    nodes: int
+    queue: int  # the realm's `call_queue_max`
+    procedures: int  # of the service "work"
+    stream: bool  # one more client follows an endless call
+    nested: bool  # each handler of "work" calls its own backend
+    cache: bool  # nodes may cache the authorizer's answers
+    incident: Incident
+    visit: Visit
+    load: Load
+    backends: dict[str, Backend]  # service -> its backend
+
+
+class _Draw(random.Random):
+    def pick(self, *values: _Value) -> _Value:
+        return self.choice(values)
+
+    def one_in(self, cases: int) -> bool:
+        return self.randrange(cases) == 0
+
+    def scale(self, low: float, high: float) -> float:
+        """Return a number for which each order of magnitude is equally likely."""
+        return round(low * (high / low) ** self.random(), 3)
+
+
+def generate(seed: int) -> Application:
+    incident = _incident(_Draw(f"{seed} incident"))
+    backends = _backends(_Draw(f"{seed} backends"), incident)
+    visit = _visit(_Draw(f"{seed} visit"), backends["work"])
+    draw = _Draw(f"{seed} application")
+    return Application(
+        seed=seed,
+        nodes=3 if draw.one_in(4) or incident.kind == "stop" else 1,
+        queue=draw.pick(0, 100, 1000),
+        procedures=draw.pick(1, round(draw.scale(1, 30))),
+        stream=draw.one_in(3),
+        nested=draw.one_in(3),
+        cache=draw.one_in(2),
+        incident=incident,
+        visit=visit,
+        load=_load(_Draw(f"{seed} load"), backends, visit, incident),
+        backends=backends,
+    )
+
+
+def _incident(draw: _Draw) -> Incident:
+    kind = draw.pick("none", "stop", "freeze", "crash", "slow", "outage")
+    is_lasting = draw.one_in(2) and kind != "outage"
+    hits_all = draw.one_in(4) and kind != "stop"
+    return Incident(
+        kind=kind,
+        service=draw.pick("work", "work", "authenticator", "authorizer"),
+        all_copies=hits_all or kind == "outage",
+        at_s=draw.scale(5, 20),
+        for_s=math.inf if is_lasting else draw.scale(2, 30),
+        error=draw.pick("wamp.error.runtime_error", "app.error.no_database"),
+        lag_s=round(draw.uniform(0, ACCESS_S_MAX), 3) if draw.one_in(3) else 0,
+    )
+
+
+def _backends(draw: _Draw, incident: Incident) -> dict[str, Backend]:
+    """Draw the services. In half of the applications, only the one with the incident limits the load."""
+    others_keep_up = draw.one_in(2)
+    backends = {}
+    for service, duration_s_max in DURATION_S_MAX.items():
+        backend = _backend(draw, duration_s_max)
+        if others_keep_up and service != incident.service:
+            backend = replace(backend, style="parallel", slots=UNLIMITED, concurrency=0)
+        if draw.one_in(3) or service in ("work", incident.service):
+            backends[service] = backend
+    return backends
+
+
+def _backend(draw: _Draw, duration_s_max: float) -> Backend:
+    copies = draw.randint(1, 4)
+    style, slots = draw.pick(("blocking", 1), ("pooled", round(draw.scale(1, 16))), ("parallel", UNLIMITED))
+    return Backend(
+        copies=copies,
+        style=style,
+        slots=slots,
+        duration_s=draw.scale(0.005, duration_s_max),
+        spread=draw.pick(0.05, 0.3, 1.0),
+        invoke=draw.pick("roundrobin", "roundrobin", "random") if copies > 1 else "single",
+        concurrency=min(slots, 32) if draw.one_in(3) else 0,
+        one_node=draw.one_in(3),
+        transport=draw.pick("websocket", "websocket", "rawsocket"),
+    )
+
+
+def _visit(draw: _Draw, work: Backend) -> Visit:
+    is_brief = draw.one_in(3)  # which allows many more users
+    return Visit(
+        login_attempts=draw.pick(1, 5),
+        topics=0 if is_brief else draw.randint(0, 10),
+        calls=1 if is_brief else round(draw.scale(1, 16)),
+        together=draw.one_in(2),
+        think_s=draw.scale(0.05, 3),
+        timeout_s=draw.pick(0, round(draw.scale(1, 15) + 3 * work.duration_s)),
+    )
+
+
+def _load(draw: _Draw, backends: dict[str, Backend], visit: Visit, incident: Incident) -> Load:
+    """Draw a load that follows from the capacity, so that most applications are healthy before their incident."""
+    users_per_s = min(_users_per_s(service, backend, visit, incident) for service, backend in backends.items())
+    users_max = draw.scale(0.2, 1) * REQUESTS_MAX / (LOGIN_COST + visit.topics + visit.calls)
+    if draw.one_in(2):
+        users = min(users_per_s * draw.uniform(0.1, 0.95) * LOAD_S, users_max)
+        return Load("steady", math.ceil(users), from_s=0, over_s=LOAD_S)
+    users = min(users_per_s * draw.scale(1, 40), users_max)
+    from_s = round(incident.at_s + draw.uniform(-3, 5), 1)
+    return Load("crowd", math.ceil(users), from_s, over_s=draw.scale(0.1, 5))
+
+
+def _users_per_s(service: str, backend: Backend, visit: Visit, incident: Incident) -> float:
+    """Return the rate of users that a backend can serve, even with its lag."""
+    calls_per_user = {"work": visit.calls, "authenticator": 1, "authorizer": visit.topics + visit.calls}[service]
+    lag_s = incident.lag_s if service == incident.service else 0
+    handlers = backend.copies * (backend.concurrency or backend.slots)
+    return handlers / (backend.duration_s + lag_s) / calls_per_user

@@ -34,6 +34,11 @@ class Backend:
     one_node: bool  # all copies try the same node first
     transport: str
 
+    @property
+    def handlers(self) -> int:
+        """The calls that all copies can run at once."""
+        return self.copies * (self.concurrency or self.slots)
+
 
 @dataclass(frozen=True)
 class Incident:
@@ -102,7 +107,7 @@ class _Draw(random.Random):
 def generate(seed: int) -> Application:
     incident = _incident(_Draw(f"{seed} incident"))
     backends = _backends(_Draw(f"{seed} backends"), incident)
-    visit = _visit(_Draw(f"{seed} visit"), backends["work"])
+    visit = _visit(_Draw(f"{seed} visit"), backends["work"], incident)
     draw = _Draw(f"{seed} application")
     return Application(
         seed=seed,
@@ -123,14 +128,15 @@ def _incident(draw: _Draw) -> Incident:
     kind = draw.pick("none", "stop", "freeze", "crash", "slow", "outage")
     is_lasting = draw.one_in(2) and kind != "outage"
     hits_all = draw.one_in(4) and kind != "stop"
+    lags = draw.random() < (0.75 if kind == "outage" else 0.25)  # a service often returns with cold caches
     return Incident(
         kind=kind,
         service=draw.pick("work", "work", "authenticator", "authorizer"),
         all_copies=hits_all or kind == "outage",
         at_s=draw.scale(5, 20),
-        for_s=math.inf if is_lasting else draw.scale(2, 30),
+        for_s=math.inf if is_lasting else round(draw.uniform(2, 30), 3),
         error=draw.pick("wamp.error.runtime_error", "app.error.no_database"),
-        lag_s=round(draw.uniform(0, ACCESS_S_MAX), 3) if draw.one_in(3) else 0,
+        lag_s=round(draw.uniform(0, ACCESS_S_MAX), 3) if lags else 0,
     )
 
 
@@ -157,14 +163,15 @@ def _backend(draw: _Draw, duration_s_max: float) -> Backend:
         duration_s=draw.scale(0.005, duration_s_max),
         spread=draw.pick(0.05, 0.3, 1.0),
         invoke=draw.pick("roundrobin", "roundrobin", "random") if copies > 1 else "single",
-        concurrency=min(slots, 32) if draw.one_in(3) else 0,
+        concurrency=min(slots, 32) if draw.one_in(6 if style == "parallel" else 2) else 0,
         one_node=draw.one_in(3),
         transport=draw.pick("websocket", "websocket", "rawsocket"),
     )
 
 
-def _visit(draw: _Draw, work: Backend) -> Visit:
-    is_brief = draw.one_in(3)  # which allows many more users
+def _visit(draw: _Draw, work: Backend, incident: Incident) -> Visit:
+    """Draw a visit that tends to load the service with the incident. Brief visits allow many more logins."""
+    is_brief = draw.random() < (0.75 if incident.service == "authenticator" else 0.1)
     return Visit(
         login_attempts=draw.pick(1, 5),
         topics=0 if is_brief else draw.randint(0, 10),
@@ -177,19 +184,31 @@ def _visit(draw: _Draw, work: Backend) -> Visit:
 
 def _load(draw: _Draw, backends: dict[str, Backend], visit: Visit, incident: Incident) -> Load:
     """Draw a load that follows from the capacity, so that most applications are healthy before their incident."""
-    users_per_s = min(_users_per_s(service, backend, visit, incident) for service, backend in backends.items())
-    users_max = draw.scale(0.2, 1) * REQUESTS_MAX / (LOGIN_COST + visit.topics + visit.calls)
+    demands_s = {service: _demand_s(service, backend, visit, incident) for service, backend in backends.items()}
+    users_per_s = min(backends[service].handlers / demand_s for service, demand_s in demands_s.items())
     if draw.one_in(2):
-        users = min(users_per_s * draw.uniform(0.1, 0.95) * LOAD_S, users_max)
-        return Load("steady", math.ceil(users), from_s=0, over_s=LOAD_S)
-    users = min(users_per_s * draw.scale(1, 40), users_max)
-    from_s = round(incident.at_s + draw.uniform(-3, 5), 1)
-    return Load("crowd", math.ceil(users), from_s, over_s=draw.scale(0.1, 5))
+        users = users_per_s * draw.uniform(0.1, 0.95) * LOAD_S
+        load = Load("steady", math.ceil(users), from_s=0, over_s=LOAD_S)
+    else:
+        users = users_per_s * draw.scale(1, 40)
+        from_s = round(incident.at_s + draw.uniform(-3, 5), 1)
+        load = Load("crowd", math.ceil(users), from_s, over_s=draw.scale(0.1, 5))
+    users_max = draw.scale(0.15, 1) * REQUESTS_MAX / _cost(backends, visit)
+    busy_handlers = users_max * demands_s[incident.service] / load.over_s
+    if busy_handlers < 1:  # calls hardly overlap, so fewer users show the same in less CPU time
+        users_max /= 3
+    return replace(load, users=min(load.users, math.ceil(users_max)))
 
 
-def _users_per_s(service: str, backend: Backend, visit: Visit, incident: Incident) -> float:
-    """Return the rate of users that a backend can serve, even with its lag."""
-    calls_per_user = {"work": visit.calls, "authenticator": 1, "authorizer": visit.topics + visit.calls}[service]
+def _demand_s(service: str, backend: Backend, visit: Visit, incident: Incident) -> float:
+    """Return the time that a service's handlers spend on one user, including their lag."""
+    calls = {"work": visit.calls, "authenticator": 1, "authorizer": visit.topics + visit.calls}[service]
     lag_s = incident.lag_s if service == incident.service else 0
-    handlers = backend.copies * (backend.concurrency or backend.slots)
-    return handlers / (backend.duration_s + lag_s) / calls_per_user
+    return calls * (backend.duration_s + lag_s)
+
+
+def _cost(backends: dict[str, Backend], visit: Visit) -> int:
+    """Return the part of `REQUESTS_MAX` that one user takes."""
+    requests = visit.topics + visit.calls
+    questions = requests if "authorizer" in backends else 0
+    return LOGIN_COST + requests + questions

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from typing import Any
 from unittest.mock import patch
 
@@ -18,7 +19,7 @@ from wampha.state.machine import Machine
 REALM = "app"
 BACKEND_PORT = 8080
 USER_PORT = 8081
-LINES_MAX = 200  # of a record's log, and of its violations
+LINES_MAX = 10  # of each kind in a record's log, and of its violations
 _ALLOW_ALL = {"permissions": [{"uri": "*", "allow": {"call": True, "register": True, "subscribe": True}}]}
 
 
@@ -34,6 +35,7 @@ class Site(world.World):
 
     def __init__(self, application: Application, noise: int, realm: dict[str, Any]) -> None:
         super().__init__(noise, voters=application.nodes, observers=0)
+        self._lines: Counter[tuple[str, ...]] = Counter()  # the first words of a log line -> lines so far
         self.application = application
         self.record = Record()
         self.opened_at = math.inf
@@ -66,7 +68,11 @@ class Site(world.World):
         )
 
     def note(self, line: str) -> None:
-        if self.now() >= 0 and len(self.record.log) < LINES_MAX:
+        if self.now() < 0:
+            return
+        kind = tuple(line.split()[:3])
+        self._lines[kind] += 1
+        if self._lines[kind] <= LINES_MAX:
             process = self.timeline.current
             self.record.log.append(f"{self.now():.2f} {process.name if process else '-'} {line}")
 

@@ -120,6 +120,26 @@ def test_a_second_signal_disturbs_nothing(fresh_node: Callable[..., NodeProcess]
     assert stopped_after(node) < SOON_S
 
 
+def test_a_standalone_node_admits_clients_until_its_call_ends(fresh_node: Callable[..., NodeProcess]) -> None:
+    node = fresh_node()
+    node.launch().wait_until_serving()
+    with node.session() as callee, node.session() as caller:
+        callee.register("test.procedure")
+        request = caller.start(CALL, {}, "test.procedure")
+        invocation = callee.next(INVOCATION)
+        terminate(node)
+        eventually(lambda: "is stopping" in node.log(), SOON_S, "the stop")
+        terminate(node)
+        with node.session() as newcomer:
+            short = newcomer.start(CALL, {}, "test.procedure", [1])
+            callee.answer_invocation()
+            assert newcomer.answer(short)[3:] == [[1]]
+        callee.connection.send([YIELD, invocation[1], {}, [2]])
+        assert caller.answer(request)[3:] == [[2]]
+        assert callee.is_sent_away()
+    assert stopped_after(node) < SOON_S
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signals_before_the_reactor_runs_cause_a_clean_stop(
     fresh_node: Callable[..., NodeProcess], number: int

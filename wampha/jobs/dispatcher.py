@@ -93,6 +93,8 @@ class Dispatcher:
             return
         session = self._host.router.internal_sessions.of(self._realm, self.settings.name)
         callees = session.callees(self.settings.call) if session else ()
+        drained = self._host.ledger.tables.vacancies.drained
+        callees = [each for each in callees if each.session not in drained]  # jobs can wait for the next worker
         if session is None or not callees:
             return
         self.served_at = self._host.clock.now()

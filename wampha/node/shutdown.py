@@ -6,6 +6,8 @@
     4. commit `leave` and close client connections    until LINKS_S before the deadline
     5. close the links                                until the deadline
 
+Before step 1, a standalone node waits for its running calls and serves as usual, as its clients have no other node.
+
 Step 3 precedes step 4 because peers accept no messages from a node that has left. From step 4 on, the node serves
 nothing (protocol rule 5). Each step ends when it is done or its time is up, even with no quorum, or with clients or
 peers that hang. Sessions that step 2 has left end in slices during the later steps, and nothing is read from them.
@@ -25,6 +27,7 @@ from wampha.config.consistency import DRAIN_END_S
 from wampha.config.schema import Drain
 from wampha.ledger.base import NodeLedger
 from wampha.node.lifecycle import Lifecycle
+from wampha.routing.clients.drain import await_running_calls
 from wampha.routing.ports import Clock
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import ENDS, Work
@@ -61,15 +64,19 @@ class Shutdown:
         The Deferred fires when everything is closed, at the deadline at the latest.
         """
         sessions, deadline_s = self._router.sessions(), self._drain.deadline_s
-        end = self._clock.now() + deadline_s
+        began = self._clock.now()
+        end = began + deadline_s
         self._log.info("{name} is stopping; draining {sessions} session(s)", name=self._name, sessions=sessions)
         drain_end = end - min(DRAIN_END_S, deadline_s * _END_SHARE)
+        if self._links is None:
+            yield self._wait_until(drain_end, _as_deferred(self._await_running_calls))
+        drain_sessions = partial(self._drain_sessions, self._clock.now() - began)
         # Close the ports first, so that a drained client cannot reconnect to this node.
         yield self._wait_until(drain_end, self._listeners.shut())
         self._listeners.refuse_opening()
         if not (
             yield self._wait_until(
-                drain_end, _as_deferred(self._ledger.transfer_leadership), _as_deferred(self._drain_sessions)
+                drain_end, _as_deferred(self._ledger.transfer_leadership), _as_deferred(drain_sessions)
             )
         ):
             self._warn(
@@ -92,10 +99,14 @@ class Shutdown:
         yield self._wait_until(end, closed, self._links.stop() if self._links else defer.succeed(None))
         self._log.info("{name} has stopped", name=self._name)
 
-    def _drain_sessions(self, done: Callable[[], None]) -> None:
+    def _await_running_calls(self, done: Callable[[], None]) -> None:
+        until = self._clock.now() + self._drain.calls_s - self._drain.answer_s
+        await_running_calls(self._clock, self._router.session_manager.sessions.values(), until, done)
+
+    def _drain_sessions(self, elapsed_s: float, done: Callable[[], None]) -> None:
         drain = self._drain  # components may have used a part of its deadline
-        spread_s = min(drain.spread_s, max(0.0, drain.deadline_s - DRAIN_END_S - drain.answer_s))
-        self._router.drain(spread_s=spread_s, answer_s=drain.answer_s, calls_s=drain.calls_s, done=done)
+        spread_s = min(drain.spread_s, max(0.0, drain.deadline_s - elapsed_s - DRAIN_END_S - drain.answer_s))
+        self._router.drain(spread_s=spread_s, answer_s=drain.answer_s, calls_s=drain.calls_s - elapsed_s, done=done)
 
     def _after_ends(self, step: Callable[[], object]) -> defer.Deferred[Any]:
         """Start a step once all sessions have ended, which is usually at once."""

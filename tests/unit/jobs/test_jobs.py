@@ -314,6 +314,18 @@ def test_a_stopping_node_lets_its_jobs_finish_so_that_none_is_repeated():
     assert (finish(world, worker, seconds=2), drained.called) == ([0, 1, 2], True)
 
 
+def test_the_last_worker_gets_no_new_job_while_it_drains():
+    world = World("a", "b")
+    worker = world.worker("b")
+    fill(world, world.client("a"), 1)
+    world.run(0.3)
+    worker.call("wampha.session.drain")
+    world.run(0.2)
+    fill(world, world.client("a"), 1)
+    world.run(0.5)
+    assert len(calls(worker)) == 1
+
+
 def test_a_job_that_never_ends_does_not_hold_up_a_stop():
     world = World("a")
     world.worker("a")

@@ -333,7 +333,7 @@ def test_a_draining_single_callee_leaves_its_queue_to_its_successor(home):
     for _ in range(4):
         shop.call()
     shop.copies[0].call("wampha.session.drain")
-    shop.run(0.5)
+    shop.run(2.5)
     shop.call()
     assert shop.work(shop.copies[0]) == [1]
     successor = shop.add("c")

@@ -40,7 +40,7 @@ def test_calls_wait_for_the_successor_from_the_end_of_a_long_drain(scene: Scene,
     backend, invocation = busy_backend(scene, home)
     backend.call(SESSION_DRAIN)
     backend.subscribe("t")
-    scene.run(0.2)
+    scene.run(2.2)
     assert kinds(backend) == [Subscribed]
     scene.call("p", 2)
     scene.run(WAIT_S + 1)
@@ -87,7 +87,7 @@ def test_a_drain_is_final(scene: Scene) -> None:
 def test_calls_stop_waiting_for_a_callee_that_never_leaves(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(callee_drain, "_DRAIN_MAX_S", 1)
     backend, _ = busy_backend(scene)
-    backend.call(SESSION_DRAIN)
+    backend.call(SESSION_DRAIN, Payload.of([], {"timeout_s": 1000}))
     scene.run(0.2)
     scene.call("p", 2)
     scene.run(WAIT_S + 1)
@@ -128,9 +128,8 @@ def test_a_stopping_node_lets_a_long_call_finish(scene: Scene, stopped: str) -> 
 def test_an_endless_call_delays_a_stop_while_new_calls_wait(scene: Scene, settings: Any, limit_s: float) -> None:
     busy_backend(scene)
     stop(scene["b"], **settings)
-    scene.run(0.2)
+    scene.run(limit_s - 0.2)
     scene.call("p", 2)
-    scene.run(limit_s - 0.4)
     assert scene.errors() == []
     scene.run(0.4)
     assert scene.errors() == ["wamp.error.canceled"]

@@ -4,7 +4,8 @@ A session is served as usual until the drain reaches it. It then passes two step
 
 1. *Finishing.* New calls go to other callees. The session finishes the calls that it has made or that wait for it.
    The node handles the input that it has received, within the session's rate limit.
-   Running calls prolong this step, until `calls_s` after the start of the whole drain.
+   Running calls prolong this step, until `calls_s` after the start of the whole drain. Meanwhile the session still
+   takes the calls that no other callee can take (`rpc/retirement.py`).
 2. *Closing.* The rate limit is lifted for the remaining input. Calls that began during step 1 finish, and the session
    may call only the router's own procedures, or a busy caller would never be idle. A session that is serving a
    call may still call any procedure.
@@ -29,6 +30,7 @@ import attrs
 from wampha.routing.ports import Audit, Cancellable, Clock
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.resume import ResumeCoordinator
+from wampha.routing.rpc.retirement import Retirement, RunningCalls
 from wampha.routing.runtime.work import Steps, Work, in_steps
 from wampha.routing.sessions.end_reasons import STOPPING, Ending
 from wampha.routing.sessions.kill import weight_of
@@ -45,6 +47,30 @@ _CLOSING_MIN_S: Final = 0.5  # time for the remaining input, even if `answer_s` 
 _ENDING_S: Final = 2.0  # after the second step's deadline, for the accepted messages to take effect
 
 
+def await_running_calls(clock: Clock, sessions: Iterable[Session], until: float, done: Callable[[], None]) -> None:
+    """Call `done` when the calls that these sessions run now have ended, or at the time `until`.
+
+    A standalone node serves as usual meanwhile. So a long new call ends the wait too, before more of its kind begin and
+    are cut off. A stream does not: its caller gets a part of it, which no other node could give.
+    """
+    callees = [RunningCalls(clock, session) for session in sessions if session.invocations]
+
+    def check() -> None:
+        has_old = has_long = False
+        for calls in callees:
+            for call in calls.update():
+                if not calls.is_new(call):
+                    has_old = True
+                elif calls.is_long(call) and "receive_progress" not in call.invocation_details:
+                    has_long = True
+        if has_old and not has_long and clock.now() < until:
+            clock.call_later(BEAT_S, check)
+        else:
+            done()
+
+    check()
+
+
 @attrs.define(eq=False, repr=False, kw_only=True)
 class SessionDrain:
     """Closes a node's connections at a steady rate, then calls `done` once, unless `stop` came first."""
@@ -58,6 +84,7 @@ class SessionDrain:
     _done: Callable[[], None]
     _closes: bool = True  # False for components: they leave by themselves, and may call until then
     _ending: Ending = STOPPING
+    _retirements: dict[Session, Retirement] = attrs.Factory(dict)  # of the sessions in step 1 that were running calls
     _waiting: deque[Connection] = attrs.Factory(deque)
     _leaving: list[Connection] = attrs.Factory(list)
     _per_beat: int = 0
@@ -107,6 +134,7 @@ class SessionDrain:
         if self._waiting or self._leaving or lingers:
             self._timer = self._clock.call_later(max(0.0, next_at - self._clock.now()), self._start_beat)
         else:
+            self._retirements.clear()
             self._done()
 
     def _start_beat(self) -> None:
@@ -128,8 +156,14 @@ class SessionDrain:
     def _begin(self, session: Session) -> None:
         earlier = session.departure
         session.departure = Departure(session, self._clock.now() + self._answer_s, self._ending)
+        if session.invocations:
+            realm = self._realms[session.realm]
+            deadline = max(session.departure.deadline, self._calls_until)
+            self._retirements[session] = Retirement(
+                self._clock, session, offers=realm.offers, callees=realm.dealer.callees, deadline=deadline
+            )
         if self._resumes.may_move(session):
-            if earlier is None:  # otherwise an earlier drain has prepared the move
+            if earlier is None or earlier.takes_calls:  # otherwise an earlier drain has prepared the move
                 self._resumes.prepare_move(session)
             if session.connection is None and session.calls:
                 self._linger(self._answer_s)
@@ -176,31 +210,53 @@ class SessionDrain:
         is_late = moves or now >= departure.deadline
         if serves_queue and not departure.closing and realm.dealer.callees.has_last_backlog(session, is_late=is_late):
             return False
-        is_callee = not moves and realm.retire(session, max(self._answer_s, _CLOSING_MIN_S) / 2)
+        is_callee = not moves and self._retire(session)
         if departure.closing:
             return True
         if moves:
-            busy = is_serving = self._resumes.has_sent_invocations(session)
+            busy = is_serving = self._serves_before_move(session, departure)
         else:
             self._resumes.cancel_move(session)  # the last other node may have left meanwhile
             is_serving = bool(session.invocations)
             busy = is_serving or bool(session.registrations or session.removals or realm.broker.holds_up(session))
         # A callee's own calls get no more time, because new calls may be waiting for it to reconnect.
         is_calling = not (is_callee or session.registrations) and departure.has_earlier_calls()
-        if (is_serving or is_calling) and now < self._calls_until:
+        is_stuck = session in self._retirements and self._retirements[session].may_be_deadlocked()
+        if (is_serving or is_calling) and now < self._calls_until and not is_stuck:
             if not (serves_queue or session.removals):
-                realm.offers.finish_retiring(session)
+                realm.offers.finish_queues(session)
             return False
         busy = busy or bool(session.pending_requests) or departure.has_earlier_calls()
         busy = busy or session.client.has_input() or session.has_waiting_messages()
         if busy and now < departure.deadline:
             return False
+        self._begin_closing(session, departure, moves)
+        return True
+
+    def _retire(self, session: Session) -> bool:
+        """Remove the registrations that the session does not keep. Return False if it is no callee."""
+        kept = self._retirements[session].keep() if session in self._retirements else ()
+        return self._realms[session.realm].retire(session, max(self._answer_s, _CLOSING_MIN_S) / 2, kept)
+
+    def _serves_before_move(self, session: Session, departure: Departure) -> bool:
+        """Send or postpone the new INVOCATIONs of a session that will migrate. Return True if it is running a call."""
+        unsent = self._resumes.unsent_invocations(session)
+        takes_calls = session in self._retirements and self._retirements[session].keeps_all(unsent)
+        if takes_calls:
+            self._resumes.cancel_move(session)
+        elif departure.takes_calls:
+            self._resumes.prepare_move(session)
+        departure.takes_calls = takes_calls
+        return not unsent.issuperset(session.invocations)
+
+    def _begin_closing(self, session: Session, departure: Departure, moves: bool) -> None:
+        realm = self._realms[session.realm]
+        self._retirements.pop(session, None)
         departure.closing = True
         departure.refuses_calls = self._closes and not moves
-        departure.deadline = now + max(self._answer_s, _CLOSING_MIN_S)
+        departure.deadline = self._clock.now() + max(self._answer_s, _CLOSING_MIN_S)
         realm.offers.finish_retiring(session)
         realm.lift_rate_limit(session)
-        return True
 
     def _may_close(self, session: Session, departure: Departure) -> bool:
         """Return True once the session's remaining input is handled, or the time for step 2 of its drain is up.

@@ -435,15 +435,15 @@ class Realm:
         rows: list[Followed | Offered] = [*session_state.subscriptions, *session_state.registrations]
         self._work.begin(Adoption, in_steps(rows, adopt))
 
-    def retire(self, session: Session, within_s: float) -> bool:
-        """Announce a drained callee, and then remove its registrations. Return False if the session is no callee.
+    def retire(self, session: Session, within_s: float, kept: Collection[int]) -> bool:
+        """Announce a drained callee, and then remove its registrations except `kept`. Return False if it is no callee.
 
         Call this repeatedly until the session ends (protocol rule 122). A silent node gets `within_s` to answer.
         """
         failovers = self.dealer.failovers
         is_callee = session.registrations or session.pending_requests or failovers.drained_at(session.id) is not None
         if is_callee and failovers.announce_drain(session.id, within_s, session in self.offers.drained):
-            self.offers.retire(session, self.dealer.delays.after_routed_calls)
+            self.offers.retire(session, self.dealer.delays.after_routed_calls, kept)
         return bool(is_callee)
 
     def migrate_out(self, session: Session, unsent: Iterable[int]) -> None:

@@ -189,10 +189,9 @@ class ResumeCoordinator:
         if session.resumable:
             self._resumptions.by_session[session].session_outbox.release_invocations()
 
-    def has_sent_invocations(self, session: Session) -> bool:
-        """Return True if a resumable session has unanswered INVOCATIONs that were already sent to its client."""
-        unsent = self._resumptions.by_session[session].session_outbox.unsent_invocations()
-        return not unsent.issuperset(session.invocations)
+    def unsent_invocations(self, session: Session) -> set[int]:
+        """Return the request ids of a resumable session's INVOCATIONs that were not sent to its client yet."""
+        return self._resumptions.by_session[session].session_outbox.unsent_invocations()
 
     def awaits_migrations(self) -> bool:
         """Return True if a drain should wait: resumable sessions are left, and another node could take them."""

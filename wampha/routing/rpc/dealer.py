@@ -194,12 +194,29 @@ class Dealer:
         """Return True if the call's procedure is failing over. Then delay the call, or refuse it if too many wait."""
         if not self.waits.must_wait(pending, registration):
             return False
+        if registration is None and self._send_nested(pending):
+            return True
         if self.delays.is_full and not pending.attempts:  # other calls are already in memory
             self._calls.refuse(pending, self.waits.overflow(pending))
         else:
             self.waits.begin(pending, registration)
             self._add_delayed(pending, registration)
         return True
+
+    def _send_nested(self, pending: PendingCall) -> bool:
+        """Send a draining callee's new call to its own removed registration. Return False if it has none with room.
+
+        Otherwise a handler would wait for the successor, which waits for that handler (rule 122).
+        """
+        caller = pending.caller
+        is_nested = bool(caller.invocations) and not pending.attempts
+        offer = self.callees.vacated_offer(caller, pending.call.procedure) if is_nested else None
+        if offer is None or offer.callee is None:
+            return False
+        pending.target = offer.callee
+        pending.registration = offer.id
+        pending.attempts = 1
+        return self._invoke_local(pending, offer, waits=True) is None
 
     def _add_delayed(self, pending: PendingCall, registration: Registration | None) -> None:
         if not pending.attempts:  # from now on, later calls may overtake it

@@ -2,12 +2,12 @@
 
 A client that loses its connection silently (sleep, a network change) reconnects long before its old session times out.
 So a conflicting REGISTER makes each callee's node probe that callee's connection at once. A callee loses its session
-and procedures only if its machine does not answer. A busy callee keeps them.
+and procedures only if its machine does not answer. A busy callee keeps them, unless it is draining.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
 
@@ -46,6 +46,8 @@ class Holders(Part):
     def __init__(
         self, ports: Ports, queries: ClusterQueries, order: OrderParts, *, sessions: Mapping[int, Session]
     ) -> None:
+        # id of a draining session -> removes its registrations with these ids, for a successor
+        self.yielding: Final[dict[int, Callable[[Iterable[int]], None]]] = {}
         self._pipelines: Final = order.pipelines
         self._clock: Final = ports.clock
         self._cluster_queries: Final = queries
@@ -129,6 +131,8 @@ class Holders(Part):
                     self._rows.after_removals(partial(answer, kept))
 
         for registration, session in question.offers:
+            if session in self.yielding and self._holds(registration, session):
+                self.yielding[session]([registration])
             if self._holds(registration, session):
                 callee = self._sessions[session]
                 callee.client.probe(partial(self._on_probed, callee, found))

@@ -278,6 +278,25 @@ class Callees:
                 return True
         return False
 
+    def has_substitute(self, offer: Offer) -> bool:
+        """Return True if the procedure has another callee that is connected, reachable and not draining."""
+        tables = self._ledger.tables
+        row = tables.registered(self._realm, offer.id)
+        for callee in self._reachable(self._away.present(row)) if row else ():
+            local = self._active.get((offer.id, callee.session))
+            is_departing = local is not None and local.session.departure is not None
+            if not (local is offer or is_departing or callee.session in tables.vacancies.drained):
+                return True
+        return False
+
+    def vacated_offer(self, session: Session, procedure: str) -> Offer | None:
+        """Return the draining session's removed registration for which a call of this URI would wait, if any."""
+        vacancies = self._ledger.tables.vacancies.matching(self._realm, procedure)
+        if not vacancies:
+            return None
+        key = (vacancies[0].match, vacancies[0].procedure)
+        return next((each for each in self._offers.retired(session) if (each.key.match, each.key.uri) == key), None)
+
     def _queue_early(self, offer: Offer, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
         """Queue the call and return True if it must wait until the callee has been sent a REGISTERED.
 

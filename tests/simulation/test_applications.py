@@ -1,0 +1,189 @@
+"""No generated application is worse than on the last release. `python -m tests.simulation compare` runs more."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from tests.simulation.applications import command
+from tests.simulation.applications.accepted import ACCEPTED
+from tests.simulation.applications.model.application import Load, generate
+from tests.simulation.applications.model.record import Outcome, Record
+from tests.simulation.applications.model.run import run
+from tests.simulation.applications.trees import CannotRun, Commit, Tree, digest
+from tests.simulation.applications.verdicts import Runs, compare, verdict
+from tests.support import releases
+from wampha.messages.model import Result
+from wampha.routing.rpc.calls import Calls
+
+SEEDS = ("0..14", "15..29")  # about a minute in all
+SMALL = replace(generate(5), load=Load("crowd", users=2, from_s=0, over_s=1))
+
+
+@pytest.fixture(scope="module")
+def cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    if releases.short_id(releases.COMMITS["0.9.0"]) is None:
+        pytest.skip("this clone lacks the released commits")
+    return tmp_path_factory.mktemp("applications")
+
+
+@pytest.fixture(scope="module")
+def regressed(cache: Path) -> Iterator[tuple[Tree, Tree]]:
+    with Commit("0.9.0", cache, {}) as old, Commit("0.10.0", cache, {}) as new:
+        yield old, new
+
+
+def _command(*arguments: str) -> int:
+    parser = argparse.ArgumentParser()
+    command.add_arguments(parser)
+    return command.main(parser.parse_args(arguments))
+
+
+def _calls(failed: int = 0, of: int = 100, took_s: float = 1) -> Record:
+    return Record({"call": [Outcome(0, took_s, "error" if number < failed else None) for number in range(of)]})
+
+
+def _tree(*records: Record) -> Tree:
+    """Return a tree whose repetitions give these records in turn."""
+    tree = Tree("fake", Path(), {})
+    tree.run = lambda _, repetition: records[repetition % len(records)]
+    return tree
+
+
+def _verdict(old: Tree, new: Tree) -> str:
+    return verdict(compare(Runs(old, 0), Runs(new, 0)))
+
+
+def _fails(old: Tree, new: Tree, seed: int = 0) -> bool:
+    report = command.Report([old], new, has_details=True)
+    report.add(seed)
+    return report.has_failed
+
+
+@pytest.mark.parametrize("seeds", SEEDS)
+def test_no_application_is_worse_than_on_the_last_release(cache: Path, seeds: str) -> None:
+    status = _command(seeds, "--cache", str(cache))
+    assert status == 0, "look at a seed with `python -m tests.simulation compare SEED --details`"
+
+
+@pytest.mark.parametrize(
+    ("seed", "kind"),
+    [
+        pytest.param(297, "login", id="an authenticator is slower after an outage"),
+        pytest.param(2077, "call", id="a crashing copy empties the queue"),
+    ],
+)
+def test_known_regression_is_noticed(regressed: tuple[Tree, Tree], seed: int, kind: str) -> None:
+    old, new = regressed
+    differences = compare(Runs(old, seed), Runs(new, seed))
+    assert kind in [difference.kind for difference in differences if difference.is_loss]
+
+
+def test_worse_seed_fails_the_command(cache: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    sides = ["--against", "0.9.0", "--against", "0.10.0", "--new", "0.10.0"]
+    assert _command("2077", *sides, "--cache", str(cache)) == 1
+    output = capsys.readouterr().out
+    assert "against 0.9.0: worse" in output
+    assert "against 0.10.0: alike" in output
+
+
+@pytest.mark.parametrize(
+    ("old", "alike", "worse"),
+    [
+        pytest.param(_calls(0), _calls(3), _calls(4), id="few failures"),
+        pytest.param(_calls(0, of=500), _calls(9, of=500), _calls(10, of=500), id="many requests"),
+        pytest.param(_calls(50), _calls(59), _calls(60), id="many failures"),
+        pytest.param(_calls(took_s=1), _calls(took_s=1.75), _calls(took_s=1.76), id="latency"),
+    ],
+)
+def test_difference_must_reach_its_threshold(old: Record, alike: Record, worse: Record) -> None:
+    assert _verdict(_tree(old), _tree(alike)) == "alike"
+    assert _verdict(_tree(old), _tree(worse)) == "worse"
+    assert _verdict(_tree(worse), _tree(old)) == "better"
+
+
+def test_difference_must_hold_between_all_runs() -> None:
+    old = _tree(_calls(0), _calls(0), _calls(20))
+    new = _tree(_calls(20), _calls(20), _calls(40))
+    assert _verdict(old, new) == "alike"
+
+
+def test_loss_outweighs_a_gain() -> None:
+    old = _calls(90)
+    new = _calls(0)
+    old.outcomes["login"] = _calls(0).outcomes["call"]
+    new.outcomes["login"] = _calls(4).outcomes["call"]
+    assert _verdict(_tree(old), _tree(new)) == "worse"
+
+
+def test_accepted_seed_may_be_worse_but_not_broken(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(ACCEPTED, "fake", {7: "a reason"})
+    old = _tree(_calls(0))
+    worse = _calls(50)
+    assert _fails(old, _tree(worse), seed=8)
+    assert not _fails(old, _tree(worse), seed=7)
+    worse.violations.append("second answer")
+    assert _fails(old, _tree(worse), seed=7)
+
+
+def test_seed_that_cannot_run_fails(capfd: pytest.CaptureFixture[str]) -> None:
+    with Tree("the checkout", releases.ROOT, {"call_queue_max": "many"}) as old:
+        assert _fails(old, _tree(_calls()))
+    assert "call_queue_max" in capfd.readouterr().err
+
+
+def test_second_answer_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    answer = Calls.result
+
+    def answer_twice(calls, pending, details, payload) -> None:
+        answer(calls, pending, details, payload)
+        pending.caller.client.send(Result(pending.call.request, details, payload))
+
+    assert not run(SMALL, 0, {}).violations
+    monkeypatch.setattr(Calls, "result", answer_twice)
+    assert any(violation.startswith("second answer") for violation in run(SMALL, 0, {}).violations)
+
+
+@pytest.mark.logs_errors
+def test_error_in_a_node_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Calls, "result", Mock(side_effect=ZeroDivisionError))
+    assert any("ZeroDivisionError" in violation for violation in run(SMALL, 0, {}).violations)
+
+
+def test_commit_runs_each_repetition_once(
+    regressed: tuple[Tree, Tree], cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, _ = regressed
+    record = old.run(2077, 0)
+    monkeypatch.setattr(Tree, "_start_child", Mock(side_effect=CannotRun))
+    again = Commit(old.name, cache, {})
+    assert again.run(2077, 0) == record
+    with pytest.raises(CannotRun):
+        again.run(2077, 99)
+
+
+def test_cache_depends_on_code_and_settings_but_not_on_comments(tmp_path: Path) -> None:
+    module = tmp_path / "users.py"
+    module.write_text("USERS = 1")
+    first = digest(tmp_path, {})
+    module.write_text('"""A docstring."""\nUSERS = 1  # a comment')
+    assert digest(tmp_path, {}) == first
+    assert digest(tmp_path, {"call_queue_max": 1}) != first
+    module.write_text("USERS = 2")
+    assert digest(tmp_path, {}) != first
+
+
+def test_conditions_select_seeds(cache: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    conditions = ["--where", "incident.kind=outage", "--where", "authenticator.copies>3"]
+    assert _command("108", "297..297", "2077", *conditions, "--list", "--cache", str(cache)) == 0
+    assert [word for word in capsys.readouterr().out.split() if word.startswith("seed=")] == ["seed=297"]
+
+
+@pytest.mark.parametrize("option", ["--where=colour=red", "--where=nodes>many", "--against=no-such-commit"])
+def test_comparison_of_nothing_is_an_error(option: str) -> None:
+    assert _command("0..9", option) == 2

@@ -111,7 +111,7 @@ class Cryptosign(SourceMethod[KeyHolder]):
             else _signer(candidates, signed[:_SIGNATURE_BYTES], signed[_SIGNATURE_BYTES:], expected)
         )
         if not lookup.known:
-            raise login_failed(lookup.cause)
+            raise login_failed(lookup.cause, may_retry=lookup.may_retry)
         if key is None:
             raise login_failed("wrong signature")
         if key not in principal.keys:

@@ -9,6 +9,8 @@ With `expires_in_s`, the login ends after that many seconds.
 An invalid response or an error rejects the client. A deliberate error's URI and first argument go to the client; the
 error of a crash goes only to the log. If the authenticator is absent or too slow, the client may retry.
 
+Some authenticators deny by crashing. So a crash counts as a failed login, but its refusal has `may_retry`.
+
 WAMP-CRA, SCRAM and cryptosign call the authenticator before their challenge. Unless it raised a deliberate error, a
 rejected client still gets a challenge, for a made-up principal (a decoy), and is rejected after that. Decoys imitate
 the principals that the authenticator has returned so far.
@@ -36,7 +38,7 @@ from wampha.auth.steps import (
     login_failed,
     login_unavailable,
 )
-from wampha.errors import LoginDenied, LoginFailed, SessionRefused, TokenExpired
+from wampha.errors import Canceled, LoginDenied, LoginFailed, SessionRefused, TokenExpired
 from wampha.messages.loading import load
 from wampha.messages.values import MSGPACK, Untranscodable, dump
 
@@ -61,8 +63,18 @@ _DENIALS: Final = frozenset(
 _AMBIGUOUS: Final = frozenset(
     ("wamp.error.not_authorized", "wamp.error.authorization_denied", "wamp.error.authorization_failed")
 )
-# Errors outside `wamp.` with which libraries report a crash: Thruway (PHP).
-_CRASHES: Final = frozenset(("thruway.error.invocation_exception",))
+# The errors with which libraries report an uncaught exception.
+_CRASHES: Final = frozenset(
+    (
+        "wamp.error.runtime_error",  # most libraries
+        "wamp.error.invocation_exception",  # wampy.js
+        "wamp.error.internal_error",  # xconn
+        "wamp.error.unknown",  # Connectanum
+        "thruway.error.invocation_exception",
+        Canceled.uri,  # from the router, if the call has lost one callee after the other
+    )
+)
+_CRASH_ENDINGS: Final = ("error.invoke.failure", "error.invoke.failed")  # swampyer, after the application's prefix
 
 
 @attrs.define(eq=False, repr=False)
@@ -92,7 +104,7 @@ class Dynamic(Generic[P]):
             if isinstance(refused, LoginDenied) and not is_generic:
                 raise  # the authenticator wants the client to know
             decoy = self._kind.decoy(request.authid, self._decoys.get(realm) or Decoys(self._key))
-            return PrincipalLookup(request.authid, decoy, known=False, cause=refused.cause)
+            return PrincipalLookup(request.authid, decoy, known=False, cause=refused.cause, may_retry=refused.may_retry)
         self._decoys.setdefault(realm, Decoys(self._key)).add(lookup.authid or "", lookup.principal)
         if len(self._decoys) > _REALMS_MAX:
             del self._decoys[next(iter(self._decoys))]
@@ -113,9 +125,8 @@ class Dynamic(Generic[P]):
         args = (request.realm or None, request.authid, details)
         result: ProcedureResult = yield CallProcedure(self._realm or request.realm, self._procedure, args)
         if result.error is not None:
-            raise _refusal(
-                result, f"{self._procedure} answered {result.error}" + (result.cause and f": {result.cause}")
-            )
+            cause = f"{self._procedure} answered {result.error}" + (result.cause and f": {result.cause}")
+            raise _refusal(result, cause, may_retry=_is_crash(result, request.authid))
         if result.value is None:
             raise login_failed(f"{self._procedure} returned no result, so access is denied")
         try:
@@ -144,7 +155,14 @@ class Dynamic(Generic[P]):
         return (DYNAMIC_DIGEST,)
 
 
-def _refusal(result: ProcedureResult, cause: str) -> SessionRefused:
+def _is_crash(result: ProcedureResult, authid: str | None) -> bool:
+    """Return True if the error is an uncaught exception, other than Python's KeyError for an unknown authid."""
+    if authid is not None and result.text in (authid, repr(authid)):
+        return False
+    return result.error in _CRASHES or str(result.error).endswith(_CRASH_ENDINGS)
+
+
+def _refusal(result: ProcedureResult, cause: str, *, may_retry: bool) -> SessionRefused:
     """Convert an authenticator's error to the exception that rejects the client.
 
     A deliberate error keeps its URI, and a crash's details go only to the log. If the authenticator was unavailable,
@@ -156,7 +174,7 @@ def _refusal(result: ProcedureResult, cause: str) -> SessionRefused:
     if uri == TokenExpired.uri:
         return login_expired(cause)
     if uri in _CRASHES or (uri.startswith(_WAMP_PREFIX) and uri not in _DENIALS | _AMBIGUOUS):
-        return login_failed(f"{cause}: {text}" if text else cause)
+        return login_failed(f"{cause}: {text}" if text else cause, may_retry=may_retry)
     if text is None or uri in _AMBIGUOUS:
-        return LoginDenied(uri, str(login_failed()), f"{cause}: {text}" if text else cause)
-    return LoginDenied(uri, text, cause)
+        return LoginDenied(uri, str(login_failed()), f"{cause}: {text}" if text else cause, may_retry=may_retry)
+    return LoginDenied(uri, text, cause, may_retry=may_retry)

@@ -73,6 +73,7 @@ class PrincipalLookup(NamedTuple, Generic[P]):
     unverified: bool = False  # the authenticator returned no authid, so `authid` comes from the client
     cause: str = "unknown authid"  # for the log, if `known` is False
     expires_ms: int = 0  # see `Proved`
+    may_retry: bool = False  # `known` is False because the authenticator has crashed
 
     @property
     def name(self) -> str:

@@ -139,7 +139,7 @@ class Scram(SourceMethod[Verifier]):
         answer: Authenticate = yield SendChallenge(self._method, self._challenge(request, lookup.principal, nonce))
         message = _verified_message(request.authid, lookup.principal, (client_nonce, nonce), answer, binding)
         if not lookup.known or message is None:
-            raise login_failed(lookup.cause if not lookup.known else "wrong proof")
+            raise login_failed(lookup.cause if not lookup.known else "wrong proof", may_retry=lookup.may_retry)
         proof = base64.b64encode(hmac.digest(lookup.principal.server_key, message, hashlib.sha256)).decode()
         extra = {**lookup.extra, "verifier": proof, "scram_server_signature": proof}
         digest = self.source.digest(lookup.principal)

@@ -238,12 +238,13 @@ class Method(Protocol):
         """
 
 
-def login_failed(cause: str = "") -> SessionRefused:
+def login_failed(cause: str = "", *, may_retry: bool = False) -> SessionRefused:
     """Return the error for wrong credentials and unknown authids alike, so that it does not reveal who exists.
 
     `cause` goes only to the log.
     """
-    return LoginFailed(AUTHENTICATION_FAILED, "Login failed: unknown authid or wrong credentials.", cause)
+    message = "Login failed: unknown authid or wrong credentials."
+    return LoginFailed(AUTHENTICATION_FAILED, message, cause, may_retry=may_retry)
 
 
 def authid_missing(cause: str = "no authid") -> SessionRefused:

@@ -98,7 +98,7 @@ class WampCra(SourceMethod[SecretHolder]):
             key = yield Compute(partial(derived, holder.secret, holder.salted), telltale=True)
             is_correct = hmac.compare_digest(signed, _signature(key, challenge))
         if not lookup.known or not is_correct:
-            raise login_failed(lookup.cause if not lookup.known else "wrong signature")
+            raise login_failed(lookup.cause if not lookup.known else "wrong signature", may_retry=lookup.may_retry)
         return lookup.grant(METHOD, self.source.provider, request.authid or authid, self.source.digest(holder))
 
 

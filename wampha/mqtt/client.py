@@ -117,6 +117,9 @@ class RouterClient(Guest):
         if ending is LOGIN_EXPIRED:
             self.close(Refused("the login has expired", Reason.MAXIMUM_CONNECT_TIME))
             return
+        if ending.may_retry:  # many devices never reconnect after a refusing CONNACK
+            self.end(Refused("the authenticator has crashed", Reason.SERVER_UNAVAILABLE))
+            return
         if ending.cause.is_temporary:
             otherwise = Reason.SERVER_UNAVAILABLE
         else:

@@ -303,9 +303,9 @@ export class Client<A extends types.Api = types.Untyped> {
     this.#error = reason;
     this.#noteFailure(link, reason);
     if (this.#session) this.#setState("reconnecting");
-    const isExpired = reason.uri === "wampha.error.token_expired";
-    if (isExpired || reason.uri === "wamp.error.protocol_violation") this.#host.report(reason);
-    return isExpired || this.#refusals.get(link.url) === reason;
+    const mayPassLater = reason.uri === "wampha.error.token_expired" || this.#outlastsCrash(link);
+    if (mayPassLater || reason.uri === "wamp.error.protocol_violation") this.#host.report(reason);
+    return mayPassLater || this.#refusals.get(link.url) === reason;
   }
 
   /** Log an outage once, when each URL has failed. An `onError` that ends the program must not get it. */
@@ -327,7 +327,7 @@ export class Client<A extends types.Api = types.Untyped> {
    */
   #finalRefusal(link: Link, reason: WampError): WampError | undefined {
     const [refusals, before] = [this.#refusals, this.#refusals.size];
-    if (this.#login.isFinal(reason, Boolean(link.session))) {
+    if (this.#login.isFinal(reason, Boolean(link.session)) && !this.#outlastsCrash(link)) {
       if (link.session) return reason;
       refusals.set(link.url, reason);
     }
@@ -336,6 +336,11 @@ export class Client<A extends types.Api = types.Untyped> {
       return [...refusals.values()][0];
     }
     if (this.#session && refusals.size > before) this.#reportRefusal(reason, link.url);
+  }
+
+  /** Return true if the authenticator has crashed at a reconnect. At a first login, that may be its denial. */
+  #outlastsCrash(link: Link): boolean {
+    return link.mayRetry && Boolean(this.#session);
   }
 
   readonly #reportRefusal = ({ uri, message }: WampError, url: string) => this.#host.report(failure(uri, `${withoutSecrets(url)}: ${message}`));

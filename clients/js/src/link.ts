@@ -93,6 +93,8 @@ export class Link extends Scope {
   largest = { bytes: 0, uri: "", request: 0 };
   /** True after a publication or a call of the application. */
   hasSent = false;
+  /** The node has refused the login because its authenticator crashed. */
+  mayRetry = false;
   onHeartbeat: () => void = ignore;
   onGap: () => void = ignore;
 
@@ -386,6 +388,7 @@ export class Link extends Scope {
 
   #part(details: Kwargs, reason: string): void {
     this.#farewell = failure(reason, details.message ?? "");
+    this.mayRetry = details.x_may_retry === true;
     this.#socket.close(1000);
   }
 

@@ -155,6 +155,7 @@ def test_a_name_that_an_authenticator_rejects_gets_a_challenge(method: str, no: 
         steps.send(steps.send(Authenticate("x", {})).run())  # type: ignore[union-attr]  # only wampcra calculates
     assert not isinstance(caught.value, LoginDenied)
     assert "com.auth" in caught.value.cause
+    assert caught.value.may_retry is (no.error == "wamp.error.runtime_error")
 
 
 def test_an_error_that_an_authenticator_has_chosen_still_reaches_the_client() -> None:

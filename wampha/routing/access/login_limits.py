@@ -47,6 +47,7 @@ class _Wrong(NamedTuple):
     checked_at: float
     reason: str
     message: str
+    may_retry: bool
 
 
 class Attempt:
@@ -125,13 +126,15 @@ class LoginLimits:
         taken = [self._taken[bucket] + self.shared.elsewhere(bucket) for bucket in attempt.places]
         if taken and all(map(le, taken, spare)):
             return None
-        return LoginFailed(wrong.reason, wrong.message, "the same credentials have failed before, so were not checked")
+        cause = "the same credentials have failed before, so were not checked"
+        return LoginFailed(wrong.reason, wrong.message, cause, may_retry=wrong.may_retry)
 
     def remember(self, credentials: int, refusal: LoginFailed | None) -> None:
         """Record the result of a check for `repeated_refusal`. `credentials` is a hash of all that decides it."""
         self._wrong.pop(credentials, None)
         if refusal is not None:
-            self._wrong[credentials] = _Wrong(self._clock.now(), refusal.reason, str(refusal)[:_WRONG_CHARACTERS])
+            message = str(refusal)[:_WRONG_CHARACTERS]
+            self._wrong[credentials] = _Wrong(self._clock.now(), refusal.reason, message, refusal.may_retry)
             if len(self._wrong) > _WRONG_MAX:
                 del self._wrong[next(iter(self._wrong))]
 

@@ -354,7 +354,7 @@ class ClientHandler:
             self._session_manager.audit_refused_resume(self.client, refused)
         self._session_manager.counters.add("hello_refused")
         how = EndReason.UNAVAILABLE if isinstance(refused, SessionUnavailable) else EndReason.REFUSED
-        self.dismiss(Ending(how, self._listener_auth.reason(refused), str(refused)))
+        self.dismiss(Ending(how, self._listener_auth.reason(refused), str(refused), refused.may_retry))
 
     def _goodbye(self, goodbye: Any) -> None:
         session = self._session
@@ -458,6 +458,8 @@ class ClientHandler:
 
 
 def _details(ending: Ending) -> Options:
+    if ending.may_retry:
+        return {"message": ending.message, "x_may_retry": True}
     return NO_OPTIONS if ending.message is None else {"message": ending.message}
 
 

@@ -51,6 +51,7 @@ class Ending(NamedTuple):
     cause: EndReason
     reason: str = ""  # the URI for GOODBYE, ABORT and the audit log
     message: str | None = None
+    may_retry: bool = False  # a login is refused because its authenticator has crashed
 
     def audit_fields(self) -> dict[str, str]:
         """Return the reason and message for the audit log, omitting empty ones."""

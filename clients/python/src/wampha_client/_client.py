@@ -377,7 +377,7 @@ class BaseClient:
                 self._host.report(error)
             else:
                 await self._serve(link)
-                if link.reason.uri == EXPIRED or self._refusals.get(link.url) is link.reason:
+                if link.reason.uri == EXPIRED or self._outlasts_crash(link) or self._refusals.get(link.url) is link.reason:
                     pause_max_s = _TOKEN_RETRY_MAX_S
                 if link.joined.value and time.monotonic() - started > _STABLE_S:
                     failures = 0
@@ -415,7 +415,7 @@ class BaseClient:
         self._host.problem = link.reason
         LOG.info("Connecting again after %s", link.reason)
         self._note_failure(link)
-        if link.reason.uri in (EXPIRED, VIOLATION):
+        if link.reason.uri in (EXPIRED, VIOLATION) or self._outlasts_crash(link):
             self._host.report(link.reason)
         if self._session and not self._scope.error:
             self._set_state("reconnecting")
@@ -436,7 +436,7 @@ class BaseClient:
         So a first login fails after one round through all URLs, and a later one after a refusal at each.
         """
         had_session, is_news = link.joined.value is not None, False
-        if self._credentials.is_final(link.reason, had_session=had_session):
+        if self._credentials.is_final(link.reason, had_session=had_session) and not self._outlasts_crash(link):
             if had_session:
                 return link.reason
             is_news, self._refusals[link.url] = link.url not in self._refusals, link.reason
@@ -448,6 +448,10 @@ class BaseClient:
         if is_news and self._session:
             self._report_refusal(link.url)
         return None
+
+    def _outlasts_crash(self, link: Link) -> bool:
+        """Return True if the authenticator has crashed at a reconnect. At a first login, that may be its denial."""
+        return link.may_retry and self._session is not None
 
     def _report_refusal(self, url: str) -> None:
         self._host.report(failure(self._refusals[url].uri, f"{without_secrets(url)}: {self._refusals[url].message}"))

@@ -115,6 +115,7 @@ class Link(Scope):
         self._is_callee = False  # it has sent a REGISTER
         self.largest = Sent()
         self.tunnel: Tunnel | None = None
+        self.may_retry = False  # the node has refused the login because its authenticator crashed
         self.has_sent = False  # a publication or a call of the application
         self.joined: Final[Outcome[Session]] = self.guard(Outcome())
         self.identity: object = None  # the publisher for which the router compares keys, if it lasts
@@ -353,6 +354,7 @@ class Link(Scope):
 
     def _on_abort(self, details: dict[str, Any], reason: str, *_: Any) -> None:
         self._farewell = failure(reason, details.get("message", ""))
+        self.may_retry = details.get("x_may_retry") is True
         self._socket.close()
 
     def _on_goodbye(self, details: dict[str, Any], reason: str) -> None:

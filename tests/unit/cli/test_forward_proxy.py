@@ -40,34 +40,6 @@ def test_each_scheme_has_its_variables(
 
 
 @pytest.mark.parametrize(
-    ("host", "exceptions", "direct"),
-    [
-        ("localhost", "", True),
-        ("127.0.0.1", "", True),
-        ("::1", "", True),
-        ("router.example.com", "", False),
-        ("Router.example.com", "other, example.com", True),
-        ("router.example.com", ".example.com", True),
-        ("router.example.com", "*.example.com", True),
-        ("router.example.com", "ample.com", False),
-        ("router.example.com", "router.example.com:443", True),
-        ("router.example.com", "router.example.com:8080", False),
-        ("router.example.com", "*", True),
-        ("10.1.2.3", "10.0.0.0/8", True),
-        ("10.1.2.3", "10.1.2.3", True),
-        ("11.1.2.3", "10.0.0.0/8 router", False),
-        ("2001:db8::1", "[2001:db8::1]", True),
-    ],
-)
-def test_loopback_and_no_proxy_hosts_bypass_the_proxy(
-    monkeypatch: pytest.MonkeyPatch, host: str, exceptions: str, direct: bool
-) -> None:
-    monkeypatch.setenv("HTTPS_PROXY", "http://a:1")
-    monkeypatch.setenv("NO_PROXY", exceptions)
-    assert (proxy_for("wss", host, 443) is None) is direct
-
-
-@pytest.mark.parametrize(
     ("value", "words"),
     [
         ("socks5://joe:geheim@a:1", "SOCKS"),

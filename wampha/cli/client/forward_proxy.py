@@ -27,6 +27,7 @@ _VARIABLES: Final = {
     "rs": ("all",),
     "rss": ("all",),
 }
+_LOOPBACK: Final = ("localhost", "127.0.0.0/8", "::1", "::ffff:127.0.0.0/104")
 _PORTS: Final = {"http": 80, "https": 443}
 _HEAD_BYTES_MAX: Final = 64 * 1024  # of the proxy's response headers; other clients accept no more
 _STATUS: Final = re.compile(rb"HTTP/1\.[01] ([0-9]{3})")
@@ -100,24 +101,17 @@ def proxy_for(scheme: str, host: str, port: int) -> ForwardProxy | None:
 
 def _is_direct(host: str, port: int, exceptions: str) -> bool:
     """Return True if the host is a loopback host or matches `exceptions`, the value of NO_PROXY."""
-    try:
-        address = ipaddress.ip_address(host)
-    except ValueError:
-        address = None
     host = host.lower().rstrip(".")
-    if host == "localhost" or host.endswith(".localhost") or (address is not None and address.is_loopback):
-        return True
-    return any(_matches(name, host, port, address) for name in re.split(r"[,\s]+", exceptions.lower()) if name)
+    entries = [*_LOOPBACK, *exceptions.lower().replace(",", " ").split()]
+    return any(_matches(entry, host) or _matches(entry.removesuffix(f":{port}"), host) for entry in entries)
 
 
-def _matches(name: str, host: str, port: int, address: Any) -> bool:
-    """Return True if the NO_PROXY entry `name` is the host, its domain, its network, or `*`."""
-    if address is not None:
-        with contextlib.suppress(ValueError):
-            return address in ipaddress.ip_network(name.strip("[]"), strict=False)
-    name, _, only_port = name.partition(":")
-    name = name.removeprefix("*").strip(".")
-    return (not only_port or only_port == str(port)) and (not name or host == name or host.endswith(f".{name}"))
+def _matches(entry: str, host: str) -> bool:
+    """Return True if the NO_PROXY entry is the host, its domain, its network, or `*`."""
+    with contextlib.suppress(ValueError):
+        return ipaddress.ip_address(host) in ipaddress.ip_network(entry.strip("[]"), strict=False)
+    name = entry.removeprefix("*").strip(".")
+    return not name or f".{host}".endswith(f".{name}".removesuffix(":"))
 
 
 def _parse(text: str, variable: str) -> ForwardProxy:

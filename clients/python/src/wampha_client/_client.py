@@ -377,7 +377,11 @@ class BaseClient:
                 self._host.report(error)
             else:
                 await self._serve(link)
-                if link.reason.uri == EXPIRED or self._outlasts_crash(link) or self._refusals.get(link.url) is link.reason:
+                if (
+                    link.reason.uri == EXPIRED
+                    or self._outlasts_crash(link)
+                    or self._refusals.get(link.url) is link.reason
+                ):
                     pause_max_s = _TOKEN_RETRY_MAX_S
                 if link.joined.value and time.monotonic() - started > _STABLE_S:
                     failures = 0

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from contextlib import suppress
 from typing import Final
@@ -14,7 +15,7 @@ from websockets.headers import build_authorization_basic
 from websockets.uri import WebSocketURI, parse_uri
 
 _HEAD_BYTES: Final = 1 << 16  # of the proxy's answer, at most
-_LOOPBACK: Final = re.compile(r"localhost|127(\.\d+){3}|::1")
+_LOOPBACK: Final = ("localhost", "127.0.0.0/8", "::1", "::ffff:127.0.0.0/104")
 
 
 class Tunnel:
@@ -82,11 +83,26 @@ def _parse(text: str) -> SplitResult | None:
 
 def _from_environment(uri: WebSocketURI) -> SplitResult | None:
     """Read only the variables, because macOS can crash a forked child that asks for the system's settings."""
-    if _LOOPBACK.fullmatch(uri.host):
+    if _is_direct(uri.host, uri.port, ""):
         return None
     from urllib import request  # noqa: PLC0415 - slow to import, and rarely needed
 
-    if request.proxy_bypass_environment(f"{uri.host}:{uri.port}"):  # type: ignore[attr-defined]
-        return None
     proxies = request.getproxies_environment()
+    if _is_direct(uri.host, uri.port, proxies.get("no", "")):
+        return None
     return _parse(proxies.get("https") or ("" if uri.secure else proxies.get("http", "")))
+
+
+def _is_direct(host: str, port: int, exceptions: str) -> bool:
+    """Return True if the host is a loopback host or matches `exceptions`, the value of NO_PROXY."""
+    host = host.lower().rstrip(".")
+    entries = [*_LOOPBACK, *exceptions.lower().replace(",", " ").split()]
+    return any(_matches(entry, host) or _matches(entry.removesuffix(f":{port}"), host) for entry in entries)
+
+
+def _matches(entry: str, host: str) -> bool:
+    """Return True if the NO_PROXY entry is the host, its domain, its network, or `*`."""
+    with suppress(ValueError):
+        return ipaddress.ip_address(host) in ipaddress.ip_network(entry.strip("[]"), strict=False)
+    name = entry.removeprefix("*").strip(".")
+    return not name or f".{host}".endswith(f".{name}".removesuffix(":"))

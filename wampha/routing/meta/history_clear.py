@@ -18,11 +18,17 @@ from wampha.state.commands import BELOW
 
 CLEAR: Final = "wampha.history.clear"
 DELETE: Final = "wampha.history.delete"
-_NARROWING: Final = re.compile(  # parts of the names of options that would select events, or make a trial run
-    r"(?i)pub|event|ids?\b|key|hash|user|auth|role|session|pos|cursor|seq|offset|range|before|after|until|since|from"
-    r"|to\b|start|end|old|new|first|last|time(?!out)|date|(?<!mess)age|ttl|day|hour|sec|expir|limit|count|max|min|keep"
-    r"|retain|exc|only|filter|where|\bif|prefix|pattern|topic|uri|history|dry|test|simul|preview|check|noop"
+# An option with one of these words or stems in its name would select events, or make a trial run.
+_NARROWING: Final = (
+    *("after", "age", "before", "date", "day", "during", "end", "expir", "from", "hour"),
+    *("min", "new", "old", "outdated", "sec", "second", "since", "start", "time", "ttl", "until", "updated"),
+    *("count", "cursor", "exceed", "excess", "first", "last", "limit", "max", "offset", "pos", "range", "seq"),
+    *("auth", "event", "hash", "history", "key", "pub", "role", "sender", "session", "topic", "uri", "user"),
+    *("except", "excl", "filter", "folder", "keep", "only", "pattern", "pending", "prefix", "retain", "where"),
+    *("check", "dry", "noop", "preview", "simulate", "simulation", "test"),
 )
+_HARMLESS: Final = re.compile(r"admin|message|timeout|(request|trace|correlation)[-_]?id", re.IGNORECASE)
+_WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")  # in snake_case, camelCase or capitals
 
 
 def offer(realm: Realm, erasures: Erasures, audit: Audit) -> None:
@@ -52,13 +58,23 @@ def deletion_options(call: MetaCall, audit: Audit) -> dict[str, Any]:
     options, is_strict = call.given(1, "options") or {}, call.procedure == DELETE
     known = ("match", "erase", "publication") if is_strict else ("match", "erase")
     unknown = " ".join(sorted(map(str, options.keys() - known | call.kwargs.keys() - {"topic", "topic_id", "options"})))
-    if (unknown and is_strict) or _NARROWING.search(unknown) or any(each not in (None, {}) for each in call.args[2:]):
+    has_further_argument = any(each not in (None, {}) for each in call.args[2:])
+    if (unknown and is_strict) or any(map(_is_narrowing, unknown.split())) or has_further_argument:
         raise InvalidArgument(f"Nothing was deleted: {call.procedure} takes a topic, and only the options {known}.")
     if unknown:
         audit.record("options_ignored", {**audit_fields(call.caller), "procedure": call.procedure, "options": unknown})
     if type(options.get("erase", True)) is not bool and call.procedure != CLEAR:  # it takes any value
         raise InvalidArgument(f"{call.procedure}: the option erase must be true or false.")
     return options
+
+
+def _is_narrowing(name: str) -> bool:
+    """Return True if an option's name suggests a smaller deletion. Its words may be joined, as in `dryrun`."""
+    name = _HARMLESS.sub("_", name)
+    if name.lower().startswith("if") or name.lower().endswith(("id", "ids", "to")):
+        return True
+    words = map(str.lower, _WORD.findall(name))
+    return any(word.startswith(_NARROWING) or word.removesuffix("s").endswith(_NARROWING) for word in words)
 
 
 def _part(options: dict[str, Any], target: Target) -> Target:

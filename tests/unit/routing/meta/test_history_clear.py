@@ -189,6 +189,26 @@ def test_only_deleting_by_id_or_prefix_needs_all_nodes_upgraded() -> None:
     assert isinstance(place.clear("com.state", {"erase": False}), Result)
 
 
+@pytest.mark.parametrize(
+    "option",
+    [
+        *("id", "ids", "uuid", "message_id", "before_request_id", "pubid", "to", "if_match", "dryrun", "DRY_RUN"),
+        *("byuser", "numevents", "sender", "author", "latest", "threshold", "minutes", "seconds", "timestamp"),
+        *("position", "sequence", "expires_at", "exclude", "subtopics", "validate", "admin_only", "retained"),
+    ],
+)
+def test_clearing_refuses_a_name_that_selects_events(option: str) -> None:
+    assert Place().clear("com.state", {option: 1}).error == "wamp.error.invalid_argument"
+
+
+@pytest.mark.parametrize(
+    "option",
+    ["request_id", "requestId", "X-Request-ID", "trace_id", "purpose", "admin", "token", "timeout_ms", "idempotent"],
+)
+def test_clearing_accepts_a_harmless_name(option: str) -> None:
+    assert isinstance(Place().clear("com.state", {option: 1}), Result)
+
+
 def test_clearing_ignores_and_logs_other_options() -> None:
     place = Place()
     for name, erase in (("wampha.history.clear", None), ("wampha.retained.clear", False)):

@@ -188,6 +188,13 @@ def test_a_memory_stores_limit_is_the_default_for_its_histories(
     assert sorted(notes) == ["store", *noted]
 
 
+def test_a_realm_with_too_many_histories_keeps_the_first_ones(tmp_path: Path) -> None:
+    topics = [f"com.room{number}" for number in range(33)]
+    realm, notes = with_store(tmp_path, {"type": "memory", "event-history": [{"uri": each} for each in topics]})
+    assert [each["uri"] for each in realm["history"]] == topics[:32]
+    assert "store.event-history" in notes
+
+
 def test_unsupported_options_are_listed(tmp_path: Path) -> None:
     options = {"bridge_meta_api": True, "novel": 1}
     realm = {**REALM, "options": options, "store": {"type": "cfxdb", "path": ".db", "maxsize": 1}, "statistics": {}}

@@ -14,6 +14,7 @@ _LIKE_CROSSBAR: Final = {"call_timeout_unit": "s", "undeclared_features": "accep
 _DATABASE_KEYS: Final = ("path", "maxsize", "readonly", "sync", "buffer-flush", "max-buffer")
 _QUEUED_CALLS: Final = 1000  # per callee, unless the file asks for more
 _QUEUED_CALLS_HIGHEST: Final = 1_000_000  # the highest valid `call_queue_max`
+_HISTORIES_HIGHEST: Final = 32  # the longest valid `history` of a realm
 _HISTORY_EVENTS: Final = 1000  # per history, if the file sets no limit
 _HISTORY_EVENTS_HIGHEST: Final = 100_000  # the highest valid `limit` of a history
 _HISTORY_BYTES: Final = 16 * MIB  # per history; Crossbar has no such limit, but no message can carry more
@@ -96,6 +97,10 @@ def _histories(store: Part, *, in_memory: bool) -> dict[str, Any]:
     histories = [history for each in parts if (history := _history(each, default_limit)) is not None]
     if not histories:
         return {}
+    if len(histories) > _HISTORIES_HIGHEST:
+        message = f"only the first {_HISTORIES_HIGHEST} histories are kept; combine topics with match: prefix"
+        store.skip("event-history", message, missing=True)
+        del histories[_HISTORIES_HIGHEST:]
     if not in_memory:
         store.skip(
             "event-history",

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -36,6 +37,8 @@ NO_RUNTIME: Final = (
 _AUTHENTICATOR: Final = ("realm", "authid", "details")  # the names of the arguments
 _AUTHORIZER: Final = ("session", "uri", "action", "options")  # a payload check gets the payload after these
 _OVERLOADED: Final = ProcedureResult(error=Unavailable.uri)
+_FORMER_DIGEST: Final = "is that of an earlier release's built-in module; the node uses its own, so remove this key"
+_BEYOND_ASCII: Final = re.compile(r"\[[^\]]*([^\x00-\x7f]|\\u(?!00[0-7]))")  # in a pattern's character class
 _FAILED: Final = ProcedureResult(error=Unavailable.uri, is_lasting=True)
 _PROBLEM_S: Final = 60.0  # how long `wampha status` shows a failure
 
@@ -72,6 +75,9 @@ class PluginsExtension(Extension):
     def check(document: Document, settings: Settings) -> None:
         """Start each module once, and look up the functions that the settings name."""
         for index, each in enumerate(settings.plugins):
+            pinned = document.data["plugins"][index].get("sha256")
+            if pinned is not None and pinned.lower() != each.sha256:
+                document.warn(("plugins", index, "sha256"), _FORMER_DIGEST)
             try:
                 functions = _try_out(each, document, ("plugins", index, "config", "schemas"))
             except PluginFailed as failed:
@@ -167,14 +173,27 @@ def _try_out(settings: PluginSettings, document: Document, schemas: PathInFile) 
         raise PluginFailed(f"{failed}; it logged: {lines[-1]}" if lines else str(failed)) from None
     if not settings.module.startswith(BUILT_IN):
         return plugin.functions
-    for uri in json.loads(config_value(settings.config["schemas"])):
+    for uri, schema in json.loads(config_value(settings.config["schemas"])).items():
         try:
             plugin.call("review", config_value(uri), Limits(), checks_payload=False)
         except PluginFailed as failed:
             lines.append(str(failed))
+        if any(map(_BEYOND_ASCII.search, _patterns(schema))):
+            lines.append("has a pattern with non-ASCII characters in brackets, which match single bytes; use (ä|ö)")
         while lines:
             document.warn_further((*schemas, uri), lines.pop(0))
     return ("check",)
+
+
+def _patterns(schema: Any) -> Iterator[str]:
+    """Yield the value of each keyword `pattern` in a JSON Schema."""
+    if isinstance(schema, list):
+        for each in schema:
+            yield from _patterns(each)
+    elif isinstance(schema, dict):
+        if isinstance(schema.get("pattern"), str):
+            yield schema["pattern"]
+        yield from _patterns(list(schema.values()))
 
 
 def missing_function(function: str, functions: tuple[str, ...]) -> str:

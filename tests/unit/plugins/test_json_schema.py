@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import pytest
 
+from tests.support.releases import COMMITS, file_at
 from tests.unit.plugins.models import generated
 from wampha.config.load import Loaded, examine
 from wampha.config.plugins import PluginSettings
@@ -27,10 +28,10 @@ _NESTED: Final = {"items": {"$ref": "#/definitions/tree"}}
 TREE: Final = {"definitions": {"tree": {"allOf": [_NESTED, _NESTED]}}, "properties": {"args": _NESTED}}
 
 
-def configured(folder: Path, schemas: dict[str, Any], module: str = MODULE) -> Loaded:
+def configured(folder: Path, schemas: dict[str, Any], module: str = MODULE, **more: str) -> Loaded:
     permission = {"uri": "com.*", "allow": {"publish": True}, "payload": "wampha.plugin.schema.check"}
     settings = {
-        "plugins": [{"name": "schema", "module": module, "config": {"schemas": schemas}}],
+        "plugins": [{"name": "schema", "module": module, "config": {"schemas": schemas}, **more}],
         "realms": [{"name": "realm1", "roles": [{"name": "user", "permissions": [permission]}]}],
         "listeners": [{"endpoint": "tcp:8080", "auth": {"anonymous": {"role": "user"}}}],
     }
@@ -173,3 +174,22 @@ def test_a_refusal_names_the_schema_and_the_cause(tmp_path: Path, schema: Any, m
     with pytest.raises(ConfigError) as refused:
         configured(tmp_path, {"com.it": schema})
     assert message in str(refused.value) and "trapped" not in str(refused.value)
+
+
+def test_the_digest_of_each_released_module_stays_valid(tmp_path: Path) -> None:
+    """After a change of the module, add its last released digest to wampha/config/plugins.py."""
+    schemas = {"com.order": each_argument(PRICE)}
+    for module in filter(None, (file_at(each, "wampha/plugins/json-schema.wasm") for each in COMMITS.values())):
+        digest = hashlib.sha256(module).hexdigest()
+        loaded = configured(tmp_path, schemas, sha256=digest)
+        is_former = digest != loaded.settings.plugins[0].sha256
+        assert any("earlier release" in line for line in loaded.warnings) is is_former
+    with pytest.raises(ConfigError, match="differs from the file's digest"):
+        configured(tmp_path, schemas, sha256="0" * 64)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "warning"), [("^[ä-ü]+$", "non-ASCII"), (r"^[\u0430-\u044f]+$", "non-ASCII"), ("^[a-z](ä|ö)$", "")]
+)
+def test_a_class_of_non_ascii_characters_gets_a_warning(tmp_path: Path, pattern: str, warning: str) -> None:
+    checker(tmp_path, {"com.name": each_argument({"anyOf": [{"pattern": pattern}]})}, warning)

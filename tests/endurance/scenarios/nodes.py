@@ -13,6 +13,7 @@ from tests.endurance.features.every import FEATURES
 from tests.endurance.infrastructure import DELAY_S, Surroundings
 from tests.endurance.scenario import AtLeast, Goals, Row, Rows, Setup, Size, Step
 from tests.endurance.watches import detours as links
+from tests.endurance.watches.application import Application
 from tests.endurance.watches.crowd import FreshClients, RandomClients
 from tests.endurance.watches.failover import Failover
 from tests.endurance.watches.feeds import BUSY, Feeds
@@ -237,6 +238,14 @@ def backend_failover(size: Size) -> Rows:
     yield Row(setup, workloads, steps, {"longest call": 10.0}, "deployments and rolling restarts")
 
 
+def backend_drains(size: Size) -> Rows:
+    """All nodes restart in turn, while a backend serves short calls, nested calls, logins and endless streams."""
+    steps = [Step("restart", at) for at in "abc" * size(1, 10)]
+    goals = {"longest short call": 5.0, "longest login": 5.0, "a node stops.*worst": 25.0}
+    for copies, title in ((1, "one-copy"), (3, "three-copies")):
+        yield Row(Setup(election_timeout_s=2), [Application(copies)], steps, goals, title)
+
+
 def mqtt_durable(size: Size) -> Rows:
     """Clients subscribe once. After kills and pauses, all nodes stop cleanly, and then all are killed at once."""
     setup = Setup(workers=dict.fromkeys("abc", 2), election_timeout_s=2, full=True)
@@ -247,5 +256,5 @@ def mqtt_durable(size: Size) -> Rows:
 
 ALL: Final = (
     *(kills, node_loss, workers, availability, partitions, pauses, weather, restarts, clocks, components, mixture),
-    *(infrastructure, detours, recovery, backend_failover, mqtt_durable),
+    *(infrastructure, detours, recovery, backend_failover, backend_drains, mqtt_durable),
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from tests.support.core import EVERYTHING, Node
@@ -15,7 +16,7 @@ from wampha.messages.model import Error, Invocation, Registered, Result
 from wampha.messages.payload import Payload
 from wampha.names.uri import SESSION_DRAIN
 from wampha.routing.clients.drain import await_running_calls
-from wampha.routing.rules.auth_procedures import AuthProcedure
+from wampha.routing.rules.auth_procedures import COMPONENT, AuthProcedure
 
 PROCEDURES = ("app.quick", "app.slow", "app.feed", "app.outer")
 ENDLESS = 1000
@@ -224,6 +225,36 @@ def test_a_callee_gives_up_its_procedures_before_its_timeout(timeout_s, kept_s):
     scene.run(0.4)
     scene.call("p", 2)
     assert invoked(backend) == [0, 1]
+
+
+def test_an_idle_component_serves_while_the_node_waits_for_another():
+    scene = Scene()
+    components = [scene.backend("b", f"p{number}") for number in range(8)]
+    manager = scene["b"].router.session_manager
+    for session in manager.sessions.values():
+        session.grant = msgspec.structs.replace(session.grant, authmethod=COMPONENT)
+    scene.call("p7", 0)
+    done = []
+    manager.drain_components(answer_s=2, calls_s=15, done=lambda: done.append(True))
+    scene.run(8)
+    scene.call("p0", 1)
+    assert invoked(components[0]) == [1]
+    components[0].result(1)
+    components[7].result(1)
+    scene.run(0.3)
+    assert done
+
+
+def test_a_nested_call_waits_for_a_slot_of_its_own_backend():
+    scene = Scene()
+    backend = scene.backend("b", "p", concurrency=1)
+    scene.call("p", 1)
+    backend.ask(SESSION_DRAIN)
+    scene.run(3)
+    backend.ask("p", 2)
+    scene.run(0.2)
+    backend.result(1)
+    assert invoked(backend) == [1, 2]
 
 
 def resumable_app():

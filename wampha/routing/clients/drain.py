@@ -84,9 +84,10 @@ class SessionDrain:
     _done: Callable[[], None]
     _closes: bool = True  # False for components: they leave by themselves, and may call until then
     _ending: Ending = STOPPING
-    _retirements: dict[Session, Retirement] = attrs.Factory(dict)  # of the sessions in step 1 that were running calls
+    _retirements: dict[Session, Retirement] = attrs.Factory(dict)  # of the components and busy callees in step 1
     _waiting: deque[Connection] = attrs.Factory(deque)
     _leaving: list[Connection] = attrs.Factory(list)
+    _components_wait: bool = False  # they stop together, so each keeps its procedures while any has an awaited call
     _per_beat: int = 0
     _calls_until: float = 0.0
     _linger_until: float = 0.0
@@ -101,7 +102,7 @@ class SessionDrain:
         self._waiting.extend(connections)
         self._calls_until = self._clock.now() + calls_s
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
-        self._per_beat = min(_DRAINED_MAX, math.ceil(rate * BEAT_S))
+        self._per_beat = min(_DRAINED_MAX, math.ceil(rate * BEAT_S)) if self._closes else _DRAINED_MAX
         self._linger_until = self._clock.now() + LINGER_S
         self._work.begin(self, self._beat(self._resumes.detached() if self._closes else ()))
 
@@ -126,6 +127,7 @@ class SessionDrain:
             self._leaving.append(connection)
             if connection.session is not None:
                 self._begin(connection.session)
+        self._components_wait = not self._closes and any(each.is_waiting() for each in self._retirements.values())
         leaving, self._leaving = self._leaving, []
         yield from in_steps(leaving, self._visit, _STEP_SESSIONS)
         if self._waiting or self._leaving:
@@ -156,7 +158,7 @@ class SessionDrain:
     def _begin(self, session: Session) -> None:
         earlier = session.departure
         session.departure = Departure(session, self._clock.now() + self._answer_s, self._ending)
-        if session.invocations:
+        if session.invocations or not self._closes:
             realm = self._realms[session.realm]
             deadline = max(session.departure.deadline, self._calls_until)
             self._retirements[session] = Retirement(
@@ -217,7 +219,7 @@ class SessionDrain:
             busy = is_serving = self._serves_before_move(session, departure)
         else:
             self._resumes.cancel_move(session)  # the last other node may have left meanwhile
-            is_serving = bool(session.invocations)
+            is_serving = bool(session.invocations) or self._components_wait
             busy = is_serving or bool(session.registrations or session.removals or realm.broker.holds_up(session))
         # A callee's own calls get no more time, because new calls may be waiting for it to reconnect.
         is_calling = not (is_callee or session.registrations) and departure.has_earlier_calls()
@@ -235,7 +237,8 @@ class SessionDrain:
 
     def _retire(self, session: Session) -> bool:
         """Remove the registrations that the session does not keep. Return False if it is no callee."""
-        kept = self._retirements[session].keep() if session in self._retirements else ()
+        retirement = self._retirements.get(session)
+        kept = retirement.keep(others_wait=self._components_wait) if retirement else ()
         return self._realms[session.realm].retire(session, max(self._answer_s, _CLOSING_MIN_S) / 2, kept)
 
     def _serves_before_move(self, session: Session, departure: Departure) -> bool:

@@ -210,13 +210,10 @@ class Dealer:
         """
         caller = pending.caller
         is_nested = bool(caller.invocations) and not pending.attempts
-        offer = self.callees.vacated_offer(caller, pending.call.procedure) if is_nested else None
-        if offer is None or offer.callee is None:
+        row = self.callees.vacated_row(caller, pending.call.procedure) if is_nested else None
+        if row is None or (callee := row.callee(self._ledger.owner, caller.id)) is None:
             return False
-        pending.target = offer.callee
-        pending.registration = offer.id
-        pending.attempts = 1
-        return self._invoke_local(pending, offer, waits=True) is None
+        return self._attempt(pending, row, callee, waits=True)
 
     def _add_delayed(self, pending: PendingCall, registration: Registration | None) -> None:
         if not pending.attempts:  # from now on, later calls may overtake it

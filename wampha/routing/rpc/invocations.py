@@ -289,13 +289,13 @@ class Callees:
                 return True
         return False
 
-    def vacated_offer(self, session: Session, procedure: str) -> Offer | None:
+    def vacated_row(self, session: Session, procedure: str) -> Registration | None:
         """Return the draining session's removed registration for which a call of this URI would wait, if any."""
         vacancies = self._ledger.tables.vacancies.matching(self._realm, procedure)
-        if not vacancies:
-            return None
-        key = (vacancies[0].match, vacancies[0].procedure)
-        return next((each for each in self._offers.retired(session) if (each.key.match, each.key.uri) == key), None)
+        for offer in self._offers.retired(session) if vacancies else ():
+            if (offer.key.match, offer.key.uri) == (vacancies[0].match, vacancies[0].procedure):
+                return offer.former_row
+        return None
 
     def _queue_early(self, offer: Offer, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
         """Queue the call and return True if it must wait until the callee has been sent a REGISTERED.

@@ -58,9 +58,16 @@ class Retirement:
         self._keeps_until = deadline - SHORT_S
         self._last_awaited: int | None = None  # the last INVOCATION.Request of the second round
 
-    def keep(self) -> Collection[int]:
-        """Return the ids of the registrations that still take new calls."""
-        if not self._continues(self._calls.update(), is_whole=False):
+    def is_waiting(self) -> bool:
+        """Return True if the session runs a call that the drain waits for."""
+        return self._is_waiting(self._calls.update())
+
+    def keep(self, *, others_wait: bool = False) -> Collection[int]:
+        """Return the ids of the registrations that still take new calls.
+
+        `others_wait` means that the session leaves together with others, which are still waiting for their calls.
+        """
+        if not self._continues(self._calls.update(), is_whole=False, others_wait=others_wait):
             return ()
         self._kept = self._irreplaceable() - self._slow
         return self._kept
@@ -83,18 +90,21 @@ class Retirement:
         is_overdue = self._clock.now() >= self._keeps_until + SHORT_S
         return is_overdue and bool(self._kept and self._session.calls)
 
-    def _continues(self, running: list[BaseCall], *, is_whole: bool) -> bool:
+    def _continues(self, running: list[BaseCall], *, is_whole: bool, others_wait: bool = False) -> bool:
         """Note the long calls, and return True while the session may keep procedures. False is final."""
         now = self._clock.now()
         if now >= self._keeps_until:
             return False
         self._slow.update(call.registration for call in running if self._shows_slow_procedure(call, is_whole))
+        if not (self._is_waiting(running) or others_wait):
+            self._keeps_until = now
+        return now < self._keeps_until
+
+    def _is_waiting(self, running: list[BaseCall]) -> bool:
         if self._last_awaited is None and not self._has_awaited(running):
             # Wait for a second round. A new call may be long too, such as the next one of a client that polls.
             self._last_awaited = self._session.invoked
-        if not self._has_awaited(running):
-            self._keeps_until = now
-        return now < self._keeps_until
+        return self._has_awaited(running)
 
     def _has_awaited(self, running: list[BaseCall]) -> bool:
         return self._session in self._offers.busy or any(map(self._is_awaited, running))

@@ -75,7 +75,7 @@ def test_a_fleet_with_one_name_and_address_logs_in(node: Node) -> None:
 def test_a_slow_authenticator_gets_the_whole_fleet_after_the_first_success(node: Node) -> None:
     authenticator = authenticator_of(node)
     devices = [Device(node, ASKED, "right") for _ in range(150)]
-    assert [answer(node, authenticator, authenticator.take()) for _ in range(2)] == [10, 140]
+    assert [answer(node, authenticator, authenticator.take()) for _ in range(3)] == [10, 80, 60]
     node.clock.advance(0.1)
     assert states(devices) == {"Welcome": 150}
 

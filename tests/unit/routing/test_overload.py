@@ -67,12 +67,12 @@ class Storm:
 
         answer([])
 
-    def concurrent(self, shortest_s: float, longest_s: float) -> None:
+    def concurrent(self, duration: Callable[[], float]) -> None:
         peer = self.callee()
 
         def read() -> None:
             for request in invocations(peer):
-                self.after(self.random.uniform(shortest_s, longest_s), partial(peer.result, request, YES))
+                self.after(duration(), partial(peer.result, request, YES))
             self.after(STEP_S, read)
 
         read()
@@ -211,18 +211,37 @@ def test_the_status_names_the_authenticator_until_the_overload_has_passed() -> N
     assert note.kind in NOTES and f"{AUTHENTICATOR} in realm realm1 is overloaded" in note.message
     assert storm.count("overload_refusals") == storm.refused > 0
     node.run(31)
-    assert not node.counters.problems.current() and not node.router._clients.auth_calls._windows
+    assert not node.counters.problems.current()
+
+
+def test_a_node_forgets_the_limit_of_a_procedure_that_is_gone(node: Node) -> None:
+    peer = authenticator(node)
+    decode(node, [], 60)
+    for request in invocations(peer):
+        peer.result(request, YES)
+    peer.client_leaves()
+    node.tick(61)
+    peer = authenticator(node)
+    decode(node, [], 100)
+    assert len(invocations(peer)) == 65
 
 
 @pytest.mark.limit("_HASHES_MAX")
-@pytest.mark.parametrize("name", ["", "eva"])
-@pytest.mark.parametrize("patience_s", [math.inf, 4])
+@pytest.mark.parametrize(
+    ("name", "patience_s", "useful_share"),
+    [
+        ("", math.inf, 0.8),
+        ("", 4, 0.8),
+        ("eva", math.inf, 0.8),
+        ("eva", 4, 0.42),  # the logins of one name keep their order, so the oldest starts first
+    ],
+)
 def test_no_hash_starts_for_a_login_that_is_about_to_end(
-    monkeypatch: pytest.MonkeyPatch, name: str, patience_s: float
+    monkeypatch: pytest.MonkeyPatch, name: str, patience_s: float, useful_share: float
 ) -> None:
     storm = Storm()
     storm.name, storm.patience_s, pool = name, patience_s, SlowPool(storm, monkeypatch)
-    assert storm.run(200, within_s=3) < 200 * 0.2 / 0.8
+    assert storm.run(200, within_s=3) < 200 * 0.2 / useful_share
     assert pool.most <= 32
 
 
@@ -242,13 +261,13 @@ def test_a_fast_authenticator_refuses_no_client_even_if_logins_may_not_wait() ->
 @pytest.mark.parametrize(("shortest_s", "longest_s"), [(1, 1), (0.1, 3), (4.5, 4.5)])
 def test_a_concurrent_authenticator_keeps_up_with_steady_logins(shortest_s: float, longest_s: float) -> None:
     storm = Storm()
-    storm.concurrent(shortest_s, longest_s)
+    storm.concurrent(partial(storm.random.uniform, shortest_s, longest_s))
     assert storm.run(400, within_s=10) < 10.2 + longest_s
 
 
 def test_only_the_first_burst_at_a_concurrent_authenticator_takes_a_further_round() -> None:
     storm = Storm()
-    storm.concurrent(1, 1)
+    storm.concurrent(lambda: 1)
     assert storm.run(500) < 2.3
     storm.nodes[0].tick(3600)
     assert storm.run(500) < 1.2
@@ -275,7 +294,32 @@ def test_calls_that_hang_leave_room_for_those_that_overtake_them(share: float, c
 
 
 def test_a_window_grows_again_after_a_long_outage() -> None:
-    assert needless_failures(lambda chance: 2.2 * (chance > 0.02), outage_s=60) < 5 * 20
+    assert needless_failures(lambda chance: 2.2 * (chance > 0.02), outage_s=60) < 6 * 20
+
+
+@pytest.mark.parametrize("slow_s", [2.5, 3.5, 4.2])
+@pytest.mark.parametrize("outages", [[], [(5, 20)], [(5, 20), (27, 35)]])
+def test_an_authenticator_that_has_become_slower_is_not_throttled(slow_s: float, outages: list) -> None:
+    storm = Storm()
+
+    def duration() -> float:
+        if any(start < storm.now < end for start, end in outages):
+            return HANG_S
+        return (0.3 if storm.now < 5 else slow_s) * storm.random.uniform(0.9, 1.1)
+
+    storm.concurrent(duration)
+    refused = []
+    recovered_at = [0, 35, 85][len(outages)]  # a second outage may count as an overload
+    storm.after(recovered_at, lambda: refused.append(storm.refused))
+    storm.run(1000, within_s=100, limit_s=110)
+    assert (storm.admitted, [storm.refused]) == (1000, refused)
+
+
+def test_an_authenticator_that_alternates_between_fast_and_slow_refuses_no_login() -> None:
+    storm = Storm()
+    storm.concurrent(partial(next, itertools.cycle([0.01, 4])))
+    assert storm.run(600, within_s=15) < 19.5
+    assert storm.refused == 0
 
 
 def test_a_declared_concurrency_outlasts_an_outage() -> None:
@@ -286,7 +330,7 @@ def test_a_faster_copy_does_not_hide_the_queues_of_the_others() -> None:
     storm = Storm()
     for check_s in (0.1, 0.2, 0.2):
         storm.blocking(check_s, 1)
-    assert storm.run(500, within_s=3) < 45
+    assert storm.run(500, within_s=3) < 55
 
 
 def test_a_frozen_copy_leaves_room_for_the_others() -> None:
@@ -298,6 +342,7 @@ def test_a_frozen_copy_leaves_room_for_the_others() -> None:
     assert storm.admitted >= 390
 
 
+@pytest.mark.limit("_GROWTH_MAX")
 def test_calls_that_have_timed_out_keep_their_slots_until_the_callee_answers_again(node: Node) -> None:
     peer, results = authenticator(node), list[ProcedureResult]()
     for _ in range(20):
@@ -307,8 +352,10 @@ def test_calls_that_have_timed_out_keep_their_slots_until_the_callee_answers_aga
     assert len(invocations(peer)) < 75
     assert len(results) == 2000 and not any(result.final for result in results)
     decode(node, results := [], 100)
-    for _ in range(3):
-        for request in invocations(peer):
+    for size in (1, 8, 64, 27):
+        requests = invocations(peer)
+        assert len(requests) == size
+        for request in requests:
             peer.result(request, YES)
         node.tick()
     assert [result.value for result in results] == ["user"] * 100

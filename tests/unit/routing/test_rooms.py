@@ -21,7 +21,6 @@ from wampha.messages.model import (
     Welcome,
 )
 from wampha.messages.payload import Payload
-from wampha.routing.access.authorizer import _SIDE_BY_SIDE_MAX
 from wampha.routing.meta.authorizers import PURGE, Revoked
 from wampha.routing.rules.permissions import Authorizer, Permission
 from wampha.routing.rules.realm_rules import ResumptionRules
@@ -103,15 +102,69 @@ def rooms() -> Rooms:
 # ---- side by side
 
 
-@pytest.mark.limit("_SIDE_BY_SIDE_MAX")
-@pytest.mark.parametrize("request_", ["subscribe", "register", "publish", "call"])
+@pytest.mark.parametrize("request_", ["subscribe", "register"])
 def test_requests_are_authorized_together_and_answered_in_order(rooms: Rooms, request_: str) -> None:
-    options = {"acknowledge": True} if request_ == "publish" else {}
-    sent = [getattr(rooms.member, request_)(f"plain.{number}", **options) for number in range(300)]
-    rounds = rooms.answer_all()
-    assert (sum(rounds), max(rounds)) == (300, _SIDE_BY_SIDE_MAX)
-    assert len(rounds) < 10
+    sent = [getattr(rooms.member, request_)(f"plain.{number}") for number in range(300)]
+    assert rooms.answer_all() == [4, 16, 64, 128, 88]
     assert [each.request for each in rooms.member.take()] == sent
+
+
+def test_a_crowd_at_a_blocking_authorizer_asks_one_question_for_each_session(rooms: Rooms) -> None:
+    members = [rooms.cluster["b"].join(role="member") for _ in range(20)]
+    for member in members:
+        for number in range(6):
+            member.subscribe(f"room.{number}")
+    while questions := rooms.questions():
+        assert len(questions) <= len(members)
+        rooms.run(0.2)
+        rooms.answer(questions[0])
+    assert all(kinds(member) == [Subscribed] * 6 for member in members)
+
+
+def test_a_crowd_at_a_concurrent_authorizer_asks_ahead(rooms: Rooms) -> None:
+    for _ in range(20):
+        member = rooms.cluster["b"].join(role="member")
+        for number in range(10):
+            member.subscribe(f"room.{number}")
+    assert len(rooms.answer_all()) <= 4
+
+
+def test_one_user_with_many_rooms_leaves_a_blocking_authorizer_to_the_others(rooms: Rooms) -> None:
+    for number in range(100):
+        rooms.member.subscribe(f"room.{number}")
+    while questions := rooms.questions():
+        assert len(questions) <= 4
+        rooms.run(0.03)
+        rooms.answer(questions[0])
+    assert kinds(rooms.member) == [Subscribed] * 100
+
+
+def test_an_absent_authorizer_gets_no_early_questions(rooms: Rooms) -> None:
+    rooms.backend.client_leaves()
+    rooms.run(0.1)
+    for number in range(100):
+        rooms.member.subscribe(f"room.{number}")
+    rooms.run(0.1)
+    assert rooms.cluster["b"].counters["authorizations_asked"] <= 4
+
+
+def test_the_timeout_of_a_call_starts_after_its_authorization(rooms: Rooms) -> None:
+    callee = rooms.cluster["b"].join()
+    callee.register("slow")
+    rooms.run(0.1)
+    callee.take()
+    for _ in range(5):
+        rooms.member.call("slow", timeout=1000)
+    for _ in range(5):
+        (question,) = rooms.questions()
+        rooms.run(0.7)
+        rooms.answer(question)
+        rooms.run()
+        rooms.run(0.9)
+        assert kinds(rooms.member) == []
+        rooms.run(0.2)
+        assert rooms.member.one().error == "wamp.error.timeout"
+    assert kinds(callee).count(Invocation) == 5
 
 
 def test_subscriptions_between_positions_do_not_wait_for_each_other(rooms: Rooms) -> None:
@@ -147,15 +200,18 @@ def test_an_early_approval_covers_only_the_options_that_the_authorizer_saw(rooms
     assert rooms.asked[-1] == ("procedure", {"secret": True})
 
 
-@pytest.mark.parametrize(("first", "outcome"), [("call", Subscribed), ("subscribe", Error)])
-def test_a_denial_is_asked_again_only_if_an_earlier_message_could_change_it(
-    rooms: Rooms, first: str, outcome: type
+@pytest.mark.parametrize("change", ["call", "publish"])
+@pytest.mark.parametrize(("denied_before", "outcome"), [(True, Subscribed), (False, Error)])
+def test_a_request_is_authorized_after_the_message_that_changes_its_permission(
+    rooms: Rooms, change: str, denied_before: bool, outcome: type
 ) -> None:
-    rooms.denied.add("room.1")
-    getattr(rooms.member, first)("join")
+    rooms.denied = {"room.1"} if denied_before else set()
+    rooms.member.subscribe("room.0")
+    getattr(rooms.member, change)("toggle")
     rooms.member.subscribe("room.1")
-    rooms.answer(*rooms.questions())
-    rooms.denied.clear()
+    while ("toggle", {}) not in rooms.asked:
+        rooms.answer(*rooms.questions())
+    rooms.denied ^= {"room.1"}
     rooms.answer_all()
     assert kinds(rooms.member)[-1] is outcome
 
@@ -164,7 +220,7 @@ def test_the_authorizer_gets_no_invalid_or_open_request(rooms: Rooms) -> None:
     rooms.member.subscribe("room.1")
     rooms.member.subscribe("not a uri")
     rooms.member.subscribe("room.2", match="unknown")
-    rooms.member.publish("wamp.reserved")
+    rooms.member.register("wamp.reserved")
     rooms.member.ask(POSITION)
     rooms.member.subscribe("wampha.presence.room.3")
     rooms.answer_all()

@@ -38,7 +38,7 @@ from wampha.errors import (
 from wampha.names.uri import is_reserved
 from wampha.routing.access.internal_session import InternalSessions
 from wampha.routing.access.local_procedures import LocalProcedure
-from wampha.routing.access.window import Start, Window
+from wampha.routing.access.window import AHEAD, MEMORY_S, Start, Window
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import NO_SUCH_REALM
 from wampha.routing.runtime.parts import Part
@@ -70,7 +70,6 @@ _LOSSES_MAX: Final = 2  # if one call loses more callees than this, assume that 
 _FIRST_RATE: Final = 13  # calls per second that a procedure is assumed to answer, until its answers show more
 _HASHES_MAX: Final = 32  # in the thread pool, which must keep room for reloads and operators' logins
 _BACKLOG_MAX: Final = 20_000  # calls that wait for one window; one for each connection by default
-_NOTE_S: Final = 30.0  # how long the status shows an overload
 HASH: Final = CallProcedure("", "the password check", ())  # stands for a procedure in the call of a password hash
 OVERLOADED: Final = ProcedureResult(error=Unavailable.uri, final=False, cause="it is overloaded, so was not called")
 _Procedure = tuple[str, str]  # realm, URI
@@ -158,6 +157,7 @@ class AuthCalls(Part):
         self._logins: Final[dict[AuthCall, None]] = {}  # the queued logins of all procedures
         self._resetting = False  # during `reset`, failed calls are not retried
         self._retry_at = 0.0  # when `ticked` retries next
+        self._forget_at = 0.0  # when `ticked` next looks for unused windows
 
     def ask(self, call: AuthCall) -> None:
         """Call the authenticator or authorizer. The call's `on_result` may run before this returns."""
@@ -169,6 +169,8 @@ class AuthCalls(Part):
                 return
         call.since = min(call.since, self._clock.now())
         window = self._windows.get(_procedure(call)) or self._add_window(call)
+        if not window.has_room:
+            window.declared = self._declared(_procedure(call))
         if len(window.waiting) >= _BACKLOG_MAX or (call.is_login and self._is_too_late(window, call)):
             self._shed(call)
         elif window.waiting or not window.has_room:
@@ -176,6 +178,16 @@ class AuthCalls(Part):
             call.queues, window.waiting[call] = (window.waiting,), None
         else:
             self._start(window, call)
+
+    def has_spare_time(self, realm: str, uri: str, pending: int) -> bool:
+        """Return True if an authorizer can take an early question of a session with `pending` questions (rule 88)."""
+        queue = self._by_procedure.get((realm, uri))
+        if queue is not None and queue.waiting:
+            return False
+        if is_reserved(uri):  # a plug-in has no window for messages
+            return pending < AHEAD
+        window = self._windows.get((realm, uri))
+        return window is not None and window.has_spare_time
 
     def retry(self, serving: bool = False) -> None:
         """Retry the queued calls of procedures that have a new callee. Called when the replicated log advances.
@@ -192,14 +204,15 @@ class AuthCalls(Part):
 
     def ticked(self) -> None:
         """Expire the calls that wait for a window. Every `_RETRY_S`, retry each procedure's oldest queued call."""
+        now = self._clock.now()
         for procedure, window in list(self._windows.items()):
-            callees = self._callees(procedure)
-            window.callees, window.declared = len(callees) or 1, sum(callee.concurrency for callee in callees)
             if window.waiting:
+                window.declared = self._declared(procedure)
                 self._advance(window)
-            elif window.is_idle(self._clock.now(), is_registered=bool(callees)):
-                del self._windows[procedure]
-        if self._by_procedure and (now := self._clock.now()) >= self._retry_at:
+        if now >= self._forget_at:
+            self._forget_at = now + MEMORY_S
+            self._forget_windows(now)
+        if self._by_procedure and now >= self._retry_at:
             self._retry_at = now + _RETRY_S
             for procedure in list(self._by_procedure):
                 if self._newest_callee(procedure):
@@ -224,9 +237,17 @@ class AuthCalls(Part):
             window = _Window(_HASHES_MAX, self._limits.hello_timeout_s / 4, _HASHES_MAX)
         else:
             share = _FIRST_RATE * self._timeout_s / max(1, len(self._ledger.tables.up))
-            declared = sum(callee.concurrency for callee in self._callees(_procedure(call)))
-            window = _Window(max(share, declared), self._timeout_s)
+            window = _Window(share, self._timeout_s)
         return self._windows.setdefault(_procedure(call), window)
+
+    def _forget_windows(self, now: float) -> None:
+        """Remove the unused windows. A registered procedure keeps a raised limit for its next burst."""
+        for procedure, window in list(self._windows.items()):
+            if window.is_unused(now) and not (window.has_grown and self._callees(procedure)):
+                del self._windows[procedure]
+
+    def _declared(self, procedure: _Procedure) -> int:
+        return sum(callee.concurrency for callee in self._callees(procedure))
 
     def _is_too_late(self, window: _Window, call: AuthCall) -> bool:
         now = self._clock.now()
@@ -235,12 +256,17 @@ class AuthCalls(Part):
         return not window.has_room and now - call.since >= self._timeout_s
 
     def _advance(self, window: _Window) -> None:
-        """Start or refuse the oldest call that waits for a window, if it is due, and then schedule the next one."""
+        """Start or refuse one call that waits for a window, if one is due, and then schedule the next one.
+
+        The newest login starts first, because its client is the least likely to give up during the call.
+        """
         if not window.waiting or not self._ledger.serving():
             return
-        if self._is_too_late(window, call := next(iter(window.waiting))):
-            self._shed(call)
+        oldest = next(iter(window.waiting))
+        if self._is_too_late(window, oldest):
+            self._shed(oldest)
         elif window.has_room:
+            call = next(reversed(window.waiting)) if oldest.is_login else oldest
             call.dequeue()
             self._start(window, call)
         else:
@@ -248,19 +274,19 @@ class AuthCalls(Part):
         self._work.call(self, partial(self._advance, window))
 
     def _start(self, window: _Window, call: AuthCall) -> None:
-        now, call.seen = self._clock.now(), self._newest_callee(_procedure(call))
-        ended = partial(self._ended, window, call, window.start(now, now - call.since))
+        call.seen = self._newest_callee(_procedure(call))
+        ended = partial(self._ended, window, call, window.start(self._clock.now()))
         (call.run or self._internal_sessions.ask)(call.ask, ended)
 
     def _ended(self, window: _Window, call: AuthCall, start: Start, result: ProcedureResult) -> None:
-        now, began = self._clock.now(), start.at
-        window.running -= 1
-        if result.error == TimedOut.uri or (call.is_abandoned and window.abandoned(began - call.since, now - began)):
-            window.wasted(now, start)
+        now = self._clock.now()
+        window.end()
+        if result.error == TimedOut.uri or window.was_late(now - start.at, is_abandoned=call.is_abandoned):
+            window.shrink(now, start)
             if window.waiting:
                 self._report_overload(call.ask)
         elif _is_answer(result):
-            window.answered(now, start)
+            window.grow(now, start)
         if window.waiting:
             self._work.call(self, partial(self._advance, window))
         self._answered(call, result)
@@ -276,7 +302,7 @@ class AuthCalls(Part):
         name = ask.procedure if ask is HASH else f"{ask.procedure} in realm {ask.realm}"
         remedy = "add nodes or processors" if ask is HASH else "make it faster or run more copies"
         message = f"{name} is overloaded, so some requests are refused; if this lasts, {remedy}"
-        self._counters.problems.report("authenticator_overloaded", message, name, for_s=_NOTE_S)
+        self._counters.problems.report("authenticator_overloaded", message, name, for_s=MEMORY_S)
 
     # ---- unavailable procedures
 

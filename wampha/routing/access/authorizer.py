@@ -8,7 +8,7 @@ and `cache`.
 
 A role may also have static permissions. They decide wherever one of them matches, and the authorizer is not called.
 
-During the call, the session's later messages wait, and the router asks about them too (protocol rule 88). If the
+During the call, the session's later messages wait, and the router may ask about them too (protocol rule 88). If the
 authorizer is absent, the message waits for a while (`auth_calls.py`). A timeout, an unexpected error or an invalid
 response gives `wamp.error.authorization_failed`.
 """
@@ -33,7 +33,6 @@ from wampha.routing.ports import Audit, Client, Clock, Outbox
 from wampha.routing.rules.permissions import PLAIN, REFUSED, REST, UNDECIDED, VERBS, Authorizer, Permissions, Verdict
 
 _VERDICTS_MAX: Final = 1000  # cached per session; a full cache drops the oldest
-_SIDE_BY_SIDE_MAX: Final = 64  # calls for one session, so that it leaves room in the authorizer's window
 _DENIALS: Final = (NotAuthorized.uri, "wamp.error.authorization_denied")  # errors that deny access
 _DISCLOSED: Final = Verdict(allowed=True, disclose=True)
 
@@ -54,15 +53,6 @@ class _Key(NamedTuple):
     @property
     def verb(self) -> str:
         return VERBS.get(self.action, self.action)
-
-
-class _Asked(NamedTuple):
-    """The circumstances of a call of the authorizer."""
-
-    at: float
-    pending: int  # the session's calls at that time, including this one
-    early_options: Options | None  # of a message that has not had its turn
-    may_deny: bool  # False: earlier messages of the session could still change a denial
 
 
 class _CachedVerdict(NamedTuple):
@@ -93,7 +83,6 @@ class Authorization:
     _verdicts: dict[_Key, _CachedVerdict] = attrs.field(factory=dict, init=False)
     _awaited: dict[_Key, Decision] = attrs.field(factory=dict, init=False)
     _was_unavailable: bool = False  # if the last call found no authorizer, the next ones are not queued
-    _side_by_side: float = attrs.field(default=4, init=False)  # the current limit of `ask_ahead`
     edition: object = attrs.field(factory=object, init=False)
 
     def __repr__(self) -> str:
@@ -126,13 +115,15 @@ class Authorization:
         self.fixed.require_pattern(*key)
         return REST in self.fixed.judge(*key, mostly=True)[1]
 
-    def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, may_deny: bool) -> bool:
-        if len(self._awaited) >= self._side_by_side:
+    def ask_ahead(self, action: str, match: str, uri: str, options: Options) -> bool:
+        if self._was_unavailable or not self._auth_calls.has_spare_time(
+            self._realm, self.procedure, len(self._awaited)
+        ):
             return False
         key, is_open = _Key(action, match, uri), uri in OPEN_PROCEDURES and action == "call"
         is_known = key in self._awaited or (key in self._verdicts and self._verdicts[key].until >= self._clock.now())
         if not (is_open or is_known) and self._is_undecided(key):
-            self._ask(key, options, is_early=True, may_deny=may_deny)
+            self._ask(key, options, is_early=True)
         return True
 
     def require_explicit(self, action: str, uri: str) -> None:
@@ -177,7 +168,7 @@ class Authorization:
             raise NotAuthorized(f"This session is not allowed to {key.verb} {key.uri!r}.")
         return cached.verdict
 
-    def _ask(self, key: _Key, options: Options, *, is_early: bool = False, may_deny: bool = True) -> Decision:
+    def _ask(self, key: _Key, options: Options, *, is_early: bool = False) -> Decision:
         self._counters.add("authorizations_asked")
         decision = self._awaited[key] = Decision()
         call_options = {name: value for name, value in options.items() if name != "match"}
@@ -186,19 +177,16 @@ class Authorization:
         extra, transport = dict(self._grant.authextra), self.client.connection_details()
         subject = {**self._subject(), "authextra": extra, "transport": transport}
         step = CallProcedure(self._realm, self._authorizer.procedure, (subject, key.uri, key.action, call_options))
-        asked = _Asked(self._clock.now(), len(self._awaited), options if is_early else None, may_deny)
-        answered = partial(self._on_result, key, decision, asked)
+        answered = partial(self._on_result, key, decision, options if is_early else None)
         self._auth_calls.ask(AuthCall(step, answered, may_wait=not self._was_unavailable))
         return decision
 
-    def _on_result(self, key: _Key, decision: Decision, asked: _Asked, result: ProcedureResult) -> None:
-        # Allow as many calls as a blocking authorizer would answer within a third of the timeout.
-        fitting = asked.pending * self._timeout_s / 3 / max(self._clock.now() - asked.at, 0.001)
-        self._side_by_side = min(fitting, _SIDE_BY_SIDE_MAX) if result.final else 0
+    def _on_result(self, key: _Key, decision: Decision, early_options: Options | None, result: ProcedureResult) -> None:
+        """Store an answer. `early_options` are those of a message that was asked about before its turn."""
         if self._awaited.get(key) is decision:
             del self._awaited[key]
-            if asked.early_options is None or (result.final and (asked.may_deny or _allows(result))):
-                self._store(key, result, asked.early_options)
+            if early_options is None or result.final:
+                self._store(key, result, early_options)
         decision.make()
         self._outbox.unblock(decision)
 
@@ -218,10 +206,6 @@ class Authorization:
         failure = LASTING if result.is_lasting or result.error is None else RAISED if result.final else None
         until, once = self._clock.now() + valid_s, not response.cache
         self._verdicts[key] = _CachedVerdict(verdict, until, once, known, failure, early_options if once else None)
-
-
-def _allows(result: ProcedureResult) -> bool:
-    return isinstance(response := _read(result), _Response) and response.allow
 
 
 def _read(result: ProcedureResult) -> _Response | str:

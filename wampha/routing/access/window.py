@@ -1,12 +1,13 @@
-"""Estimates how many calls an authenticator, or a similar procedure, can have at once and still answer in time.
+"""Limits how many calls an authenticator, or a similar procedure, has at once.
 
 A blocking callee runs every call that it has received, even after its timeout. If it has too many, all of its answers
 come too late, and the clients' retries keep it so. Further calls must therefore wait at the node, which can drop them.
 
-The estimate uses only this process's own calls. Other nodes' calls show in their duration, so nodes exchange nothing.
-It ignores the gaps between answers, because a blocking callee sends many answers together.
+* Each call that ends too late lowers the limit by one. Nothing else lowers it.
+* An answer in time shows how many calls would fit, and raises the limit to the highest such number.
+* If calls end too late although the limit was in effect, the procedure is overloaded, and that number starts anew.
 
-A callee's queue keeps the order of calls. So a call that a later one overtakes is slow for a reason of its own.
+Each process has its own limit. Other nodes' calls show in the duration of its own, so nodes exchange nothing.
 """
 
 from __future__ import annotations
@@ -15,114 +16,123 @@ import math
 from collections import OrderedDict
 from typing import Final, Generic, NamedTuple, TypeVar
 
-_GROWTH: Final = 8  # the factor by which a window grows within the duration of one call, while no call is queued
-_RISK_S: Final = 25.0  # many answers allow a larger factor, if a blocking callee would get at most this much work
-_AIM: Final = 0.6  # the part of a call's spare time that it may spend in the callee's queue
-_OVERTAKING: Final = 4  # a later call must be this many times faster, since a busy thread pool also reorders calls
-_JITTER: Final = 1.25  # the factor by which a call's duration varies without a queue
-_CAUTIOUS_AIM_S: Final = 2.0  # the duration to aim for after wasted work, since clients have timeouts of their own
-_MARGIN_S: Final = 1.5  # a call starts only with its usual duration left, and at most this much more
-_BRIEF_S: Final = 1.0  # a call that has waited less always starts, so a wrong estimate gets corrected
-_SLOW_S: Final = 0.1  # with longer calls, clients would notice a window that must grow again
-_MEMORY_S: Final = 30.0  # how long a window remembers high load
-_CAUTION_S: Final = 120.0  # how long it remembers wasted work
+AHEAD: Final = 4  # early questions may make answers this many times slower, so a blocking authorizer has four at once
+MEMORY_S: Final = 30.0  # how long a node remembers an overload, and an unused window
+_GROWTH_MAX: Final = 8  # the factor by which the limit grows within the duration of one call
+_AIM: Final = 0.5  # the part of its spare time that a call may spend in the callee's queue
+_BRIEF_S: Final = 1.0  # a shorter wait or call is no sign of overload
 _Call = TypeVar("_Call")
 
 
 class Start(NamedTuple):
     """The state of a window when a call started."""
 
-    number: int  # of the call
     at: float
     answers: int
+    running: int  # including this call
+    was_full: bool
 
 
 class Window(Generic[_Call]):
     """The limit on one process's running calls of one procedure, and the calls that wait for room."""
 
-    def __init__(self, size: float, timeout_s: float, size_max: float = math.inf) -> None:
+    def __init__(self, limit: float, timeout_s: float, limit_max: float = math.inf) -> None:
         self.waiting: Final[OrderedDict[_Call, None]] = OrderedDict()  # oldest first
-        self._newest: Final[dict[int, tuple[Start, float]]] = {}  # callee's turn -> newest answered call, its duration
-        self.callees = 1  # assumed to take turns, because a result does not name its callee
-        self.declared = 0  # the sum of their `concurrency`; this many calls always have room
-        self.running = 0
-        self._starts = self._answers = 0  # so far
-        self._size = self._first_size = size
-        self._size_max: Final = size_max
+        self.declared = 0  # the sum of the callees' `concurrency`; this many calls always have room
+        self._running = 0
+        self._answers = 0  # so far
+        self._limit = limit
+        self._proven_limit = 0.0  # the highest limit that an answer has allowed since the last overload
+        self._early_limit: float = AHEAD  # an early question starts only while fewer calls run (rule 88)
+        self._first_limit: Final = limit
+        self._limit_max: Final = limit_max
         self._timeout_s: Final = timeout_s
-        self._base_s = timeout_s  # the duration without a queue: the lowest average, raised by overtaken calls
-        self._usual_s = 0.0  # the moving average of the duration
-        self._proven = (0, math.inf)  # the most answers during one call that was not queued, and its duration
-        self._patience_s = math.inf  # clients that waited longer have left during their call
-        self._busy_until = self._cautious_until = -math.inf
+        self._alone_s = 0.0  # the duration of the last call that ran alone, or else of the first answered one
+        self._last_s = 0.0  # the duration of the last answered call
+        self._was_full = False  # calls waited at the last answer
+        self._overloaded_until = -math.inf
+        self._used_at = -math.inf
 
     def __repr__(self) -> str:
-        return f"<Window {self.running} of {self._size:.0f}, {len(self.waiting)} waiting>"
+        return f"<Window {self._running} of {self._limit:.0f}, {len(self.waiting)} waiting>"
 
     @property
     def has_room(self) -> bool:
-        return self.running < min(max(self._size, self.declared), self._size_max)
+        return self._running < min(max(self._limit, self.declared), self._limit_max)
 
-    def is_idle(self, now: float, *, is_registered: bool) -> bool:
-        """Return True if the window is unused, and has measured nothing that is worth keeping."""
-        is_kept = is_registered and self._base_s > _SLOW_S and self._size > self._first_size
-        return not (self.running or is_kept or now < self._busy_until)
+    @property
+    def has_spare_time(self) -> bool:
+        """True if one more call would hardly delay the others."""
+        return self.has_room and not self.waiting and self._running + 1 <= self._early_limit
+
+    @property
+    def has_grown(self) -> bool:
+        return self._limit > self._first_limit
+
+    def is_unused(self, now: float) -> bool:
+        return not self._running and not self.waiting and now >= self._used_at + MEMORY_S
 
     def is_too_late(self, waited_s: float, left_s: float) -> bool:
-        """Return True if a call that has waited this long would probably end after its client has given up."""
-        needed_s = min(4 * self._usual_s, self._usual_s + _MARGIN_S)
-        return waited_s > _BRIEF_S and (waited_s > self._patience_s or max(left_s, 0) < needed_s)
+        """Return True if a login that has waited this long would probably not end within its remaining time."""
+        return waited_s > _BRIEF_S and left_s < self._last_s + _BRIEF_S
 
-    def start(self, now: float, waited_s: float) -> Start:
-        if now >= self._busy_until:
-            self._patience_s, self._cautious_until = math.inf, -math.inf
-        self.running += 1
-        self._starts += 1
-        if self.running >= min(self._size, self._first_size) or waited_s > _BRIEF_S:
-            self._busy_until = now + _MEMORY_S
-        return Start(self._starts, now, self._answers)
+    def was_late(self, took_s: float, *, is_abandoned: bool) -> bool:
+        """Return True if a call has outlasted its timeout, or the patience of its client."""
+        return took_s > self._timeout_s or (is_abandoned and took_s > _BRIEF_S)
 
-    def answered(self, now: float, start: Start) -> None:
-        """Adapt the size to an answer."""
-        took_s, turn = now - start.at, start.number % self.callees
+    def start(self, now: float) -> Start:
+        self._running += 1
+        self._used_at = now
+        return Start(now, self._answers, self._running, self._was_full)
+
+    def end(self) -> None:
+        """Free a call's slot. Call `shrink` or `grow` afterwards, unless the procedure was unavailable."""
+        self._running -= 1
+
+    def shrink(self, now: float, start: Start) -> None:
+        """Take away the slot of a call that ended too late, because the callee may still be running it."""
+        self._limit = max(1, min(self._limit, self._limit_max) - 1)
+        self._early_limit = 0
+        if start.was_full:  # otherwise the procedure has kept up, so this is an outage or a call that hangs
+            self._proven_limit = 0
+            self._overloaded_until = now + MEMORY_S
+
+    def grow(self, now: float, start: Start) -> None:
+        """Raise the limit for a call that was answered in time."""
+        took_s = now - start.at
         self._answers += 1
-        self._usual_s += (took_s - self._usual_s) / min(self._answers, _GROWTH)
-        _, newest_s = self._newest[turn] = max(self._newest.get(turn, (start, took_s)), (start, took_s))
-        self._base_s = base_s = min(max(self._base_s, took_s - _OVERTAKING * newest_s), self._usual_s)
-        aim_s = _AIM * max(self._timeout_s - base_s, self._timeout_s / _GROWTH)
-        if now < self._cautious_until:  # assume that the callee cannot answer at a higher rate
-            aim_s, queued_s = min(base_s + aim_s, max(_CAUTIOUS_AIM_S, 1.5 * base_s)), took_s
-        else:
-            queued_s = took_s - base_s
-        answers = self._answers - start.answers
-        growth = max(_GROWTH, min(2 * answers, _RISK_S / max(took_s, _BRIEF_S)))
-        fitting = answers * aim_s / max(queued_s, aim_s / growth)
-        if took_s < aim_s / _GROWTH:  # so the calls at a frozen callee leave room for the other callees
-            fitting = max(fitting, min(self._size + 1, 2 * self.running + 2))
-        if not self.waiting or took_s < _JITTER * base_s:  # without a queue, timeouts must not add up
-            fitting = max(fitting, min(self._size + 1, self._first_size))
-        if self._proven[1] > _JITTER * base_s:  # that call was queued after all
-            self._proven = (0, math.inf)
-        if base_s / _JITTER < took_s < _JITTER * base_s:  # after an outage, the callee can take its former load at once
-            self._proven = max(self._proven, (answers, took_s))
-            if self._size < _GROWTH < self._proven[0]:
-                fitting = max(fitting, 2 * self._proven[0])
-        self._size = max(1, fitting, self._size - (queued_s > aim_s) / 2)
+        answers = self._answers - start.answers  # during this call, including its own
+        ran_alone = answers == 1 and not self._running
+        if ran_alone or self._answers == 1:
+            self._alone_s = took_s
+        self._last_s = took_s
+        self._was_full = bool(self.waiting)
+        self._proven_limit = max(self._proven_limit, self._fitting_calls(now, start, answers))
+        self._limit = max(self._limit, self._proven_limit)
+        self._adapt_early_limit(answers, took_s)
 
-    def wasted(self, now: float, start: Start) -> None:
-        """Record a call that has taken too long. Ignore it if its callee has answered a later call promptly.
+    def _fitting_calls(self, now: float, start: Start, answers: int) -> float:
+        """Estimate from an answered call how many calls at once the procedure would answer in time."""
+        took_s = now - start.at
+        is_overloaded = now < self._overloaded_until
+        # In an overload, even a call that runs alone waits: behind those that timed out, and those of other nodes.
+        work_s = 0.0 if is_overloaded else self._alone_s
+        growth = _factor(_AIM * (self._timeout_s - work_s), took_s - work_s)
+        # The work itself may have become slower, so always try a few more calls.
+        least_growth = _factor(took_s + (self._timeout_s - took_s) / _GROWTH_MAX, took_s)
+        # Earlier calls that still run may hang. Under pressure, they more likely wait at a slower copy.
+        calls = answers if is_overloaded or self.waiting else max(answers, start.running)
+        return calls * max(growth, least_growth)
 
-        The callee may still be running it, so its slot stays taken until later answers show that there is room.
-        """
-        newest, newest_s = self._newest.get(start.number % self.callees, (start, 0))
-        if newest > start and now - start.at > _OVERTAKING * newest_s:
-            return
-        self._size, self._busy_until = max(1, self._size - 1), now + _MEMORY_S
-        if self.waiting:
-            self._cautious_until = now + _CAUTION_S
+    def _adapt_early_limit(self, answers: int, took_s: float) -> None:
+        may_take_s = min(AHEAD * self._alone_s, _AIM * self._timeout_s)
+        if took_s > may_take_s:
+            self._early_limit -= 1
+        self._early_limit = max(self._early_limit, answers * _factor(may_take_s, took_s))
 
-    def abandoned(self, waited_s: float, took_s: float) -> bool:
-        """Record that a client has left during its call. Return True if a smaller window could have prevented that."""
-        if waited_s > _BRIEF_S:
-            self._patience_s = min(self._patience_s, 2 * waited_s) * 0.95  # a single client changes little
-        return took_s > self._base_s + _BRIEF_S
+
+def _factor(allowed_s: float, measured_s: float) -> float:
+    """Return how many times more calls would turn a measured wait into the allowed one."""
+    if measured_s <= 0:
+        return _GROWTH_MAX
+    return min(allowed_s / measured_s, _GROWTH_MAX)

@@ -14,6 +14,7 @@ A session has a pipeline only while it has an unfinished step.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -111,7 +112,7 @@ class Step:
         """
         raise NotImplementedError
 
-    def ask_ahead(self, *, may_deny: bool) -> bool:
+    def ask_ahead(self) -> bool:
         """Ask the session's authorizer about this waiting message. Return False if that must wait (rule 88)."""
         return True
 
@@ -126,6 +127,7 @@ class Pipeline:
     """The unfinished steps of one session."""
 
     _watchers: tuple[Callable[[], None], ...] = ()  # see `after_change`; few pipelines have any
+    _authorized_at = -math.inf  # when the last wait for the authorizer ended; infinity during such a wait
 
     def __init__(self, pipelines: Pipelines, session: Sender) -> None:
         self._ahead: Final[dict[str, dict[Step, None]]] = {}  # kind -> its steps, oldest first
@@ -160,6 +162,10 @@ class Pipeline:
     def has_only(self, kinds: Kinds) -> bool:
         """Return True if no message waits, and all unfinished requests have one of these kinds."""
         return not self.messages and self._ahead.keys() <= kinds and self._window_kinds.keys() <= kinds
+
+    def has_authorized_since(self, time: float) -> bool:
+        """Return True if a message waits for the session's authorizer, or has done so since that time."""
+        return self._authorized_at >= time
 
     def after_change(self, callback: Callable[[], None]) -> None:
         """Call `callback` once, in the event-loop iteration after a step may have finished or got its turn."""
@@ -354,6 +360,8 @@ class Pipeline:
 
     def advance(self, until: float) -> bool:
         """Give the waiting steps their turns, in order. Return False if the time `until` came first."""
+        if self._authorized_at == math.inf:
+            self._authorized_at = self.now()
         try:
             while self._next():
                 if self.now() > until:
@@ -362,6 +370,7 @@ class Pipeline:
             if self._awaited is not awaiting.awaited:
                 self._awaited = awaiting.awaited
                 awaiting.awaited.then(self.wake)
+            self._authorized_at = math.inf
             self._ask_ahead()
         except RetryLater:
             pass  # a queue is full, so the next tick tries again
@@ -369,11 +378,12 @@ class Pipeline:
         return True
 
     def _ask_ahead(self) -> None:
+        """Ask about the waiting messages, up to the first one that could change the authorizer's later answers."""
         has_started = self._window_kinds.keys() <= UNNOTICED | {STORE}  # then skip the window, which may be long
-        may_deny = True
         for step in list(islice(chain(() if has_started else self._window, self._intake), _LOOK_AHEAD)):
-            may_deny = may_deny and step.kind in UNNOTICED
-            if step.pipeline is not None and not step.started and not step.ask_ahead(may_deny=may_deny):
+            if step.kind not in UNNOTICED:
+                return
+            if step.pipeline is not None and not step.started and not step.ask_ahead():
                 return
 
     def _next(self) -> bool:

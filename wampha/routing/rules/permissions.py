@@ -74,10 +74,10 @@ class Rights(Protocol):
     def require_explicit(self, action: str, uri: str) -> None:
         """Like `require`, but a static permission counts only if its own URI starts with `wamp.` or `wampha.`."""
 
-    def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, may_deny: bool) -> bool:
-        """Ask the authorizer about a waiting message, if needed. Return False if that has no room. May raise WampError.
+    def ask_ahead(self, action: str, match: str, uri: str, options: Options) -> bool:
+        """Ask the authorizer about a waiting message, if needed.
 
-        Without `may_deny`, only an approval counts. Otherwise the authorizer is asked again in the message's turn.
+        Return False if the authorizer has no spare time. May raise WampError.
         """
 
     @property
@@ -165,7 +165,7 @@ class Permissions:
             raise NotAuthorized(f"{self._subject()} may not {VERBS.get(action, action)} {uri!r}.")
         return verdict
 
-    def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, may_deny: bool) -> bool:
+    def ask_ahead(self, action: str, match: str, uri: str, options: Options) -> bool:
         return False
 
     def may_receive(self, topic: str) -> bool:

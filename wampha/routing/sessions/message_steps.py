@@ -91,7 +91,7 @@ class MessageStep(Step):
         payload = getattr(message, "payload", NOTHING)
         return weight_of(getattr(message, _URIS.get(type(message), "topic"), ""), options, payload)
 
-    def ask_ahead(self, *, may_deny: bool) -> bool:
+    def ask_ahead(self) -> bool:
         message, rights = self._message, self._session.permissions
         if self._asked_in is rights.edition or (action := _ACTIONS.get(type(message))) is None:
             return True
@@ -103,7 +103,7 @@ class MessageStep(Step):
                 action, uri = permission_for(match, uri)
             elif action != "call":
                 check_not_reserved(uri)
-            if not rights.ask_ahead(action, match, uri, options, may_deny=may_deny):
+            if not rights.ask_ahead(action, match, uri, options):
                 return False
         self._asked_in = rights.edition
         return True
@@ -160,7 +160,7 @@ class MessageStep(Step):
 
 
 class CallStep(MessageStep):
-    """A CALL from a session that has a pipeline. Its `timeout` runs while it waits."""
+    """A CALL from a session that has a pipeline. Its `timeout` runs while it waits, except for an authorizer."""
 
     __slots__ = ("_call_timer", "_clock", "_has_timed_out", "_is_later_part", "_timer")
 
@@ -174,8 +174,8 @@ class CallStep(MessageStep):
         self._has_timed_out = False  # it still waits for its turn, so that its memory is counted
         self._is_later_part = False  # of a progressive call
 
-    def ask_ahead(self, *, may_deny: bool) -> bool:
-        return self._is_later_part or MessageStep.ask_ahead(self, may_deny=may_deny)
+    def ask_ahead(self) -> bool:
+        return self._is_later_part or MessageStep.ask_ahead(self)
 
     def on_waiting(self, pipeline: Pipeline) -> None:
         call, session = self._message, self._session
@@ -199,7 +199,9 @@ class CallStep(MessageStep):
             self._timer = None
 
     def run(self) -> None:
-        if self._timer is None:
+        if self._has_timed_out:
+            return
+        if self._timer is None or self._has_awaited_authorizer():
             MessageStep.run(self)
             return
         waited_s = self._clock.now() - self.since
@@ -209,8 +211,11 @@ class CallStep(MessageStep):
             MessageStep.run(self)
             self._call_timer.shorten_timeout(self._session, self._message, waited_s)
 
+    def _has_awaited_authorizer(self) -> bool:
+        return self.pipeline is not None and self.pipeline.has_authorized_since(self.since)
+
     def _time_out(self) -> None:
-        if not self._has_timed_out:
+        if not self._has_timed_out and not self._has_awaited_authorizer():
             self._has_timed_out = True
             self._call_timer.time_out_unsent(self._session, self._message)
 

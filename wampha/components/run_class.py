@@ -220,7 +220,9 @@ class Runner:
         was_stopping, self._stopping = self._stopping, True
         if was_stopping or self._session is None or not self._session.is_attached():
             return None
-        drained = defer.maybeDeferred(self._session.call, SESSION_DRAIN) if drains else defer.succeed(None)
+        drained: defer.Deferred[Any] = defer.succeed(None)
+        if drains:
+            drained = defer.maybeDeferred(self._session.call, SESSION_DRAIN, timeout_s=DRAIN_S)
         self._disconnected.addCallback(lambda _: drained.cancel())
         return drained.addTimeout(DRAIN_S, self._reactor).addBoth(self._leave)
 

@@ -36,7 +36,7 @@ const OPTIONS = {
   WebSocket: "any",
 } as const;
 
-const draining = () => failure(CANCELED, "The client is draining, and takes no new calls.");
+const draining = () => failure(CANCELED, "The client is draining, and registers no new procedures.");
 
 type Given<T, Otherwise> = [T] extends [never] ? Otherwise : T;
 type Answer<V> = V | Result | (V extends AsyncIterable<any> ? never : AsyncIterable<V>);
@@ -187,21 +187,22 @@ export class Client<A extends types.Api = types.Untyped> {
   }
 
   /**
-   * Take no new calls, let the running handlers finish within `timeoutS`, and then close.
-   * Requests and subscriptions work until then. New calls go to other callees, or wait for the next one.
+   * Let the running handlers finish within `timeoutS`, and then close.
+   * Requests and subscriptions work until then. New calls go to other callees. Without one, this client
+   * still answers short calls, and the others wait for its successor.
    */
   async drain(options: { timeoutS?: number } = {}): Promise<void> {
     const { timeoutS = 20 } = readOptions(options, { timeoutS: "number" }, this.#host);
     if (!(timeoutS > 0)) throw new TypeError("`timeoutS` must be a positive number.");
-    await this.#scope.guard((this.#draining ??= this.#finishCalls()), timeoutS, ignore).catch(ignore);
+    await this.#scope.guard((this.#draining ??= this.#finishCalls(timeoutS)), timeoutS, ignore).catch(ignore);
     const count = this.#scope.error ? 0 : this.#host.running.size;
     if (count) this.#host.report(failure(TIMEOUT, `Closing with ${count} unfinished call(s). Give \`drain\` more time.`));
     return this.close();
   }
 
-  async #finishCalls(): Promise<void> {
+  async #finishCalls(timeoutS: number): Promise<void> {
     const removers = [...this.#attachments].filter((each) => each instanceof Procedure).map((each) => each.retire(draining()));
-    await this.#link?.drain(removers);
+    await this.#link?.drain(removers, timeoutS, [...this.#host.running]);
     await Promise.all(this.#host.running);
   }
 

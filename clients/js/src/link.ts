@@ -17,6 +17,7 @@ const ROLES = {
   subscriber: role("publisher_identification pattern_based_subscription subscription_revocation x_gap_notices x_resubscribes"),
 };
 const DENIALS = ["wamp.error.not_authorized", "wamp.error.authorization_failed"];
+const DRAIN = "wampha.session.drain";
 const OPEN = 1; // a WebSocket's state
 const TOO_LARGE = 1009; // a WebSocket close code
 const SILENT_BEATS_MAX = 3;
@@ -290,10 +291,19 @@ export class Link extends Scope {
     return [registered, remove];
   }
 
-  /** Wait until no further call can arrive. If the node cannot drain a session, unregister with `removers`. Never rejects. */
-  async drain(removers: (() => void)[]): Promise<void> {
+  /**
+   * Wait until no further call can arrive. If the node cannot drain a session, unregister with `removers`. Never rejects.
+   * The session is busy until the `handlers` have ended, because the node cannot see a handler whose caller has left.
+   */
+  async drain(removers: (() => void)[], timeoutS: number, handlers: Promise<unknown>[]): Promise<void> {
+    if (!this.#isCallee) return;
+    const busy = handlers.length > 0;
+    const finiteS = Math.min(timeoutS, Number.MAX_SAFE_INTEGER); // JSON has no infinity
     try {
-      if (this.#isCallee) await this.call("wampha.session.drain");
+      const [drained] = this.startCall(DRAIN, encodePayload([], { timeout_s: finiteS, busy }));
+      const isDrained = await Promise.race([drained.then(() => true), Promise.all(handlers).then(() => false)]);
+      if (busy && !isDrained) this.call(DRAIN).catch(ignore);
+      await drained;
     } catch {
       for (const remove of removers) remove();
       await Promise.all(this.#removals.values());

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import ssl
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -304,6 +305,41 @@ async def _(ann: Any, bob: Any) -> None:
     await successor.drain(timeout_s=0.1)
     assert (await error_of(running)).uri == "wamp.error.canceled"
     assert "1 unfinished" in str(errors.pop())
+
+
+@feature("serving while the only copy drains")
+async def _(ann: Any, bob: Any) -> None:
+    short, poll = f"{NAME}.short", f"{NAME}.poll"
+    polls: list[Any] = []
+
+    def wait(call: Call) -> Any:
+        polls.append(txaio.create_future())
+        return polls[-1]
+
+    await bob.register(short, lambda call: "old").ready()
+    await bob.register(poll, wait).ready()
+    abandoned = ann.call(poll)
+    await until(lambda: polls)
+    txaio.add_callbacks(abandoned, None, lambda _: None)
+    abandoned.cancel()
+    drained = bob.drain(timeout_s=math.inf)
+    for _ in range(5):
+        await txaio.sleep(0.1)
+        assert await ann.call(short, timeout_s=5) == "old"
+    txaio.resolve(polls.pop(), None)
+    await drained
+
+    # A short limit leaves no time for new calls. They wait for the successor, and are not cut off.
+    hurried = user(1, "bob")
+    await hurried.register(poll, wait).ready()
+    running = ann.call(poll)
+    await until(lambda: polls)
+    drained = hurried.drain(timeout_s=1.9)
+    while await ann.call("wamp.registration.lookup", poll):
+        await txaio.sleep(0.01)
+    txaio.resolve(polls.pop(), "finished")
+    assert await running == "finished"
+    await drained
 
 
 @feature("concurrency limit")

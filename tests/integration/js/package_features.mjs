@@ -231,6 +231,36 @@ const checks = {
     assert.match(errors.pop().message, /1 unfinished/);
   },
 
+  async "serving while the only copy drains"(ann, bob) {
+    const polls = [];
+    const wait = () => new Promise((resolve) => polls.push(resolve));
+    await bob.register("js.short", () => "old").ready();
+    await bob.register("js.poll", wait).ready();
+    const controller = new AbortController();
+    const abandoned = assert.rejects(ann.call("js.poll", [], { signal: controller.signal }));
+    await until(() => polls.length);
+    controller.abort();
+    await abandoned;
+    let drained = bob.drain({ timeoutS: Infinity });
+    for (let count = 0; count < 5; count++) {
+      await sleep(100);
+      same(await ann.call("js.short", [], { timeoutS: 5 }), "old");
+    }
+    polls.pop()();
+    await drained;
+
+    // A short limit leaves no time for new calls. They wait for the successor, and are not cut off.
+    const hurried = user(1, "bob");
+    await hurried.register("js.poll", wait).ready();
+    const running = ann.call("js.poll");
+    await until(() => polls.length);
+    drained = hurried.drain({ timeoutS: 1.9 });
+    while (await ann.call("wamp.registration.lookup", ["js.poll"])) await sleep(10);
+    polls.pop()("finished");
+    same(await running, "finished");
+    await drained;
+  },
+
   async "concurrency limit"(ann, bob) {
     let finish;
     await bob.register("js.one", () => new Promise((resolve) => (finish = resolve)), { concurrency: 1 }).ready();

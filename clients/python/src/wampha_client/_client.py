@@ -306,9 +306,10 @@ class BaseClient:
         return registered
 
     def drain(self, timeout_s: float = 20) -> Awaitable[None]:
-        """Take no new calls, let the running handlers finish within `timeout_s`, and then close.
+        """Let the running handlers finish within `timeout_s`, and then close.
 
-        Requests and subscriptions work until then. New calls go to other callees, or wait for the next one.
+        Requests and subscriptions work until then. New calls go to other callees. Without one, this client
+        still answers short calls, and the others wait for its successor.
         """
         if not timeout_s > 0:
             raise ValueError("`timeout_s` must be a positive number.")
@@ -317,18 +318,23 @@ class BaseClient:
         self._loop.check()
         self._scope.sleep(timeout_s).when_done(self._end_drain)
         if self._draining is None:
-            self._draining = failure(CANCELED, "The client is draining, and takes no new calls.")
-            self._scope.guard(run(self._finish_calls(self._draining))).when_done(self._end_drain)
+            self._draining = failure(CANCELED, "The client is draining, and registers no new procedures.")
+            self._scope.guard(run(self._finish_calls(self._draining, timeout_s))).when_done(self._end_drain)
         return self._loop.future(self._finished)
 
-    async def _finish_calls(self, reason: WampError) -> None:
+    async def _finish_calls(self, reason: WampError, timeout_s: float) -> None:
         removers = [each.retire(reason) for each in list(self._attachments) if isinstance(each, Procedure)]
         if self._link is not None:
             with suppress(Lost):
-                await self._link.drain(removers)
+                await self._link.drain(removers, timeout_s, run(self._await_handlers()))
         while self._host.running:
+            await self._await_handlers()
+
+    async def _await_handlers(self) -> None:
+        """Wait until the handlers that run now have succeeded or failed."""
+        for handler in list(self._host.running):
             finished = Outcome[None]()
-            next(iter(self._host.running)).when_done(finished.settle)
+            handler.when_done(finished.settle)
             await finished
 
     def _end_drain(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -28,6 +29,7 @@ _FEATURES: Final = {
 }
 _ROLES: Final = {role: {"features": dict.fromkeys(names.split(), True)} for role, names in _FEATURES.items()}
 _DENIALS: Final = ("wamp.error.not_authorized", "wamp.error.authorization_failed")
+_DRAIN: Final = "wampha.session.drain"
 _TOO_LARGE: Final = 1009  # a WebSocket close code
 _SILENT_BEATS_MAX: Final = 3
 _GOODBYE_S: Final = 1.0
@@ -312,11 +314,20 @@ class Link(Scope):
             send()
         return registered, remove
 
-    async def drain(self, removers: list[Undo]) -> None:
-        """Wait until no further call can arrive. If the node cannot drain a session, unregister with `removers`."""
+    async def drain(self, removers: list[Undo], timeout_s: float, handlers: Outcome[None]) -> None:
+        """Wait until no further call can arrive. If the node cannot drain a session, unregister with `removers`.
+
+        The session is busy until `handlers` is settled, because the node cannot see a handler whose caller has left.
+        """
+        if not self._is_callee:
+            return
+        is_busy = not handlers.is_done
+        finite_s = float(min(timeout_s, sys.maxsize))  # JSON has no infinity
+        drained = self.start_call(_DRAIN, encode_payload((), {"timeout_s": finite_s, "busy": is_busy}))
+        if is_busy:
+            handlers.when_done(lambda: None if drained.is_done else self.call(_DRAIN))
         try:
-            if self._is_callee:
-                await self.call("wampha.session.drain")
+            await drained
         except WampError:
             for remove in removers:
                 remove()

@@ -235,13 +235,13 @@ class ChildProcess:
         If the child is already stopping, keep its deadline unless `within_s` gives an earlier one.
         """
         gone: defer.Deferred[None] = defer.Deferred()
-        was_wanted, self._wanted = self._wanted, False
+        self._wanted = False
         self._finished = False
         if self._run is None:
             self._cancel_timer()
             gone.callback(None)
             return gone
-        if was_wanted:
+        if not self._stopped:  # many programs abandon their drain at a second SIGTERM
             self._run.signal(signal.SIGTERM)
         if not self._stopped or (within_s is not None and self._clock.now() + within_s < self._kill_at):
             self.set_stop_deadline(self._stop_s if within_s is None else within_s)

@@ -219,6 +219,22 @@ def test_the_earlier_stop_deadline_holds(
 
 
 @inlineCallbacks
+def test_a_second_restart_does_not_interrupt_a_draining_child(children: ChildProcesses, log: list[str]):
+    script = "trap 'trap - TERM; echo drains' TERM; trap 'exit 7' WINCH; echo there; while :; do sleep 0.02; done"
+    child = ChildProcess(children, "it", ["sh", "-c", script], setting="here", stop_s=TIMEOUT_S)
+    child.start()
+    yield until(lambda: "it: there" in log)
+    child.stop()
+    child.start()
+    yield until(lambda: "it: drains" in log)
+    gone = child.stop()
+    child.signal(signal.SIGWINCH)
+    yield gone
+    yield children.stop()
+    assert child.last_end == "ended with status 7"
+
+
+@inlineCallbacks
 def test_the_stop_deadline_can_be_extended(children: ChildProcesses, log: list[str]):
     slow = "trap 'sleep 0.6; echo done; exit' TERM; echo there; while :; do sleep 0.02; done"
     child = ChildProcess(children, "it", ["sh", "-c", slow], setting="here", stop_s=0.3)

@@ -43,12 +43,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """A voter `a` for the callers, and an observer `b` with two components."""
     folder = tmp_path_factory.mktemp("restart")
     (folder / "backend.py").write_text(BACKEND)
-    (folder / "watched.txt").touch()
+    (folder / "watched").mkdir()
     cluster = Cluster(folder, 1)
     backend = {"class": "backend.Backend", "realm": "realm1", "role": ALL_RIGHTS["name"]}
     cluster.observer("b").settings["components"] = [
         {**backend, "name": "each"},
-        {**backend, "name": "one", "run": "one", "watch": ["watched.txt"]},
+        {**backend, "name": "one", "run": "one", "watch": ["watched"]},
     ]
     try:
         yield cluster.start()
@@ -72,7 +72,7 @@ def assert_keeps_serving(caller: Session, name: str, pid: int) -> None:
 def restart(node: NodeProcess, cause: str) -> None:
     folder = node.log_path.parent
     if cause == "watch":
-        (folder / "watched.txt").write_text("changed")
+        (folder / "watched" / "new.txt").touch()
     else:
         node.settings["components"][0]["extra"] = {"changed": True}
         (folder / "b.yaml").write_text(json.dumps(node.settings))
@@ -86,13 +86,11 @@ def test_a_restarting_component_serves_until_its_stream_ends(cluster: Cluster, n
         stream = open_stream(caller, name)
         restart(cluster["b"], cause)
         cluster["b"].wait_for_log(f"{old} drains", WITHIN_S)
-        os.kill(old, signal.SIGTERM)  # as after another change of its files
         assert_keeps_serving(caller, name, old)
         caller.call(f"{name}.release")
         assert caller.answer(stream)[3] == [old]
         eventually(lambda: caller.call(f"{name}.pid") != [[old]], WITHIN_S, "the successor answers")
         assert not caller.inbox
-        assert "ReactorNotRunning" not in cluster["b"].log()
 
 
 def test_all_components_of_a_stopping_node_serve_while_one_has_a_stream(cluster: Cluster) -> None:

@@ -94,9 +94,11 @@ class ComponentsExtension(Extension):
         if components is None:
             return defer.succeed(None)
         finished: defer.Deferred[None] = defer.Deferred()
-        finished.addTimeout(_CALLS_SHARE * drain.deadline_s, self.host.reactor, onTimeoutCancel=lambda *_: None)
+        limit_s = _CALLS_SHARE * drain.deadline_s
+        finished.addTimeout(limit_s, self.host.reactor, onTimeoutCancel=lambda *_: None)
         sessions = self.host.router.session_manager
-        sessions.drain_components(answer_s=drain.answer_s, calls_s=drain.calls_s, done=lambda: finished.callback(None))
+        calls_s = min(drain.calls_s, limit_s)  # so that the components give up their procedures before SIGTERM
+        sessions.drain_components(answer_s=drain.answer_s, calls_s=calls_s, done=lambda: finished.callback(None))
         return defer.DeferredList([finished, self._other_invocations()]).addCallback(lambda _: components.stop())
 
     @defer.inlineCallbacks

@@ -30,8 +30,8 @@ class Shop:
         for home in homes:
             self.add(home)
 
-    def configure(self, queue=0, **rule):
-        procedures = (ProcedureRule("exact", "p", **rule),) if rule else ()
+    def configure(self, queue=0, procedures=(), **rule):
+        procedures = (ProcedureRule("exact", "p", **rule),) if rule else procedures
         realm = RealmRules("realm1", {"user": Permissions((ALL,))}, call_queue_max=queue, procedures=procedures)
         for node in self.cluster.nodes.values():
             node.router.reconfigure([realm])

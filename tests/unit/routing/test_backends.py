@@ -185,15 +185,16 @@ def test_least_busy_counts_the_long_calls_of_other_nodes():
 
 
 @pytest.mark.parametrize("queue", [0, 10])
-def test_a_crashing_copy_is_taken_out_for_a_while(queue):
+@pytest.mark.parametrize("crash", [CRASH, "wamp.error.invocation_exception"])
+def test_a_crashing_copy_is_taken_out_for_a_while(queue, crash):
     shop = Shop(least_busy=True, queue=queue, concurrency=queue and 1)
-    assert shop.shares(60, "a", errors={1: CRASH})[1] == 5
+    assert shop.shares(60, "a", errors={1: crash})[1] == 5
     assert [each.kind for each in shop.notes()] == ["callee_crashing"]
     for _ in range(6):
         shop.call()
     assert [len(shop.work(copy)) for copy in shop.copies[::-1]][1] == 0
     shop.run(10)
-    assert shop.shares(300, "a", errors={1: CRASH})[1] == 1
+    assert shop.shares(150, "a", errors={1: crash})[1] == 1
     shop.run(10)
     assert shop.shares(30, "a") == [10, 10, 10]
 
@@ -214,7 +215,7 @@ def test_one_user_cannot_take_copies_out_for_others():
 
 def test_many_users_take_out_at_most_half_of_the_copies():
     shop = Shop(least_busy=True)
-    other, *users = (shop.cluster["a"].join() for _ in range(5))
+    other, *users = (shop.cluster["a"].join() for _ in range(6))
     shop.shares(30, users, errors={0: CRASH, 1: CRASH})
     assert shop.shares(30, [other]) == [0, 15, 15]
 

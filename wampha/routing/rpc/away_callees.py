@@ -53,7 +53,8 @@ class AwayCallees(Part):
         self._local: Final[dict[int, tuple[Session, CallReturner]]] = {}  # by session id
         self._remote: Final[dict[Owner, tuple[frozenset[int], float]]] = {}  # node -> session ids, end of validity
         self._reports: Final[dict[Owner, CalleesAway]] = {}  # the same nodes -> their lists
-        self._unresponsive: Final[set[int]] = set()  # local session ids
+        self._remote_unresponsive: Final[dict[Owner, dict[int, float]]] = {}  # the same nodes -> session id -> since
+        self._unresponsive: Final[dict[int, float]] = {}  # local session id -> since when
         self._long_calls: Final[dict[int, dict[int, int]]] = {}  # local session id -> registration id -> calls
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -82,15 +83,20 @@ class AwayCallees(Part):
             return callee.session in self._local
         return callee.owner in self._remote and callee.session in self._remote[callee.owner][0]
 
+    def has_reports(self) -> bool:
+        """Return True if some callee may be unresponsive."""
+        return bool(self._unresponsive or self._reports)
+
     def responsive(self, registration: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
         """Return those of `callees` that respond. Return all if none does, or if the policy names one callee."""
-        if not (self._unresponsive or self._reports) or registration.policy not in SPREADING:
+        if not self.has_reports() or registration.policy not in SPREADING:
             return callees
-        return [callee for callee in callees if not self._is_unresponsive(callee)] or callees
+        return [callee for callee in callees if self.unresponsive_s(callee) is None] or callees
 
-    def _is_unresponsive(self, callee: Callee) -> bool:
-        report = self._reports.get(callee.owner)
-        return callee.session in (self._unresponsive if report is None else report.unresponsive)
+    def unresponsive_s(self, callee: Callee) -> float | None:
+        """Return for how long this node has known that the callee is unresponsive, or None if it responds."""
+        since = self._remote_unresponsive.get(callee.owner, self._unresponsive).get(callee.session)
+        return None if since is None else self._clock.now() - since
 
     def long_calls(self, registration: Registration, callee: Callee) -> int:
         """Return how many calls from all nodes the callee has been running for a while, as its node last counted."""
@@ -99,9 +105,13 @@ class AwayCallees(Part):
         return 0 if counts is None else counts.get(registration.id, 0)
 
     def set_unresponsive(self, session: Session, is_unresponsive: bool) -> None:
-        if is_unresponsive != (session.id in self._unresponsive):
-            self._unresponsive.symmetric_difference_update((session.id,))
-            self._report_soon()
+        if is_unresponsive == (session.id in self._unresponsive):
+            return
+        if is_unresponsive:
+            self._unresponsive[session.id] = self._clock.now()
+        else:
+            del self._unresponsive[session.id]
+        self._report_soon()
 
     def set_long_calls(self, session: Session, counts: Mapping[int, int]) -> None:
         if self._long_calls.pop(session.id, {}) != counts:
@@ -127,7 +137,12 @@ class AwayCallees(Part):
         if (self._local or self._unresponsive or self._long_calls) and now >= self._repeat_at:
             self._report_soon()
         for owner in [owner for owner, (_, valid_until) in self._remote.items() if now >= valid_until]:
-            del self._remote[owner], self._reports[owner]
+            self._forget(owner)
+
+    def _forget(self, owner: Owner) -> None:
+        self._remote.pop(owner, None)
+        self._reports.pop(owner, None)
+        self._remote_unresponsive.pop(owner, None)
 
     def _report_soon(self) -> None:
         if not self._scheduled:
@@ -151,9 +166,11 @@ class AwayCallees(Part):
 
     def _reported(self, report: CalleesAway) -> bool:
         if report.sessions or report.unresponsive or report.long_calls:
+            now = self._clock.now()
+            known = self._remote_unresponsive.get(report.owner, {})
             self._reports[report.owner] = report
-            self._remote[report.owner] = (frozenset(report.sessions), self._clock.now() + _VALID_S)
+            self._remote[report.owner] = (frozenset(report.sessions), now + _VALID_S)
+            self._remote_unresponsive[report.owner] = {each: known.get(each, now) for each in report.unresponsive}
         else:
-            self._remote.pop(report.owner, None)
-            self._reports.pop(report.owner, None)
+            self._forget(report.owner)
         return True

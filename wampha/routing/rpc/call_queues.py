@@ -64,6 +64,7 @@ class ProcedureQueue:
     returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call that has just come back -> its full callee
     offers: list[tuple[Callee, SlotFree, Callable[[Waiting], None]]] = attrs.Factory(list)  # with the answer
     informed: set[Owner] = attrs.Factory(set)  # the nodes that know that calls wait here
+    declined: set[int] = attrs.Factory(set)  # session ids of the callees that were announced as unwanted
     awaited: set[Owner] = attrs.Factory(set)  # the nodes that may still return calls
     paused_until: float = 0.0
     is_advancing: bool = False
@@ -79,8 +80,16 @@ class ProcedureQueue:
         work.queued_in = None
 
     def unwanted(self) -> list[int]:
-        """Return the session ids of the callees that are taken out for all users with queued calls."""
-        return self.router.choice.crashing(self.calls[0], self.row, self.users) if self.calls else []
+        """Return the session ids of the failing callees that should get none of the queued calls now."""
+        return self.router.choice.unwanted(self.calls[0], self.row, self.users) if self.calls else []
+
+    def calls_for(self, callee: Callee, slot: SlotFree) -> int:
+        """Return the most calls that an offer may get. Errors must not earn a callee further calls by being quick."""
+        if callee.session in self.unwanted():
+            return 0
+        if self.router.choice.is_suspect(self.row, callee):
+            return 1
+        return 1 + slot.ahead + slot.spare
 
 
 class CallQueues(Part):
@@ -151,7 +160,9 @@ class CallQueues(Part):
     def _waiting(self, queue: ProcedureQueue) -> Waiting:
         now, oldest = self._clock.now(), queue.calls[:_AGES_MAX]
         ages = [now - (each.failed_attempts().queued_at or 0.0) for each in oldest]
-        return Waiting(ages, queue.unwanted())
+        unwanted = queue.unwanted()
+        queue.declined.update(unwanted)
+        return Waiting(ages, unwanted)
 
     def _on_slot_free(self, slot: SlotFree, answer: Callable[[Waiting], None]) -> None:
         queue = self.by_registration.get(slot.registration)
@@ -202,7 +213,7 @@ class CallQueues(Part):
         _, slot, answer = offers[callee]
         is_reachable = callee.owner not in self._outbox.behind and callee.owner not in self._outages
         can_send = self._ledger.serving() and is_reachable and callee in queue.row.callees
-        for sent in range(1 + slot.ahead + slot.spare if can_send and callee.session not in queue.unwanted() else 0):
+        for sent in range(queue.calls_for(callee, slot) if can_send else 0):
             waits = sent <= slot.ahead
             has_room = waits or not queue.router.is_full(queue.row, callee)
             if not (queue.calls and has_room) or callee.owner in self._outbox.behind:
@@ -242,9 +253,11 @@ class CallQueues(Part):
         if row is None or not queue.router.has_one_queue(row):
             self._dissolve(queue)
             return
-        if row is not queue.row or now >= queue.repeat_at:
+        is_wanted_again = queue.declined and not queue.declined.issubset(queue.unwanted())
+        if row is not queue.row or now >= queue.repeat_at or is_wanted_again:
             queue.row, queue.repeat_at = row, now + _REPEAT_S
             queue.informed.clear()
+            queue.declined.clear()
         self._advance(queue)
         self._inform(queue)
 

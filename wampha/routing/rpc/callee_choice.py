@@ -1,4 +1,4 @@
-"""Choose among a shared procedure's callees: by its invocation policy, or the least busy one (protocol rule 242)."""
+"""Choose among a shared procedure's callees, some of which may be silent, failing or busy (protocol rules 240, 242)."""
 
 from __future__ import annotations
 
@@ -8,22 +8,28 @@ from typing import Final
 
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.rpc.invocation_policy import SPREADING, RoundRobin
+from wampha.routing.rpc.invocation_policy import SPREADING, RoundRobin, has_limits
 from wampha.routing.rpc.waiting import WaitPolicy
-from wampha.routing.sessions.callee_record import CRASH, CalleeRecord
+from wampha.routing.sessions.callee_record import (
+    DOUBT_S,
+    MANY,
+    MEMORY_S,
+    CalleeRecord,
+    ErrorRun,
+    ProcedureNorm,
+    RunningCall,
+)
 from wampha.routing.sessions.session import PendingCall
+from wampha.state.apply_registrations import SINGLE
 from wampha.state.tables import Callee, Registration
-
-_SLOWER: Final = 3  # an equally busy callee is skipped if it takes so many times longer than the fastest,
-_NOISE_S: Final = 0.01  # and this much more
-_KEPT_S: Final = 300.0  # the record of an unused callee
 
 
 class CalleeChoice:
     """Chooses the callees for the calls that this node's sessions make in one realm."""
 
     def __init__(self, ports: Ports, *, realm: str, away: AwayCallees, waits: WaitPolicy) -> None:
-        self._records: Final[dict[int, CalleeRecord]] = defaultdict(CalleeRecord)  # by the callee's index
+        self._records: Final[dict[int, CalleeRecord]] = defaultdict(CalleeRecord)  # by the callee's session id
+        self._norms: Final[dict[int, ProcedureNorm]] = defaultdict(ProcedureNorm)  # by registration id
         self._realm: Final = realm
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -32,6 +38,7 @@ class CalleeChoice:
         self._away: Final = away
         self._waits: Final = waits
         self._round_robin: Final = RoundRobin(ports.ids)
+        self._turns: Final = RoundRobin(ports.ids)  # the choice that the policy would make without `least_busy`
         self._prune_at = 0.0
 
     def _balances(self, pending: PendingCall, row: Registration) -> bool:
@@ -39,82 +46,160 @@ class CalleeChoice:
         return rules.has_least_busy and row.policy in SPREADING and rules.is_least_busy(pending.call.procedure)
 
     def healthy(self, pending: PendingCall, row: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
-        """Return `callees` without the unresponsive and crashing ones, unless no other is left."""
-        callees = self._away.responsive(row, callees)
-        if crashing := self._records and self.crashing(pending, row, (pending.caller.authid,)):
-            return [callee for callee in callees if callee.session not in crashing] or callees
+        """Return `callees` without the frozen and failing ones, unless no other is left."""
+        if row.policy not in SPREADING:
+            return callees
+        if self._away.has_reports():
+            callees = self._awake(row, callees)
+        prefers_idle = has_limits(callees) or self._balances(pending, row)  # otherwise each gets only its turn anyway
+        if not prefers_idle:
+            return callees
+        if unwanted := self.unwanted(pending, row, (pending.caller.authid,)):
+            return [callee for callee in callees if callee.session not in unwanted] or callees
         return callees
 
     def usable(self, row: Registration) -> Sequence[Callee]:
         """Return the callees that are connected and respond, or else all that are connected."""
         return self._away.responsive(row, self._away.present(row))
 
-    def crashing(self, pending: PendingCall, row: Registration, users: Iterable[str]) -> list[int]:
-        """Return the session ids of the callees that are taken out for all these authids. These are never all.
+    def _awake(self, row: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
+        """Return the callees that respond, and the silent ones that may be merely busy and are owed their share."""
+        responsive = self._away.responsive(row, callees)
+        if len(responsive) == len(callees):
+            return callees
+        most_owed = max(self._records[callee.session].without_result(row.id) for callee in responsive)
+        busy_s = DOUBT_S + self._norms[row.id].duration_s
+
+        def is_awake(callee: Callee) -> bool:
+            silent_s = self._away.unresponsive_s(callee)
+            return silent_s is None or (silent_s < busy_s and self._records[callee.session].owed < most_owed)
+
+        return [callee for callee in callees if is_awake(callee)]
+
+    # ---- failing callees
+
+    def unwanted(self, pending: PendingCall, row: Registration, users: Iterable[str]) -> list[int]:
+        """Return the session ids of the failing callees that should get no call of these authids now; never all."""
+        if not self._has_errors(row):
+            return []
+        callees = self._awake(row, self._away.present(row))
+        failing = [callee for callee in callees if self._is_failing(row, callee)]
+        unwanted: set[int] = set()
+        if len(failing) < len(callees):
+            unwanted.update(callee.session for callee in failing if self._is_resting(row, callee))
+        if self._balances(pending, row):
+            unwanted.update(self._taken_out(row, callees, users))
+        return sorted(unwanted) if len(unwanted) < len(callees) else []
+
+    def is_suspect(self, row: Registration, callee: Callee) -> bool:
+        """Return True if the callee has more errors in a row than another one that is not failing."""
+        errors = self._records[callee.session].errors(row.id)
+        if not errors:
+            return False
+        working = (each for each in self.usable(row) if not self._is_failing(row, each))
+        return any(self._records[each.session].errors(row.id) < errors for each in working)
+
+    def _has_errors(self, row: Registration) -> bool:
+        return any(self._records[callee.session].runs for callee in row.callees)
+
+    def _is_failing(self, row: Registration, callee: Callee) -> bool:
+        """Return True if the callee has far more errors in a row than the procedure needs calls for a result."""
+        return self._records[callee.session].errors(row.id) >= MANY * (1 + self._norms[row.id].errors)
+
+    def _is_resting(self, row: Registration, callee: Callee) -> bool:
+        """Return True if the callee would have no free slot, had its calls taken the usual time."""
+        sent_at = self._records[callee.session].sent_at.get(row.id)
+        if sent_at is None or not callee.concurrency:
+            return False
+        slots = callee.concurrency / len(self._ledger.tables.up)  # each node may use its share
+        rest_s = min(self._norms[row.id].duration_s / slots, MEMORY_S)
+        return self._clock.now() < sent_at + rest_s
+
+    def _taken_out(self, row: Registration, callees: Sequence[Callee], users: Iterable[str]) -> list[int]:
+        """Return the session ids of the callees that crash for all these authids, unless all do.
 
         Other users' crashes take out at most half of the callees.
         """
-        if not self._balances(pending, row):
-            return []
-        now, callees = self._clock.now(), self.usable(row)
-        own, others = list[int](), list[int]()
+        own: list[int] = []
+        others: list[int] = []
         for callee in callees:
-            record = self._records[callee.index]
-            if now < record.out_until:
-                self._report(row, callee, record)
-                if all(user in record.users for user in users):
-                    own.append(callee.session)
-                elif record.crashes_for_all:
-                    others.append(callee.session)
+            run = self._records[callee.session].error_run(row.id)
+            if run is None or self._clock.now() >= run.out_until:
+                continue
+            self._report(row, callee, run)
+            if all(user in run.users for user in users):
+                own.append(callee.session)
+            elif len(run.users) >= MANY:
+                others.append(callee.session)
         return [] if len(own) + len(others) == len(callees) else own + others[: len(callees) // 2]
 
-    def _report(self, row: Registration, callee: Callee, record: CalleeRecord) -> None:
-        if record.is_reported:
+    def _report(self, row: Registration, callee: Callee, run: ErrorRun) -> None:
+        if run.is_reported:
             return
-        record.is_reported = True
+        run.is_reported = True
         self._counters.add("callees_avoided")
         self._audit.record("callee_crashing", {"realm": self._realm, "session": callee.session})
         self._counters.problems.report(
             "callee_crashing",
-            f"session {callee.session} on {callee.owner.name} has answered {record.crashes} calls in a row with "
-            f"{CRASH}, so calls of {row.procedure!r} in realm {self._realm!r} prefer other callees. Check that "
-            "backend's log",
+            f"session {callee.session} on {callee.owner.name} has answered {run.crashes} calls in a row with an "
+            f"uncaught exception, so calls of {row.procedure!r} in realm {self._realm!r} prefer other callees. Check "
+            "that backend's log",
             str(callee.session),
-            for_s=record.out_until - self._clock.now(),
+            for_s=MEMORY_S,
         )
+
+    # ---- the choice
 
     def choose(self, pending: PendingCall, row: Registration, callees: Sequence[Callee]) -> Callee:
         """Choose one of `callees`, a sorted subset of the registration's callees."""
-        if self._balances(pending, row):
-            callees = self._least_busy(row, callees)
         rows = self._ledger.tables.registrations.get(self._realm, ())
+        if self._balances(pending, row):
+            in_turn = self._turns.choose(row, callees, rows=rows, position=self._position)
+            callees = self._least_busy(row, self._without_quick_failures(row, callees, in_turn))
         return self._round_robin.choose(row, callees, rows=rows, position=self._position)
 
+    def _without_quick_failures(self, row: Registration, callees: Sequence[Callee], in_turn: Callee) -> list[Callee]:
+        """Omit the callees that may look idle only because of their errors, except the one whose turn it is."""
+        fewest = min(self._records[callee.session].without_result(row.id) for callee in callees)
+        return [each for each in callees if each is in_turn or self._records[each.session].errors(row.id) <= fewest]
+
     def _least_busy(self, row: Registration, callees: Sequence[Callee]) -> list[Callee]:
-        """Return the callees with the fewest running calls, without those that were much slower than the others."""
-        now, records = self._clock.now(), self._records
-        loads = [max(records[each.index].load(now), self._away.long_calls(row, each)) for each in callees]
-        most = max(loads)  # a crashing callee only looks idle
-        loads = [
-            most if records[each.index].is_suspect(now) else load for each, load in zip(callees, loads, strict=True)
-        ]
-        least = min(loads)
-        idle = [(each, records[each.index]) for each, load in zip(callees, loads, strict=True) if load == least]
-        fastest_s = min((record.duration_s(now) for _, record in idle if not record.crashes), default=float("inf"))
-        return [each for each, record in idle if record.duration_s(now) <= _SLOWER * fastest_s + _NOISE_S]
+        """Return the callees with the fewest running calls, and among those the ones that were slow least recently."""
+        now = self._clock.now()
+        ranks = []
+        for callee in callees:
+            record = self._records[callee.session]
+            load = max(record.load(now), self._away.long_calls(row, callee))
+            ranks.append((load, record.slow_for_s(now)))
+        best = min(ranks)
+        return [callee for callee, rank in zip(callees, ranks, strict=True) if rank == best]
 
     def note_sent(self, pending: PendingCall, row: Registration, callee: Callee) -> None:
-        """Count a call as running at `callee`, if its procedure wants the least busy one. `Calls` records its end."""
-        if not self._balances(pending, row):
+        """Count a call of a shared procedure as running at `callee`. `Calls` records its end."""
+        if row.policy == SINGLE:
             return
-        now, record = self._clock.now(), self._records[callee.index]
-        record.running += 1
-        pending.failed_attempts().running = (record, now)
+        now = self._clock.now()
+        record = self._records[callee.session]
+        record.begin(row.id, now)
+        pending.running = RunningCall(record, row.id, self._norms[row.id], now)
         if now >= self._prune_at:
-            self._prune_at = now + _KEPT_S
-            for index, each in list(self._records.items()):
-                if not each.running and now > max(each.ended_at, each.out_until) + _KEPT_S:
-                    del self._records[index]
+            self._prune_at = now + MEMORY_S
+            self._prune()
+
+    def _prune(self) -> None:
+        """Forget the registrations and callees that have ended."""
+        sessions: set[int] = set()
+        for registration in list(self._norms):
+            row = self._ledger.tables.registered(self._realm, registration)
+            if row is None:
+                del self._norms[registration]
+            else:
+                sessions.update(callee.session for callee in row.callees)
+        for session, record in list(self._records.items()):
+            if session in sessions:
+                record.keep(self._norms)
+            else:
+                del self._records[session]
 
     def _position(self) -> tuple[int, int]:
         """Return this node's index in the list of nodes that are up, and the length of that list."""

@@ -22,6 +22,7 @@ from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.rpc.registrations import Offer
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, in_steps
+from wampha.routing.sessions.callee_record import MEMORY_S
 from wampha.routing.sessions.session import Session, audit_fields
 
 _CHECK_S: Final = 0.25
@@ -30,8 +31,7 @@ _LATE_PING_S: Final = 5.0  # and if only the operator needs to know
 _ANSWER_S: Final = 1.0  # for a ping, in addition to the connection's round trip
 # For a callee that cannot be pinged:
 _UNANSWERED: Final = 3  # fewer calls may just be long ones
-_FORGET_S: Final = 600.0  # half-life of the silence that is normal for it
-_RETRY_S: Final = 60.0  # it then gets calls again, because it may have nothing left to answer
+_MARGIN: Final = 2  # it may be silent for this multiple of an earlier silence
 
 
 class HealthHost(Protocol):
@@ -119,12 +119,19 @@ class CalleeHealth(Part):
     def is_unresponsive(self, session: Session) -> bool:
         return session in self.watched and self.watched[session].since_s is not None
 
+    def may_be_busy(self, session: Session) -> bool:
+        """Return True if the callee cannot be pinged, and the first call of its silence has not been given up."""
+        watch = self.watched.get(session)
+        if watch is None or watch.since_s is None:
+            return False
+        return watch.trip_s is None and watch.answered + 1 in session.invocations
+
     def on_heard(self, session: Session) -> None:
         if (watch := self.watched.get(session)) is None:
             return
         if watch.is_asked and watch.trip_s is None and watch.silent_s > (normal_s := self._normal_s(session)):
             # One freeze must not hide the next, so the value grows in steps.
-            self._normal[session] = (min(watch.silent_s, 2 * max(normal_s, _ANSWER_S)), self._clock.now())
+            self._normal[session] = (min(watch.silent_s, _MARGIN * max(normal_s, _ANSWER_S)), self._clock.now())
         watch.is_heard, watch.is_asked, watch.silent_s, watch.owing_s = True, False, 0.0, 0.0
         self._trust(watch)
 
@@ -135,7 +142,7 @@ class CalleeHealth(Part):
     def _normal_s(self, session: Session) -> float:
         """Return the longest recent silence after which a callee that cannot be pinged has responded."""
         silent_s, ended_at = self._normal.get(session, (0.0, 0.0))
-        return float(silent_s * 0.5 ** ((self._clock.now() - ended_at) / _FORGET_S))
+        return float(silent_s * 0.5 ** ((self._clock.now() - ended_at) / MEMORY_S))
 
     def _schedule(self) -> None:
         if self._timer is None and self.watched:
@@ -191,13 +198,13 @@ class CalleeHealth(Part):
             if watch.is_shared:
                 self._counters.add("callees_avoided")
                 self._away.set_unresponsive(session, True)
-        elif watch.since_s is not None and watch.trip_s is None and watch.silent_s >= watch.since_s + _RETRY_S:
-            self._trust(watch)
+        elif watch.since_s is not None and watch.trip_s is None and watch.silent_s >= watch.since_s + MEMORY_S:
+            self._trust(watch)  # it may have nothing left to answer
 
     def _is_overdue(self, watch: _Watch) -> bool:
         """Return True if long calls do not explain the silence."""
         has_many = watch.session.invoked - watch.answered >= _UNANSWERED
-        return watch.trip_s is not None or (has_many and watch.silent_s > 1.5 * self._normal_s(watch.session))
+        return watch.trip_s is not None or (has_many and watch.silent_s > _MARGIN * self._normal_s(watch.session))
 
     def _count_long_calls(self, watch: _Watch) -> None:
         """Report the calls that were already running at the last check, where other nodes need their number."""

@@ -173,12 +173,11 @@ class Calls:
         if error is not None:
             pending.caller.client.send(refusal(CALL, pending.call.request, error))
 
-    def end_attempt(self, pending: PendingCall, answer: str | None = None) -> None:
-        """Stop counting a call as running at its callee, for `least_busy`. `CalleeRecord.end` explains `answer`."""
-        attempts = pending.refusals
-        if attempts is not None and attempts.running is not None:
-            (record, sent_at), attempts.running = attempts.running, None
-            record.end(answer, pending.caller.authid, sent_at, self._clock.now())
+    def end_attempt(self, pending: PendingCall) -> None:
+        """Stop counting a call as running at a callee that did not take it."""
+        if pending.running is not None:
+            pending.running.record.withdraw()
+            pending.running = None
 
     def _end(self, pending: PendingCall, answer: str | None) -> None:
         assert not pending.ended, "a CALL ends exactly once"
@@ -191,8 +190,9 @@ class Calls:
         if pending.timeout is not None:
             self._timeouts.end(pending.timeout)
             pending.timeout = None
-        if pending.refusals is not None:
-            self.end_attempt(pending, answer)
+        if pending.running is not None:
+            pending.running.record.end(pending.running, answer, caller.authid, self._clock.now())
+            pending.running = None
         if pending.step is not None:
             pending.step.finish()
         if pending.more:

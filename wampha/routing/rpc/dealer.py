@@ -30,6 +30,7 @@ from wampha.routing.rpc.callee_choice import CalleeChoice
 from wampha.routing.rpc.calls import KILLNOWAIT, canceled_by_caller, forget_attempt
 from wampha.routing.rpc.delayed_calls import DelayedCalls
 from wampha.routing.rpc.invocation_details import details_for_callee
+from wampha.routing.rpc.invocation_policy import has_limits
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
@@ -368,7 +369,7 @@ class Dealer:
             offer = self._active.get((registration.id, target.session))
             if offer is not None and offer.is_direct and pending.caller.last_calls is None:
                 pending.target = target
-                pending.attempts += 1
+                pending.attempts = 1
                 pending.registration = registration.id
                 reason = self._invoke_local(pending, offer, waits=False)
             elif (self._outages or registration.match != EXACT) and self._wait(pending, registration):
@@ -430,6 +431,10 @@ class Dealer:
         self, pending: PendingCall, registration: Registration, present: Sequence[Callee], listed: Sequence[Callee]
     ) -> bool:
         """Try the `present` callees, healthy ones first, and then all `listed`. Return False if none takes the call."""
+        if pending.refusals is None and present and not has_limits(present):  # no callee can be full
+            healthy = self.choice.healthy(pending, registration, present)
+            if self._attempt(pending, registration, self.choice.choose(pending, registration, healthy)):
+                return True
         full = partial(self.is_full, registration)
         queues = self.callees.queue_max > 0 or self.waits.has_failed_over(pending.call.procedure, registration)
         while pending.attempts < self._limits.call_attempts_max:

@@ -29,7 +29,7 @@ class Waiting(msgspec.Struct, frozen=True, array_like=True):
     """The head of one node's queue for a registration."""
 
     ages_s: list[float] = []  # of its oldest calls
-    unwanted: list[int] = []  # session ids of the callees that crash for their callers
+    unwanted: list[int] = []  # session ids of the failing callees that should get none of them now
 
 
 class CallsQueued(Question, frozen=True, tag="CallsQueued"):

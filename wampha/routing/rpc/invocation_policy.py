@@ -19,6 +19,12 @@ from wampha.state.tables import Callee, Registration
 SPREADING: Final = (ROUNDROBIN, RANDOM)  # the policies for which all callees are equal
 _SPARE: Final = 64  # positions of removed registrations that may accumulate before a cleanup
 _index: Final = attrgetter("index")
+_concurrency: Final = attrgetter("concurrency")
+
+
+def has_limits(callees: Sequence[Callee]) -> bool:
+    """Return True if any of the callees has a `concurrency`."""
+    return any(map(_concurrency, callees))
 
 
 def choose(policy: str, callees: Sequence[Callee], *, after: int, draw: Callable[[int], int]) -> Callee:

@@ -257,9 +257,13 @@ class Callees:
     def free_slots(self, row: Registration) -> list[FreeCallee]:
         """Return the local callees that should get a queued call now, best first."""
         free = []
-        for callee in self._away.responsive(row, self._reachable(self._away.present(row)) or row.callees):
+        callees = self._reachable(self._away.present(row)) or row.callees
+        responsive = {callee.session for callee in self._away.responsive(row, callees)}
+        for callee in callees:
             offer = self._active.get((row.id, callee.session))
-            if offer and offer.slots and not (offer.slots.full or offer.slots.queue or offer.session in self.early):
+            if not (offer and offer.slots) or offer.slots.full or offer.slots.queue or offer.session in self.early:
+                continue
+            if callee.session in responsive or self._health.may_be_busy(offer.session):
                 free.append((callee.session, offer.slots, self.queue_max))
         if row.policy in SPREADING:
             free.sort(key=lambda each: -each[1].free)

@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 
 from wampha.errors import Canceled, ConcurrencyReached, NoAvailableCallee, NoSuchProcedure, Unavailable, WampError
 from wampha.messages.payload import Payload
-from wampha.routing.sessions.callee_record import CalleeRecord
 from wampha.state.tables import Callee
 
 
@@ -49,7 +48,6 @@ class FailedAttempts:
         "parts",
         "queued_at",
         "returned",
-        "running",
         "sent_in",
     )
 
@@ -60,7 +58,6 @@ class FailedAttempts:
         self.has_queue = False  # the call goes to its procedure's queue if the callee that was tried last is full
         self.queued_at: float | None = None  # when it first entered that queue
         self.sent_in: list[int] | None = None  # the list of `Session.sent_calls` that has its last attempt
-        self.running: tuple[CalleeRecord, float] | None = None  # for `least_busy`: its callee, and since when
         self.has_waited = False  # the call has waited for a failover
         self.losses = 0  # callees that were lost during a call that the configuration declares repeatable
         self.returned: Returned | None = None
@@ -95,6 +92,8 @@ class FailedAttempts:
 
         These are the untried ones, and those that were at their concurrency limit but were not asked to queue it.
         """
+        if not self._reasons:
+            return list(callees)
         return [callee for callee in callees if self._reasons.get(callee.index, NotTaken.FULL) is NotTaken.FULL]
 
     def start_waiting(self, index: int) -> None:

@@ -1,67 +1,143 @@
-"""Record how one callee has handled this node's calls, for `balance: least_busy` (protocol rule 242)."""
+"""Record how the copies of a backend have handled this node's calls (protocol rules 240, 242)."""
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final
 
 import attrs
+import msgspec
 
-CRASH: Final = "wamp.error.runtime_error"  # client libraries send this for an uncaught exception
-_CRASHES: Final = 5  # in a row
-_USERS: Final = 3  # fewer users may have sent bad arguments, so their crashes affect only their own calls
-_OUT_S: Final = (10.0, 160.0)  # the first and the longest time for which a callee is taken out; it doubles
-_HALF_LIFE_S: Final = 5.0  # of durations and timeouts, so that a callee that was slow gets another call
-_HUNG_S: Final = 0.25  # a call that was given up sooner says nothing about its callee
-_WEIGHT: Final = 0.3  # of the last call in the average duration
+CRASH: Final = "wamp.error.runtime_error"  # most client libraries send this for an uncaught exception
+_CRASHES: Final = (CRASH, "wamp.error.invocation_exception")  # wampy.js sends the second
+MANY: Final = 5  # fewer errors in a row, or the errors of fewer users, may come from bad arguments
+DOUBT_S: Final = 10.0  # a guess about a copy holds this long without new evidence
+MEMORY_S: Final = 60.0  # the longest time for which one call or silence counts against a copy
+_SLOW_FACTOR: Final = 30  # a call counts against its copy for this multiple of its duration
+
+
+@attrs.define(eq=False)
+class ProcedureNorm:
+    """The usual behavior of one registration's calls, at all copies."""
+
+    results: int = 0
+    duration_s: float = DOUBT_S  # the mean of the calls that returned a result
+    errors: int = 0  # in a row at one copy, before the latest result
+
+
+@attrs.define(eq=False, repr=False)
+class ErrorRun:
+    """The errors that a copy has returned in a row."""
+
+    registration: int | None  # the id that all of their calls have in common, if any
+    length: int = 0
+    crashes: int = 0  # uncaught exceptions at its end
+    users: set[str] = attrs.Factory(set)  # the first authids whose calls were among those
+    out_until: float = 0.0
+    is_reported: bool = True  # the operator knows that the copy was taken out
+
+    def add(self, error: str, registration: int, authid: str, now: float) -> None:
+        self.length += 1
+        if registration != self.registration:
+            self.registration = None
+        if error in _CRASHES:
+            self._add_crash(authid, now)
+        else:
+            self.crashes = 0
+            self.users.clear()
+            self.out_until = 0.0
+
+    def _add_crash(self, authid: str, now: float) -> None:
+        self.crashes += 1
+        if len(self.users) < MANY:
+            self.users.add(authid)
+        if self.crashes >= MANY and now >= self.out_until:
+            self.out_until = now + DOUBT_S
+            self.is_reported = False
 
 
 @attrs.define(eq=False, repr=False)
 class CalleeRecord:
-    """The running calls, recent durations and crashes of one callee."""
+    """The running calls and latest answers of one copy: a session, with all its procedures."""
 
+    runs: dict[int, ErrorRun] = attrs.Factory(dict)  # registration id -> errors since that procedure's last result
+    sent_at: dict[int, float] = attrs.Factory(dict)  # registration id -> time of its last call
     running: int = 0
-    crashes: int = 0  # since its last other answer
-    users: set[str] = attrs.Factory(set)  # the first authids whose calls were among those
-    out_until: float = 0.0
-    is_reported: bool = True  # the operator knows that it was taken out
-    ended_at: float = 0.0  # of its last call
-    _out_s: float = 0.0
-    _duration_s: float = 0.0
-    _unanswered: float = 0.0  # calls that timed out since its last answer; their handlers may still hang
+    owed: int = 0  # calls that it has got since its last result
+    _run: ErrorRun | None = None  # errors since its last result of any procedure
+    _given_up: int = 0  # calls that timed out or were canceled since its last answer; their handlers may still hang
+    _took_s: float = 0.0  # its last call
+    _ended_at: float = 0.0
 
-    @property
-    def crashes_for_all(self) -> bool:
-        return len(self.users) >= _USERS
+    def error_run(self, registration: int) -> ErrorRun | None:
+        """Return the errors that count against calls of a registration. Those of a single other one do not."""
+        own = self.runs.get(registration)
+        if self._run is None or self._run.registration is not None:
+            return own
+        return own if own and own.length > self._run.length else self._run
 
-    def is_suspect(self, now: float) -> bool:
-        """Return True if the callee is taken out, or is running its first call after that."""
-        return now < self.out_until or (self.out_until > 0 and self.running > 0)
+    def errors(self, registration: int) -> int:
+        run = self.error_run(registration)
+        return 0 if run is None else run.length
+
+    def without_result(self, registration: int) -> int:
+        """Count the latest calls that have failed or have no answer yet."""
+        return max(self.owed, self.errors(registration))
+
+    def slow_for_s(self, now: float) -> float:
+        """Return how much longer the duration of the last call counts against this copy."""
+        return max(0.0, self._ended_at + min(_SLOW_FACTOR * self._took_s, MEMORY_S) - now)
 
     def load(self, now: float) -> int:
-        return self.running + int(self._unanswered * self._fading(now))
+        may_hang = self._given_up and self.slow_for_s(now)
+        return self.running + self._given_up if may_hang else self.running
 
-    def duration_s(self, now: float) -> float:
-        return self._duration_s * self._fading(now)
+    def begin(self, registration: int, now: float) -> None:
+        self.running += 1
+        self.owed += 1
+        self.sent_at[registration] = now
 
-    def _fading(self, now: float) -> float:
-        return float(0.5 ** ((now - self.ended_at) / _HALF_LIFE_S))
-
-    def end(self, answer: str | None, authid: str, sent_at: float, now: float) -> None:
-        """Record a call's end. `answer` is the callee's error URI, empty for a result, and None if it gave none."""
+    def withdraw(self) -> None:
+        """Stop counting a call that the copy did not take."""
         self.running -= 1
-        before, took_s = self.duration_s(now), now - sent_at
-        weight = _WEIGHT if answer == "" else 0.0  # quick failures must not make a callee look fast
-        self._unanswered = self._unanswered * self._fading(now) + (took_s >= _HUNG_S) if answer is None else 0.0
-        self._duration_s, self.ended_at = max(took_s, before + weight * (took_s - before)), now
-        if answer == CRASH:
-            self._add_crash(authid, now)
-        elif answer is not None and self.crashes:
-            self.crashes, self.users, self.out_until, self._out_s = 0, set(), 0.0, 0.0
+        self.owed = max(0, self.owed - 1)
 
-    def _add_crash(self, authid: str, now: float) -> None:
-        self.crashes += 1
-        if not self.crashes_for_all:
-            self.users.add(authid)
-        if self.crashes >= _CRASHES and now >= self.out_until:
-            self._out_s = min(max(2 * self._out_s, _OUT_S[0]), _OUT_S[1])
-            self.out_until, self.is_reported = now + self._out_s, False
+    def end(self, call: RunningCall, answer: str | None, authid: str, now: float) -> None:
+        """Record a call's end. `answer` is the copy's error URI, empty for a result, and None if it gave none."""
+        self.running -= 1
+        self._took_s = now - call.sent_at
+        self._ended_at = now
+        self._given_up = self._given_up + 1 if answer is None else 0
+        if answer:
+            self._add_error(answer, call.registration, authid, now)
+        elif answer is not None:
+            self._add_result(call.registration, call.norm)
+
+    def _add_error(self, error: str, registration: int, authid: str, now: float) -> None:
+        if self._run is None:
+            self._run = ErrorRun(registration)
+        if registration not in self.runs:
+            self.runs[registration] = ErrorRun(registration)
+        self._run.add(error, registration, authid, now)
+        self.runs[registration].add(error, registration, authid, now)
+
+    def _add_result(self, registration: int, norm: ProcedureNorm) -> None:
+        self.owed = 0
+        self._run = None
+        norm.errors = self.runs.pop(registration).length if registration in self.runs else 0
+        norm.results += 1
+        norm.duration_s += (self._took_s - norm.duration_s) / norm.results
+
+    def keep(self, registrations: Container[int]) -> None:
+        """Forget all registrations except those with these ids."""
+        self.runs = {key: run for key, run in self.runs.items() if key in registrations}
+        self.sent_at = {key: time for key, time in self.sent_at.items() if key in registrations}
+
+
+class RunningCall(msgspec.Struct):
+    """A call that counts in a copy's record."""
+
+    record: CalleeRecord
+    registration: int
+    norm: ProcedureNorm
+    sent_at: float

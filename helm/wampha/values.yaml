@@ -66,7 +66,7 @@ observers:
 config:
   # `drain`: shutdown timing; `workers`: processes per node, to use several cores
   node:
-    drain: {spread_s: 10, answer_s: 2, deadline_s: 25}
+    drain: {spread_s: 10, deadline_s: 25}
   # Cluster settings: `election_timeout_s`
   cluster: {}
   # Realms, roles and permissions

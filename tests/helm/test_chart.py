@@ -503,10 +503,13 @@ def checksum(objects: list[Object]) -> str:
     return str(sum_)
 
 
-@pytest.mark.parametrize(("drain", "times"), [({}, (2, 15)), ({"answer_s": 3}, (3, 0))])
+@pytest.mark.parametrize(
+    ("drain", "times"),
+    [({}, (2, 15)), ({"answer_s": 2}, (2, 15)), ({"answer_s": None}, (2, 15)), ({"answer_s": 3}, (3, 0))],
+)
 def test_running_calls_get_most_of_the_deadline_unless_answer_s_is_changed(drain, times, tmp_path: Path) -> None:
     found = settings_of(render({"config": {"node": {"drain": drain}}}), tmp_path / "pod").node.drain
-    assert (found.answer_s, found.calls_s) == times
+    assert (found.step_s, found.calls_s) == times
 
 
 def settings_of(objects: list[Object], folder: Path) -> Settings:

@@ -18,6 +18,8 @@ _RELEASE: Final = re.compile(r"== (\w+) ==")
 _TYPE: Final = re.compile(r"(?P<name>\w+)(?:\[(?P<low>>?[-+\d.e]*?)\.\.(?P<high>[-+\d.e]*)\])?(?:\((?P<needs>.*)\))?")
 _INDENT: Final = "    "
 _SHARED_LINES_MIN: Final = 6  # smaller shared blocks would scatter a heading's entries
+# Releases stated the default 2 for these, but an omitted value acts differently from 2. The true default is null.
+_MISSTATED: Final = (("config node.drain", "answer_s"), ("chart config.node.drain", "answer_s"))
 
 
 class Release(NamedTuple):
@@ -127,6 +129,8 @@ def _fault(key: Key, released: str, current: str | None) -> str | None:
     if key[0].startswith("json"):  # an output: null, which has no type here, may stand for any value
         differs = old_types and new_types and not set(old_types) <= set(new_types)
         return f"has changed from {released} to {current}" if differs else None
+    if key in _MISSTATED and new_default == "null":
+        old_default = new_default
     if old_default is not None and old_default != new_default:
         return f"has the default {new_default} instead of {old_default}"
     if not all(any(_includes(new, old) for new in new_types) for old in old_types):

@@ -57,6 +57,15 @@ def test_a_default_or_fixed_value_may_not_change() -> None:
     assert is_break('"4"', '"1"', "exit status")
 
 
+def test_only_the_misstated_default_may_become_null() -> None:
+    key = ("config node.drain", "answer_s")
+    releases = [record.Release("old", {key: "number = 2"}, {})]
+    assert not record.breaks(releases, {key: "number | null = null"})
+    assert record.breaks(releases, {key: "number = 3"})
+    assert record.breaks(releases, {key: "string = null"})
+    assert is_break("number = 2", "number | null = null", "config node.drain")
+
+
 def test_a_json_key_keeps_its_type_but_may_be_null() -> None:
     assert is_break("number", "string", "json GET /status")
     assert not is_break("number", "", "json GET /status")

@@ -589,9 +589,9 @@ def _drain(data: Any) -> Iterator[Problem]:
 
     With a shorter deadline, a stopping node would disconnect its last clients all at once.
     """
-    times = {name: _number(data, Drain, "node", "drain", name) for name in ("spread_s", "answer_s", "deadline_s")}
-    needed = times["spread_s"] + times["answer_s"] + DRAIN_END_S
-    if times["deadline_s"] < needed:
+    drain = Drain(**{name: _valid(data, Drain, "node", "drain", name) for name in Drain.model_fields})
+    needed = drain.spread_s + drain.step_s + DRAIN_END_S
+    if drain.deadline_s < needed:
         yield ("node", "drain", "deadline_s"), f"should be at least spread_s + answer_s + {DRAIN_END_S:g} ({needed:g})"
 
 
@@ -651,16 +651,16 @@ def _histories(data: Any) -> Iterator[Problem]:
 
 
 def _limit(data: Any, name: str) -> int:
-    return int(_number(data, Limits, "limits", name))
+    return int(_valid(data, Limits, "limits", name))
 
 
-def _number(data: Any, section: type[BaseModel], *path: str) -> float:
-    """Return a numeric setting from the file, or its default if the value is missing or invalid."""
+def _valid(data: Any, section: type[BaseModel], *path: str) -> Any:
+    """Return a setting from the file, or its default if the value is missing or invalid."""
     name = path[-1]
-    default: float = section.model_fields[name].default
+    default = section.model_fields[name].default
     _, given = next(select(data, *path), ((), default))
     try:
         section.model_validate({name: given}, strict=True)
     except ValidationError:
         return default
-    return float(given)
+    return given

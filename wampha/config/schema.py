@@ -55,13 +55,13 @@ class Drain(Section):
         description="drain period: seconds over which clients are disconnected; it is shorter with few clients, "
         "because the node disconnects at least 100 per second",
     )
-    answer_s: float = Field(
-        2.0,
+    answer_s: float | None = Field(
+        None,
         ge=0,
         le=300,
         description="seconds to finish a client's pending calls before disconnecting it; calls that begin meanwhile "
-        "get this time once more. If you omit it, running calls may continue until 10 s before `deadline_s`, for at "
-        "most 60 s",
+        "get this time once more. Without a value, that time is 2 s, but running calls may continue until 10 s before "
+        "`deadline_s`, for at most 60 s",
     )
     deadline_s: float = Field(
         25.0,
@@ -72,9 +72,14 @@ class Drain(Section):
     )
 
     @property
+    def step_s(self) -> float:
+        """The time for each of the two steps of a session's drain."""
+        return 2.0 if self.answer_s is None else self.answer_s
+
+    @property
     def calls_s(self) -> float:
         """The time for running calls from the drain's start. It leaves 5 s for sessions to migrate, and 5 s to stop."""
-        return 0.0 if "answer_s" in self.model_fields_set else min(self.deadline_s - 10.0, 60.0)
+        return 0.0 if self.answer_s is not None else min(self.deadline_s - 10.0, 60.0)
 
 
 def _check_workers(given: Any) -> Any:

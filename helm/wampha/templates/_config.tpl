@@ -3,8 +3,8 @@
 {{- $full := include "wampha.fullname" . -}}
 {{- $config := deepCopy .Values.config -}}
 {{- $_ := set $config "node" (merge (dict "name" (dict "env" "POD_NAME") "run_dir" "/run/wampha" "watch_files_s" 10) ($config.node | default dict)) -}}
-{{- /* Running calls get most of the deadline only if the file omits answer_s, whose default is 2 as well. */ -}}
-{{- if eq (toString (dig "drain" "answer_s" "" $config.node)) "2" }}{{ $_ := unset $config.node.drain "answer_s" }}{{ end -}}
+{{- /* Values that were copied or reused from earlier charts have answer_s: 2, which must not cut running calls short. */ -}}
+{{- if has (toString (dig "drain" "answer_s" "" $config.node)) (list "2" "<nil>") }}{{ $_ := unset $config.node.drain "answer_s" }}{{ end -}}
 {{- if include "wampha.storage" . }}{{ $_ := set $config.node "data_dir" "/var/lib/wampha" }}{{ end -}}
 {{- $_ := set $config "monitoring" (merge (dict "endpoint" (include "wampha.endpoint" (dict "root" . "port" (include "wampha.monitoringPort" .)))) ($config.monitoring | default dict)) -}}
 {{- $_ := set $config "cluster" (merge (include "wampha.cluster" . | fromYaml) ($config.cluster | default dict)) -}}

@@ -18,16 +18,19 @@ from wampha.state.commands import BELOW
 
 CLEAR: Final = "wampha.history.clear"
 DELETE: Final = "wampha.history.delete"
-# An option with one of these words or stems in its name would select events, or make a trial run.
-_NARROWING: Final = (
-    *("after", "age", "before", "date", "day", "during", "end", "expir", "from", "hour"),
-    *("min", "new", "old", "outdated", "sec", "second", "since", "start", "time", "ttl", "until", "updated"),
-    *("count", "cursor", "exceed", "excess", "first", "last", "limit", "max", "offset", "pos", "range", "seq"),
-    *("auth", "event", "hash", "history", "key", "pub", "role", "sender", "session", "topic", "uri", "user"),
-    *("except", "excl", "filter", "folder", "keep", "only", "pattern", "pending", "prefix", "retain", "where"),
-    *("check", "dry", "noop", "preview", "simulate", "simulation", "test"),
-)
-_HARMLESS: Final = re.compile(r"admin|message|timeout|(request|trace|correlation)[-_]?id", re.IGNORECASE)
+# An option with one of these words in its name would select events, or make a trial run. Plurals count too.
+_NARROWING_WORDS: Final = """
+    after age before date day end expired expires expiry from hour maxage minute new newer newest old older
+    olderthan oldest sec second since start time timestamp ttl until
+    count cursor first last latest limit max maximum min minimum offset pos position range seq sequence threshold
+    authid author authrole event eventid hash history key pub pubid publication publisher role sender session
+    subtopic topic uri user userid username
+    except exclude filter keep only pattern prefix retain retained where
+    check dry dryrun noop preview simulate test validate
+"""
+_NARROWING: Final = frozenset(_NARROWING_WORDS.split())
+_NARROWING_LAST: Final = ("id", "ids", "uid", "uuid", "to", "upto")  # only as the last word of a name
+_REQUEST_WORDS: Final = frozenset(("request", "trace", "correlation"))  # the id of such a thing selects no event
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")  # in snake_case, camelCase or capitals
 
 
@@ -69,12 +72,13 @@ def deletion_options(call: MetaCall, audit: Audit) -> dict[str, Any]:
 
 
 def _is_narrowing(name: str) -> bool:
-    """Return True if an option's name suggests a smaller deletion. Its words may be joined, as in `dryrun`."""
-    name = _HARMLESS.sub("_", name)
-    if name.lower().startswith("if") or name.lower().endswith(("id", "ids", "to")):
+    """Return True if an option's name suggests a smaller deletion."""
+    words = [word.lower() for word in _WORD.findall(name)]
+    if any(word in _NARROWING or word.removesuffix("s") in _NARROWING for word in words):
         return True
-    words = map(str.lower, _WORD.findall(name))
-    return any(word.startswith(_NARROWING) or word.removesuffix("s").endswith(_NARROWING) for word in words)
+    if not words or _REQUEST_WORDS.intersection(words):
+        return False
+    return words[0] == "if" or words[-1] in _NARROWING_LAST
 
 
 def _part(options: dict[str, Any], target: Target) -> Target:

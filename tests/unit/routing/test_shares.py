@@ -181,6 +181,28 @@ def test_a_copy_is_taken_out_for_all_its_procedures():
     assert len(crashed) == 5
 
 
+def test_long_calls_of_another_procedure_only_break_ties():
+    shop = balanced_shop()
+    shop.copies[0].register("stream", concurrency=100, **shop.options)
+    shop.run(0.05)
+    for _ in range(20):
+        shop.callers["a"].call("stream")
+    shop.run(0.05)
+    shop.copies[0].take()
+    assert shop.shares(4, "a") == [0, 2, 2]
+    assert burst(shop, 9) == [3, 3, 3]
+
+
+def test_least_busy_skips_an_idle_copy_for_a_while_after_a_slow_call():
+    shop = Shop(least_busy=True)
+    shop.send()
+    shop.run(0.2)
+    shop.work(shop.copies[0])
+    assert shop.shares(20, "a") == [0, 10, 10]
+    shop.run(6)
+    assert shop.shares(9, "a") == [3, 3, 3]
+
+
 def test_a_procedure_that_always_crashes_takes_no_copy_from_the_others():
     shop = balanced_shop("q")
     for _ in range(30):

@@ -164,13 +164,16 @@ class CalleeChoice:
         return [each for each in callees if each is in_turn or self._records[each.session].errors(row.id) <= fewest]
 
     def _least_busy(self, row: Registration, callees: Sequence[Callee]) -> list[Callee]:
-        """Return the callees with the fewest running calls, and among those the ones that were slow least recently."""
+        """Return the callees with the fewest running calls.
+
+        Calls of other procedures only break ties, because they may be idle streams. Recent slowness breaks the rest.
+        """
         now = self._clock.now()
         ranks = []
         for callee in callees:
             record = self._records[callee.session]
-            load = max(record.load(now), self._away.long_calls(row, callee))
-            ranks.append((load, record.slow_for_s(now)))
+            load = max(record.load(row.id, now), self._away.long_calls(row, callee))
+            ranks.append((load, record.running, record.slow_for_s(now)))
         best = min(ranks)
         return [callee for callee, rank in zip(callees, ranks, strict=True) if rank == best]
 

@@ -176,7 +176,7 @@ class Calls:
     def end_attempt(self, pending: PendingCall) -> None:
         """Stop counting a call as running at a callee that did not take it."""
         if pending.running is not None:
-            pending.running.record.withdraw()
+            pending.running.record.withdraw(pending.running.registration)
             pending.running = None
 
     def _end(self, pending: PendingCall, answer: str | None) -> None:

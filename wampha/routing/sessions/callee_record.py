@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container
 from typing import Final
 
@@ -62,7 +63,8 @@ class CalleeRecord:
 
     runs: dict[int, ErrorRun] = attrs.Factory(dict)  # registration id -> errors since that procedure's last result
     sent_at: dict[int, float] = attrs.Factory(dict)  # registration id -> time of its last call
-    running: int = 0
+    running_of: Counter[int] = attrs.Factory(Counter)  # registration id -> running calls
+    running: int = 0  # of all registrations
     owed: int = 0  # calls that it has got since its last result
     _run: ErrorRun | None = None  # errors since its last result of any procedure
     _given_up: int = 0  # calls that timed out or were canceled since its last answer; their handlers may still hang
@@ -88,23 +90,27 @@ class CalleeRecord:
         """Return how much longer the duration of the last call counts against this copy."""
         return max(0.0, self._ended_at + min(_SLOW_FACTOR * self._took_s, MEMORY_S) - now)
 
-    def load(self, now: float) -> int:
-        may_hang = self._given_up and self.slow_for_s(now)
-        return self.running + self._given_up if may_hang else self.running
+    def load(self, registration: int, now: float) -> int:
+        """Count the running calls of a registration, and all calls whose handlers may hang."""
+        hanging = self._given_up if self.slow_for_s(now) else 0
+        return self.running_of[registration] + hanging
 
     def begin(self, registration: int, now: float) -> None:
         self.running += 1
+        self.running_of[registration] += 1
         self.owed += 1
         self.sent_at[registration] = now
 
-    def withdraw(self) -> None:
+    def withdraw(self, registration: int) -> None:
         """Stop counting a call that the copy did not take."""
         self.running -= 1
+        self.running_of[registration] -= 1
         self.owed = max(0, self.owed - 1)
 
     def end(self, call: RunningCall, answer: str | None, authid: str, now: float) -> None:
         """Record a call's end. `answer` is the copy's error URI, empty for a result, and None if it gave none."""
         self.running -= 1
+        self.running_of[call.registration] -= 1
         self._took_s = now - call.sent_at
         self._ended_at = now
         self._given_up = self._given_up + 1 if answer is None else 0
@@ -130,6 +136,7 @@ class CalleeRecord:
 
     def keep(self, registrations: Container[int]) -> None:
         """Forget all registrations except those with these ids."""
+        self.running_of = Counter({key: calls for key, calls in self.running_of.items() if calls})
         self.runs = {key: run for key, run in self.runs.items() if key in registrations}
         self.sent_at = {key: time for key, time in self.sent_at.items() if key in registrations}
 

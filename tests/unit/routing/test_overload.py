@@ -217,6 +217,7 @@ def test_the_status_names_the_authenticator_until_the_overload_has_passed() -> N
 def test_a_node_forgets_the_limit_of_a_procedure_that_is_gone(node: Node) -> None:
     peer = authenticator(node)
     decode(node, [], 60)
+    node.run(1.5)
     for request in invocations(peer):
         peer.result(request, YES)
     peer.client_leaves()
@@ -267,10 +268,10 @@ def test_a_concurrent_authenticator_keeps_up_with_steady_logins(shortest_s: floa
 
 def test_only_the_first_burst_at_a_concurrent_authenticator_takes_a_further_round() -> None:
     storm = Storm()
-    storm.concurrent(lambda: 1)
-    assert storm.run(500) < 2.3
-    storm.nodes[0].tick(3600)
-    assert storm.run(500) < 1.2
+    storm.concurrent(lambda: 1.1)
+    assert storm.run(500) < 2.5
+    storm.run(0, limit_s=61)
+    assert storm.run(500) < 1.3
 
 
 def test_a_declared_concurrency_is_used_from_the_start(node: Node) -> None:
@@ -384,3 +385,26 @@ def test_rule_4_a_fence_ends_the_calls_that_wait_for_a_window(node: Node) -> Non
     node.ledger.owner = Owner(node.owner.name, 99)
     node.router.fenced("the node was declared dead")
     assert [result.final for result in results] == [False] * 100
+
+
+@pytest.mark.parametrize(("quiet_s", "room"), [(40, 400), (70, 65)])
+def test_a_fast_procedure_loses_the_room_of_an_earlier_burst(node: Node, quiet_s: int, room: int) -> None:
+    peer = authenticator(node)
+    node.tick()
+    for count in [65, 400] + [1] * quiet_s:
+        decode(node, [], count)
+        for request in invocations(peer):
+            peer.result(request, YES)
+        node.tick(1)
+    decode(node, [], 1000)
+    assert len(invocations(peer)) == room
+
+
+def test_messages_that_wait_for_a_window_keep_their_order(node: Node) -> None:
+    peer = authenticator(node)
+    for number in range(100):
+        node.router.call_internally(CallProcedure("realm1", AUTHENTICATOR, (number,)), lambda _: None)
+    for request in invocations(peer):
+        peer.result(request, YES)
+    node.tick()
+    assert [message.payload.args()[0] for message in peer.take()] == list(range(65, 100))

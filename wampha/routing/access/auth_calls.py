@@ -241,8 +241,9 @@ class AuthCalls(Part):
         return self._windows.setdefault(_procedure(call), window)
 
     def _forget_windows(self, now: float) -> None:
-        """Remove the unused windows. A registered procedure keeps a raised limit for its next burst."""
+        """Remove the unused windows. A slow, registered procedure keeps a raised limit for its next burst."""
         for procedure, window in list(self._windows.items()):
+            window.forget_burst()
             if window.is_unused(now) and not (window.has_grown and self._callees(procedure)):
                 del self._windows[procedure]
 

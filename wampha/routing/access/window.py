@@ -3,9 +3,10 @@
 A blocking callee runs every call that it has received, even after its timeout. If it has too many, all of its answers
 come too late, and the clients' retries keep it so. Further calls must therefore wait at the node, which can drop them.
 
-* Each call that ends too late lowers the limit by one. Nothing else lowers it.
+* Each call that ends too late lowers the limit by one. Slow answers don't lower it.
 * An answer in time shows how many calls would fit, and raises the limit to the highest such number.
 * If calls end too late although the limit was in effect, the procedure is overloaded, and that number starts anew.
+* A fast procedure does not keep the unused room of an earlier burst.
 
 Each process has its own limit. Other nodes' calls show in the duration of its own, so nodes exchange nothing.
 """
@@ -40,6 +41,7 @@ class Window(Generic[_Call]):
         self.waiting: Final[OrderedDict[_Call, None]] = OrderedDict()  # oldest first
         self.declared = 0  # the sum of the callees' `concurrency`; this many calls always have room
         self._running = 0
+        self._most_running = 0  # since the last `forget_burst`
         self._answers = 0  # so far
         self._limit = limit
         self._proven_limit = 0.0  # the highest limit that an answer has allowed since the last overload
@@ -82,6 +84,7 @@ class Window(Generic[_Call]):
 
     def start(self, now: float) -> Start:
         self._running += 1
+        self._most_running = max(self._most_running, self._running)
         self._used_at = now
         return Start(now, self._answers, self._running, self._was_full)
 
@@ -110,6 +113,18 @@ class Window(Generic[_Call]):
         self._proven_limit = max(self._proven_limit, self._fitting_calls(now, start, answers))
         self._limit = max(self._limit, self._proven_limit)
         self._adapt_early_limit(answers, took_s)
+
+    def forget_burst(self) -> None:
+        """Take back the room that a fast procedure has not used since the last time. Its answers soon regain it.
+
+        Otherwise the limit would not protect that procedure once it has become slower.
+        """
+        is_fast = min(self._alone_s, self._last_s) < _BRIEF_S
+        if is_fast and not self.waiting:
+            needed = max(self._first_limit, self._most_running)
+            self._limit = min(self._limit, needed)
+            self._proven_limit = min(self._proven_limit, needed)
+        self._most_running = self._running
 
     def _fitting_calls(self, now: float, start: Start, answers: int) -> float:
         """Estimate from an answered call how many calls at once the procedure would answer in time."""

@@ -29,9 +29,9 @@ _NARROWING_WORDS: Final = """
     check dry dryrun noop preview simulate test validate
 """
 _NARROWING: Final = frozenset(_NARROWING_WORDS.split())
-_NARROWING_LAST: Final = ("id", "ids", "uid", "uuid", "to", "upto")  # only as the last word of a name
+_NARROWING_LAST: Final = ("id", "uid", "uuid", "to", "upto")  # only as the last word of a name
 _REQUEST_WORDS: Final = frozenset(("request", "trace", "correlation"))  # the id of such a thing selects no event
-_WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")  # in snake_case, camelCase or capitals
+_WORD: Final = re.compile(r"[A-Z]+s?(?![a-z])|[A-Z]?[a-z]+")  # in snake_case, camelCase or capitals
 
 
 def offer(realm: Realm, erasures: Erasures, audit: Audit) -> None:
@@ -78,7 +78,7 @@ def _is_narrowing(name: str) -> bool:
         return True
     if not words or _REQUEST_WORDS.intersection(words):
         return False
-    return words[0] == "if" or words[-1] in _NARROWING_LAST
+    return words[0] == "if" or words[-1].removesuffix("s") in _NARROWING_LAST
 
 
 def _part(options: dict[str, Any], target: Target) -> Target:

@@ -59,6 +59,17 @@ def test_only_a_crash_invites_a_retry(node: Node, authenticator: Peer, error: st
     assert refusal(device) == expected
 
 
+def test_a_login_that_loses_three_callees_invites_a_retry(node: Node) -> None:
+    device = Device(node, ASKED, "right")
+    for _ in range(3):
+        peer = node.join()
+        peer.register(DYNAMIC["authenticator"])
+        node.run(0.6)
+        peer.client_leaves()
+    node.tick()
+    assert refusal(device) == (FAILED, True)
+
+
 def test_guesses_that_crash_the_authenticator_count(node: Node, authenticator: Peer) -> None:
     devices = [Device(node, ASKED, "wrong") for _ in range(30)]
     answer(node, authenticator, CRASH)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -146,6 +147,51 @@ def test_an_absent_authorizer_gets_no_early_questions(rooms: Rooms) -> None:
         rooms.member.subscribe(f"room.{number}")
     rooms.run(0.1)
     assert rooms.cluster["b"].counters["authorizations_asked"] <= 4
+
+
+def test_a_plug_in_gets_only_a_few_questions_of_a_session_at_once() -> None:
+    node = Cluster("a", roles={"member": Authorizer("wampha.plugin.rooms.allow")})["a"]
+    plugin = Mock()
+    node.router.local_procedures.replace("wampha.plugin.", {"rooms.allow": plugin})
+    member = node.join(role="member")
+    for number in range(100):
+        member.subscribe(f"room.{number}")
+    node.tick(0)
+    assert plugin.call_count == 4
+
+
+def test_a_timeout_stops_the_early_questions_of_all_sessions(rooms: Rooms) -> None:
+    rooms.member.subscribe("room.hanging")
+    for _ in range(12):
+        rooms.run(0.5)
+    rooms.backend.take()
+    other = rooms.cluster["b"].join(role="member")
+    for number in range(10):
+        other.subscribe(f"room.{number}")
+    assert len(rooms.questions()) == 1
+
+
+def test_an_authorizer_that_begins_to_block_gets_fewer_early_questions(rooms: Rooms) -> None:
+    rooms.enter(*(f"hall.{number}" for number in range(4)))
+    for number in range(100):
+        rooms.member.subscribe(f"room.{number}")
+    assert len(rooms.questions()) > 8
+    for _ in range(50):
+        rooms.run(0.03)
+        rooms.answer(rooms.questions()[0])
+    assert len(rooms.questions()) < 8
+
+
+def test_the_timeout_of_a_call_runs_if_it_arrives_after_the_last_authorization(rooms: Rooms) -> None:
+    cluster = rooms.cluster
+    rooms.member.subscribe("room.1")
+    rooms.answer(*rooms.questions())
+    cluster.hear("a")
+    cluster["b"].tick(0)
+    cluster["b"].tick(0.05)  # the log stands still
+    rooms.member.call("slow", timeout=100)
+    cluster["b"].tick(0.15)
+    assert rooms.member.one().error == "wamp.error.timeout"
 
 
 def test_the_timeout_of_a_call_starts_after_its_authorization(rooms: Rooms) -> None:

@@ -93,8 +93,7 @@ class Dispatcher:
             return
         session = self._host.router.internal_sessions.of(self._realm, self.settings.name)
         callees = session.callees(self.settings.call) if session else ()
-        drained = self._host.ledger.tables.vacancies.drained
-        callees = [each for each in callees if each.session not in drained]  # jobs can wait for the next worker
+        callees = [each for each in callees if not self._is_draining(each.session)]  # jobs can wait for the next worker
         if session is None or not callees:
             return
         self.served_at = self._host.clock.now()
@@ -109,6 +108,12 @@ class Dispatcher:
                 break
             if count == _STARTS_MAX:
                 self._wake()
+
+    def _is_draining(self, session_id: int) -> bool:
+        local = self._host.router.session_manager.sessions.get(session_id)
+        if local is not None and local.departure is not None:
+            return True  # a node that is alone does not announce its drain
+        return session_id in self._host.ledger.tables.vacancies.drained
 
     def _due(self, jobs: History) -> Iterator[_Job]:
         """Remove and yield the jobs that may start: first the repeated ones, and then the oldest new ones."""

@@ -326,6 +326,21 @@ def test_the_last_worker_gets_no_new_job_while_it_drains():
     assert len(calls(worker)) == 1
 
 
+@pytest.mark.parametrize(("nodes", "resumable"), [("a", False), ("ab", False), ("ab", True)])
+def test_the_last_worker_gets_no_new_job_while_its_node_drains(nodes, resumable):
+    world = World(*nodes, realm=realm_with(QUEUE, resumable_sessions={}))
+    worker = world.client(nodes[-1], "worker", resumable=resumable)
+    worker.register("mail.send", concurrency=2)
+    fill(world, world.client("a"), 3)
+    world.run(0.3)
+    first, _ = calls(worker)
+    worker.node.router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+    world.run(0.2)
+    worker.result(first.request)
+    world.run(0.5)
+    assert not calls(worker)
+
+
 def test_a_job_that_never_ends_does_not_hold_up_a_stop():
     world = World("a")
     world.worker("a")

@@ -371,7 +371,8 @@ class Callees:
 
     def mark_away(self, session: Session) -> None:
         """Prefer other callees for the shared procedures of a resumable session that is disconnected or drained."""
-        if any(offer.terms.policy != SINGLE for offer in self._offers.of(session)):
+        may_keep_serving = session.departure is not None and bool(session.invocations)  # but it must get no new job
+        if may_keep_serving or any(offer.terms.policy != SINGLE for offer in self._offers.of(session)):
             self._away.add(session, self)
 
     def mark_present(self, session: Session) -> None:

@@ -21,13 +21,15 @@ ORDER = [*BEFORE, "drain", "confirm", "leave", "cut", "stop"]
 class World:
     """Fakes the parts of a node. Each step stays pending until the test finishes it."""
 
-    def __init__(self, shuts_at_once: bool = True, **drain: float) -> None:
+    def __init__(self, shuts_at_once: bool = True, *, is_standalone: bool = False, **drain: float) -> None:
         self.clock = FakeClock()
         self.work, self.lease_gate = Work(self.clock, Ledger(self)), SimpleNamespace(open=lambda: True)
         self.shuts_at_once = shuts_at_once
         self.calls: list[str] = []
         self.waiting: dict[str, Callable[[], None]] = {}
         self.stopped = False
+        self.drain_times: tuple[float, float] | None = None  # `spread_s` and `calls_s`
+        links = SimpleNamespace(confirm=self.confirm_links, stop=lambda: self.wait_for("links"))
         shutdown = Shutdown(
             name="node",
             drain=Drain(**drain),
@@ -35,7 +37,7 @@ class World:
             listeners=Listeners(self),
             ledger=Ledger(self),  # type: ignore[arg-type]
             lifecycle=SimpleNamespace(on_drained=lambda: self.calls.append("emptied")),
-            links=SimpleNamespace(confirm=self.confirm_links, stop=lambda: self.wait_for("links")),
+            links=None if is_standalone else links,
             lease_gate=self.lease_gate,
             clock=self.clock,
             work=self.work,
@@ -74,11 +76,18 @@ class Part:
 
 
 class Router(Part):
+    @property
+    def session_manager(self) -> SimpleNamespace:
+        """One callee, whose call never ends."""
+        callee = SimpleNamespace(invoked=1, invocations={1: SimpleNamespace(invocation=1)})
+        return SimpleNamespace(sessions={1: callee})
+
     def sessions(self) -> int:
         return 3
 
     def drain(self, *, spread_s: float, answer_s: float, calls_s: float, done: Callable[[], None]) -> None:
         self.world.calls.append("drain sessions")
+        self.world.drain_times = (spread_s, calls_s)
         self.world.waiting["drain sessions"] = done
 
     def close(self) -> None:
@@ -118,6 +127,12 @@ def test_draining_starts_only_after_the_ports_close() -> None:
     assert world.calls == ["shut", "ports"]
     world.finish("ports")
     assert "drain sessions" in world.calls
+
+
+def test_the_wait_of_a_standalone_node_counts_toward_all_its_times() -> None:
+    world = World(is_standalone=True)
+    assert world.time_to_stop() <= 25.2
+    assert world.drain_times == pytest.approx((5, 2), abs=0.2)
 
 
 def test_sessions_that_end_in_slices_are_not_read_and_their_connections_close_afterwards() -> None:

@@ -257,6 +257,58 @@ def test_a_nested_call_waits_for_a_slot_of_its_own_backend():
     assert invoked(backend) == [1, 2]
 
 
+@pytest.mark.parametrize("trouble", ["disconnected", "unreachable"])
+def test_a_copy_that_cannot_take_calls_is_no_substitute(trouble):
+    app = App(invoke="roundrobin")
+    other = joined(app["c"], features=EVERYTHING)
+    other.register("app.quick", invoke="roundrobin")
+    app.begin("app.feed", ENDLESS)
+    if trouble == "disconnected":
+        other.client_leaves()
+    else:
+        app.link("c", is_up=False)
+    app.run(0.2)
+    app.drain("call")
+    app.play(2, quick=0)
+    assert len(app.pending) == 1 and not app.failed
+
+
+def test_a_stop_waits_for_a_long_call_that_began_just_before_the_procedures_were_given_up():
+    app = App()
+    app.play(0.5, quick=0.5)
+    app.drain("stop")
+    app.play(0.65, quick=0.5)
+    app.begin("app.slow", 6)
+    app.play(7)
+    assert app.left_at > 6
+    assert not app.failed and not app.pending
+
+
+def test_a_call_outside_a_handler_waits_for_the_successor():
+    scene = Scene()
+    backend = scene.backend("b", "p", "q")
+    scene.call("p", 1)
+    backend.ask(SESSION_DRAIN, busy=True)
+    scene.run(2.5)
+    backend.result(1)
+    backend.ask("p", 2)
+    successor = scene.backend("c", "p")
+    scene.run(0.2)
+    assert invoked(successor) == [2]
+
+
+def test_a_backend_that_leaves_during_its_drain_is_forgotten():
+    scene = Scene()
+    backend = scene.backend("b", "p")
+    offers = scene["b"].router._realms["realm1"].offers
+    backend.ask(SESSION_DRAIN, busy=True)
+    scene.run(0.2)
+    assert offers.busy and offers._holders.yielding
+    backend.client_leaves()
+    scene.run(0.2)
+    assert not offers.busy and not offers._holders.yielding
+
+
 def resumable_app():
     app = App("")
     peer = joined(app["b"], features=EVERYTHING)

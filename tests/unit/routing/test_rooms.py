@@ -106,7 +106,7 @@ def rooms() -> Rooms:
 @pytest.mark.parametrize("request_", ["subscribe", "register"])
 def test_requests_are_authorized_together_and_answered_in_order(rooms: Rooms, request_: str) -> None:
     sent = [getattr(rooms.member, request_)(f"plain.{number}") for number in range(300)]
-    assert rooms.answer_all() == [4, 16, 64, 128, 88]
+    assert rooms.answer_all() == [4, 13, 49, 128, 106]
     assert [each.request for each in rooms.member.take()] == sent
 
 
@@ -128,6 +128,17 @@ def test_a_crowd_at_a_concurrent_authorizer_asks_ahead(rooms: Rooms) -> None:
         for number in range(10):
             member.subscribe(f"room.{number}")
     assert len(rooms.answer_all()) <= 4
+
+
+def test_a_slow_concurrent_authorizer_gets_early_questions(rooms: Rooms) -> None:
+    for number in range(15):
+        rooms.member.subscribe(f"room.{number}")
+    for _ in range(2):
+        questions = rooms.questions()
+        rooms.run(3)
+        rooms.answer(*questions)
+    rooms.run()
+    assert kinds(rooms.member) == [Subscribed] * 15
 
 
 def test_one_user_with_many_rooms_leaves_a_blocking_authorizer_to_the_others(rooms: Rooms) -> None:

@@ -140,10 +140,15 @@ class Window(Generic[_Call]):
         return calls * max(growth, least_growth)
 
     def _adapt_early_limit(self, answers: int, took_s: float) -> None:
-        may_take_s = min(AHEAD * self._alone_s, _AIM * self._timeout_s)
-        if took_s > may_take_s:
+        queued_s = took_s - self._alone_s
+        may_queue_s = min((AHEAD - 1) * self._alone_s, _AIM * (self._timeout_s - self._alone_s))
+        if queued_s > may_queue_s:
             self._early_limit -= 1
-        self._early_limit = max(self._early_limit, answers * _factor(may_take_s, took_s))
+        if answers > 1:
+            others = (answers - 1) * min(_factor(may_queue_s, queued_s), AHEAD)
+        else:  # this call does not show if the authorizer can run others beside it
+            others = _factor(may_queue_s, took_s)
+        self._early_limit = max(self._early_limit, others + 1)
 
 
 def _factor(allowed_s: float, measured_s: float) -> float:

@@ -23,13 +23,13 @@ _NARROWING_WORDS: Final = """
     after age before date day end expired expires expiry from hour maxage minute new newer newest old older
     olderthan oldest sec second since start time timestamp ttl until
     count cursor first last latest limit max maximum min minimum offset pos position range seq sequence threshold
-    authid author authrole event eventid hash history key pub pubid publication publisher role sender session
-    subtopic topic uri user userid username
+    authid author authrole event hash history key pub publication publisher role sender session
+    subtopic topic uri user username
     except exclude filter keep only pattern prefix retain retained where
     check dry dryrun noop preview simulate test validate
 """
 _NARROWING: Final = frozenset(_NARROWING_WORDS.split())
-_NARROWING_LAST: Final = ("id", "uid", "uuid", "to", "upto")  # only as the last word of a name
+_NARROWING_ENDS: Final = ("id", "ids", "to")  # of a whole name, as in `publicationid` or `upto`
 _REQUEST_WORDS: Final = frozenset(("request", "trace", "correlation"))  # the id of such a thing selects no event
 _WORD: Final = re.compile(r"[A-Z]+s?(?![a-z])|[A-Z]?[a-z]+")  # in snake_case, camelCase or capitals
 
@@ -78,7 +78,7 @@ def _is_narrowing(name: str) -> bool:
         return True
     if not words or _REQUEST_WORDS.intersection(words):
         return False
-    return words[0] == "if" or words[-1].removesuffix("s") in _NARROWING_LAST
+    return words[0] == "if" or name.lower().endswith(_NARROWING_ENDS)
 
 
 def _part(options: dict[str, Any], target: Target) -> Target:

@@ -193,7 +193,8 @@ def test_only_deleting_by_id_or_prefix_needs_all_nodes_upgraded() -> None:
     "option",
     [
         *("id", "ids", "uuid", "message_id", "before_request_id", "pubid", "to", "if_match", "dryrun", "DRY_RUN"),
-        *("by_user", "numEvents", "sender", "author", "latest", "threshold", "minutes", "seconds", "timestamp"),
+        *("publicationid", "by_user", "numEvents", "sender", "author", "latest", "threshold"),
+        *("minutes", "seconds", "timestamp"),
         *("position", "sequence", "expires_at", "exclude", "subtopics", "validate", "admin_only", "retained"),
         *("messageIDs", "UUIDs", "URIs"),
     ],

@@ -155,9 +155,9 @@ def test_steady_long_calls_all_finish(how, options):
 
 
 def test_a_queued_long_call_of_a_pattern_waits_for_the_successor():
-    app = App(procedures=["app."], match="prefix", concurrency=1, invoke="roundrobin")
-    for _ in range(2):
-        app.begin("app.slow", 10)
+    app = App(procedures=["app."], match="prefix", concurrency=2, invoke="roundrobin")
+    for seconds in (9, 10, 10):
+        app.begin("app.slow", seconds)
     app.drain("stop")
     app.play(21)
     assert not app.failed and not app.pending
@@ -282,6 +282,17 @@ def test_a_stop_waits_for_a_long_call_that_began_just_before_the_procedures_were
     app.play(7)
     assert app.left_at > 6
     assert not app.failed and not app.pending
+
+
+@both_drains
+def test_a_nested_call_reaches_a_removed_procedure_beside_a_kept_pattern(how):
+    app = App()
+    app.copies[0].peer.register("app.", match="prefix")
+    app.begin("app.quick", 3)
+    app.begin("app.outer", 4)
+    app.drain(how)
+    app.play(5)
+    assert app.left_at and not app.failed and not app.pending
 
 
 def test_a_call_outside_a_handler_waits_for_the_successor():

@@ -162,6 +162,15 @@ def test_least_busy_prefers_a_copy_with_an_ordinary_error_to_one_that_hangs():
     assert got == 1
 
 
+def test_a_call_that_a_full_copy_has_declined_does_not_count_against_it():
+    shop = Shop("b", concurrency=1, least_busy=True)
+    shop.call("c")
+    shop.call("a")
+    assert shop.work(shop.copies[0]) == [1]
+    shop.add("c")
+    assert shop.shares(10, "a") == [5, 5]
+
+
 def balanced_shop(*procedures):
     shop = Shop()
     shop.configure(procedures=(ProcedureRule("prefix", "", least_busy=True),))

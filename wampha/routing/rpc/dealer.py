@@ -195,7 +195,7 @@ class Dealer:
         """Return True if the call's procedure is failing over. Then delay the call, or refuse it if too many wait."""
         if not self.waits.must_wait(pending, registration):
             return False
-        if registration is None and self._send_nested(pending):
+        if self._send_nested(pending, registration):
             return True
         if self.delays.is_full and not pending.attempts:  # other calls are already in memory
             self._calls.refuse(pending, self.waits.overflow(pending))
@@ -204,7 +204,7 @@ class Dealer:
             self._add_delayed(pending, registration)
         return True
 
-    def _send_nested(self, pending: PendingCall) -> bool:
+    def _send_nested(self, pending: PendingCall, registration: Registration | None) -> bool:
         """Send a draining callee's new call to its own removed registration. Return False if it has none with room.
 
         Otherwise a handler would wait for the successor, which waits for that handler (rule 122).
@@ -214,7 +214,8 @@ class Dealer:
         row = self.callees.vacated_row(caller, pending.call.procedure) if is_nested else None
         if row is None or (callee := row.callee(self._ledger.owner, caller.id)) is None:
             return False
-        return self._attempt(pending, row, callee, waits=True)
+        is_best_match = registration is None or (row.match == EXACT and registration.match != EXACT)
+        return is_best_match and self._attempt(pending, row, callee, waits=True)
 
     def _add_delayed(self, pending: PendingCall, registration: Registration | None) -> None:
         if not pending.attempts:  # from now on, later calls may overtake it

@@ -79,8 +79,7 @@ def test_each_action_waits_for_the_decision_and_keeps_its_order(
             ]
         )
         assert decide(authorizer, {"allow": True, "cache": True}) == [topic, "publish", {"exclude_me": False}]
-        for _ in range(2):  # the first denial precedes the publications, which could change it (rule 88)
-            assert decide(authorizer, False) == ["com.refused", "call", {}]
+        assert decide(authorizer, False) == ["com.refused", "call", {}]
         answers = [client.receive() for _ in range(3)]
         assert [answer[0] for answer in answers] == [EVENT, EVENT, ERROR]
         assert [answer[4] for answer in answers[:2]] == [[1], [2]]

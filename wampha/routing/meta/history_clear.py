@@ -27,10 +27,12 @@ _NARROWING_WORDS: Final = """
     subtopic topic uri user username
     except exclude filter keep only pattern prefix retain retained where
     check dry dryrun noop preview simulate test validate
+    beforetime endtime eventid fromdate keeplast maxcount pubid starttime todate userid
 """
 _NARROWING: Final = frozenset(_NARROWING_WORDS.split())
 _NARROWING_ENDS: Final = ("id", "ids", "to")  # of a whole name, as in `publicationid` or `upto`
 _REQUEST_WORDS: Final = frozenset(("request", "trace", "correlation"))  # the id of such a thing selects no event
+_TIMEOUT: Final = re.compile("timeout", re.IGNORECASE)  # one word, also in `timeOut`
 _WORD: Final = re.compile(r"[A-Z]+s?(?![a-z])|[A-Z]?[a-z]+")  # in snake_case, camelCase or capitals
 
 
@@ -73,12 +75,12 @@ def deletion_options(call: MetaCall, audit: Audit) -> dict[str, Any]:
 
 def _is_narrowing(name: str) -> bool:
     """Return True if an option's name suggests a smaller deletion."""
-    words = [word.lower() for word in _WORD.findall(name)]
+    words = [word.lower() for word in _WORD.findall(_TIMEOUT.sub("_", name))]
     if any(word in _NARROWING or word.removesuffix("s") in _NARROWING for word in words):
         return True
-    if not words or _REQUEST_WORDS.intersection(words):
+    if _REQUEST_WORDS.intersection(words):
         return False
-    return words[0] == "if" or name.lower().endswith(_NARROWING_ENDS)
+    return name.lower().startswith("if") or name.lower().removesuffix("[]").endswith(_NARROWING_ENDS)
 
 
 def _part(options: dict[str, Any], target: Target) -> Target:

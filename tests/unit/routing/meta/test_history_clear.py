@@ -193,6 +193,7 @@ def test_only_deleting_by_id_or_prefix_needs_all_nodes_upgraded() -> None:
     "option",
     [
         *("id", "ids", "uuid", "message_id", "before_request_id", "pubid", "to", "if_match", "dryrun", "DRY_RUN"),
+        *("ids[]", "userid_in", "keeplast"),
         *("publicationid", "by_user", "numEvents", "sender", "author", "latest", "threshold"),
         *("minutes", "seconds", "timestamp"),
         *("position", "sequence", "expires_at", "exclude", "subtopics", "validate", "admin_only", "retained"),
@@ -205,7 +206,18 @@ def test_clearing_refuses_a_name_that_selects_events(option: str) -> None:
 
 @pytest.mark.parametrize(
     "option",
-    ["request_id", "requestId", "X-Request-ID", "trace_id", "purpose", "admin", "token", "timeout_ms", "idempotent"],
+    [
+        "request_id",
+        "requestId",
+        "X-Request-ID",
+        "trace_id",
+        "purpose",
+        "admin",
+        "token",
+        "timeout_ms",
+        "timeOut",
+        "idempotent",
+    ],
 )
 def test_clearing_accepts_a_harmless_name(option: str) -> None:
     assert isinstance(Place().clear("com.state", {option: 1}), Result)

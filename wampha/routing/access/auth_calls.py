@@ -204,6 +204,8 @@ class AuthCalls(Part):
 
     def ticked(self) -> None:
         """Expire the calls that wait for a window. Every `_RETRY_S`, retry each procedure's oldest queued call."""
+        if not self._windows and not self._by_procedure:
+            return
         now = self._clock.now()
         for procedure, window in list(self._windows.items()):
             if window.waiting:

@@ -61,6 +61,11 @@ def make(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Make]:
         yield sessions
 
 
+def await_callees(caller: Session) -> None:
+    """Wait until the caller's node knows that the callees have their REGISTERED. Before, it avoids them (rule 38)."""
+    caller.subscribe(fresh())
+
+
 def refused(session: Session, request: int) -> str:
     with pytest.raises(AnsweredError) as caught:
         session.answer(request)
@@ -91,6 +96,7 @@ def test_calls_are_shared(make: Make, policy: str) -> None:
     caller, *callees = make(3)
     for callee in callees:
         callee.register(procedure, invoke=policy)
+    await_callees(caller)
     requests = [caller.start(CALL, {}, procedure, [number]) for number in range(60)]
     for callee in callees:
         callee.synchronize()

@@ -235,6 +235,8 @@ class AuthCalls(Part):
     # ---- overload
 
     def _add_window(self, call: AuthCall) -> _Window:
+        if not self._windows:
+            self._forget_at = call.since + MEMORY_S
         if call.ask is HASH:
             window = _Window(_HASHES_MAX, self._limits.hello_timeout_s / 4, _HASHES_MAX)
         else:

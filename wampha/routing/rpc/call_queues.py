@@ -213,7 +213,8 @@ class CallQueues(Part):
         _, slot, answer = offers[callee]
         is_reachable = callee.owner not in self._outbox.behind and callee.owner not in self._outages
         can_send = self._ledger.serving() and is_reachable and callee in queue.row.callees
-        for sent in range(queue.calls_for(callee, slot) if can_send else 0):
+        calls_max = queue.calls_for(callee, slot) if can_send else 0
+        for sent in range(calls_max):
             waits = sent <= slot.ahead
             has_room = waits or not queue.router.is_full(queue.row, callee)
             if not (queue.calls and has_room) or callee.owner in self._outbox.behind:

@@ -286,7 +286,9 @@ class Callees:
         """Return True if the procedure has another callee that is connected, reachable and not draining."""
         tables = self._ledger.tables
         row = tables.registered(self._realm, offer.id)
-        for callee in self._reachable(self._away.present(row)) if row else ():
+        if row is None:
+            return False
+        for callee in self._reachable(self._away.present(row)):
             local = self._active.get((offer.id, callee.session))
             is_departing = local is not None and local.session.departure is not None
             if not (local is offer or is_departing or callee.session in tables.vacancies.drained):
@@ -296,7 +298,9 @@ class Callees:
     def vacated_row(self, session: Session, procedure: str) -> Registration | None:
         """Return the draining session's removed registration for which a call of this URI would wait, if any."""
         vacancies = self._ledger.tables.vacancies.matching(self._realm, procedure)
-        for offer in self._offers.retired(session) if vacancies else ():
+        if not vacancies:
+            return None
+        for offer in self._offers.retired(session):
             if (offer.key.match, offer.key.uri) == (vacancies[0].match, vacancies[0].procedure):
                 return offer.former_row
         return None

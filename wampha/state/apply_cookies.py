@@ -9,10 +9,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from wampha.metrics import Cut
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.changes import CookieForgotten
 from wampha.state.commands import Command, EndPeriod, ForgetCookie, Outcome, Owner, RememberCookie
-from wampha.state.cookie_table import IDENTITY_COOKIES_MAX, Cookie
+from wampha.state.cookie_table import BINDING, IDENTITY_COOKIES_MAX, Cookie
+
+_ROWS_PER_LOGIN: Final = 2  # a cookie and its binding
 
 
 class CookieRules:
@@ -61,8 +64,13 @@ class CookieRules:
         digests = cookies.of(cookie.identity.realm, cookie.identity.name)
         if len(digests) > IDENTITY_COOKIES_MAX:
             self._evict(digests[0])
+        turnover = _ROWS_PER_LOGIN if cookies.bindings else 1
         while len(cookies) > cookies_max:
-            self._evict(cookies.oldest().digest)
+            oldest = cookies.oldest()
+            realm = oldest.identity.realm
+            if len(cookies) > cookies_max + turnover and not realm.startswith(BINDING):
+                self._apply_context.tables.kept.cuts[Cut(realm, "cookies", "limits.cookies_max")] += 1
+            self._evict(oldest.digest)
 
     def _evict(self, digest: bytes) -> None:
         self._apply_context.counters.add("cookies_crowded_out")

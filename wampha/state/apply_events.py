@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from wampha.metrics import Cut
 from wampha.state import apply_histories
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.apply_inboxes import REFERENCES_PER_CHANGE, change_inbox
@@ -136,5 +137,25 @@ class _Run:
         """Add the collected events to their histories."""
         if self.events:
             for history, ring in self._histories:
-                history.add_all(self.events, ring)
+                if history.events.size > ring.events_max:
+                    self._add_and_cut(history, ring, "limit")
+                elif history.bytes > ring.bytes_max + history.slack_bytes:
+                    self._add_and_cut(history, ring, "bytes_max")
+                else:
+                    history.add_all(self.events, ring)
+                if history.topic_cuts:
+                    self._note_cut(ring, "topic_limit", history.topic_cuts)
+                    history.topic_cuts = 0
             self.realm, self.events = None, []
+
+    def _add_and_cut(self, history: History, ring: Ring, setting: str) -> None:
+        """Add the events to a history that already exceeds a limit, which therefore was lowered."""
+        former_size = history.events.size
+        history.add_all(self.events, ring)
+        shrunk = former_size - history.events.size - history.topic_cuts
+        if shrunk > 0 or not history.topic_cuts:
+            self._note_cut(ring, setting, max(1, shrunk))  # many small events may have replaced one larger event
+
+    def _note_cut(self, ring: Ring, setting: str, count: int) -> None:
+        assert self.realm is not None
+        self._kept.cuts[Cut(self.realm, f"history {ring.match} {ring.topic}", setting)] += count

@@ -7,11 +7,13 @@ the entry.
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 import msgspec
 
+from wampha.metrics import Cut
 from wampha.names.uri import MATCHES
 from wampha.state.commands import (
     EXTENDED_INBOXES_SINCE,
@@ -141,6 +143,12 @@ class EventTable:
         self.inbox_epoch = 0  # of `UseInboxes`; a restart of all nodes forgets it
         self.last_index = 0  # of the last batch that was applied to these tables; snapshots omit it
         self.by_testaments: tuple[Entrusted | Clear, ...] = ()  # the last changes by testaments, for the journal
+        self.cuts = Counter[Cut]()  # the items that lowered limits have deleted since `take_cuts`; snapshots omit it
+
+    def take_cuts(self) -> Counter[Cut]:
+        cuts = self.cuts
+        self.cuts = Counter()
+        return cuts
 
     def of(self, realm: str) -> Archive | None:
         return self.archives.get(realm)

@@ -49,7 +49,20 @@ class History:
     An ordered history must stay in the tables even without events, because its `losses` would go with it.
     """
 
-    __slots__ = ("_copy", "_names", "bytes", "dropped", "events", "keys", "large", "large_bytes", "losses", "topics")
+    __slots__ = (
+        "_copy",
+        "_names",
+        "bytes",
+        "dropped",
+        "events",
+        "keys",
+        "large",
+        "large_bytes",
+        "losses",
+        "slack_bytes",
+        "topic_cuts",
+        "topics",
+    )
 
     def __init__(self) -> None:
         # Topic -> its events, at least one. Few events are a tuple, which the garbage collector does not scan.
@@ -59,6 +72,8 @@ class History:
         self.events: Final = SortedEvents()
         self.bytes = 0
         self.dropped = 0  # events that the limits have pushed out; snapshots omit it
+        self.topic_cuts = 0  # those of `dropped` that a lowered `topic_limit` took, until they are reported
+        self.slack_bytes = 0  # `bytes` may exceed an unchanged limit by this much; snapshots omit it
         self.large: Final = SortedEvents()  # those of `events` above `LARGE_BYTES`
         self.large_bytes = 0
         self.losses: Losses | None = None  # None until it gets an ordered event
@@ -144,6 +159,8 @@ class History:
         while drops_left and 0 < ring.topic_events_max < len(own := self.topics[stored.event.topic]):
             drops_left -= 1
             self.dropped += 1
+            if len(own) > ring.topic_events_max + 1:
+                self.topic_cuts += 1
             self.drop(own[0])
         while drops_left and events.size and (events.size > ring.events_max or self.bytes > ring.bytes_max):
             drops_left -= 1
@@ -201,6 +218,7 @@ class History:
         if self.large.size and (size := weight(event)) > LARGE_BYTES:
             self.large.remove(stored)
             self.large_bytes -= size
+            self.slack_bytes = LARGE_BYTES  # a small event may have taken its room, which is another budget
 
     def drop_oldest_large(self) -> None:
         if self.large:

@@ -121,6 +121,7 @@ class Journal:
         self.failure: str | None = None  # the reason why the journal cannot be written now
         self.damage: str | None = None  # describes the damage that was found at startup
         self.restored_ms = 0  # the time of the `wampha restore` whose mark applies (protocol rule 77)
+        self.stopped_ms = 0  # the wall clock when the loaded data was last up to date
         self.emptied = False  # at startup, the directory had `voter.json` but no data
         self.stored_position: tuple[int | None, int] = (None, 0)  # (generation, log index) of the file on the disk
         self.load: JournalLoad | None = None  # until `take_loaded` has returned its data
@@ -215,6 +216,7 @@ class Journal:
         self.index, self.lineage, self._lineages = data.last_index, data.lineage, loaded.lineages
         self.stored_position, self._writer.erased = data.position, data.erased
         self.restored_ms, self._is_marked, self.emptied = loaded.restored_ms, loaded.marked, loaded.emptied
+        self.stopped_ms = data.time_ms
         is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
         self._content = _Content(loaded.changed, retained_topics(data.tables), is_worth_keeping)
         self.damage = loaded.report(self.path, is_voter=self.voter is not None)

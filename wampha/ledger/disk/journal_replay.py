@@ -70,6 +70,7 @@ class Replay:
         self._machine.take_changes()
         tables, damaged = self._machine.tables, frames.damaged or lacks_snapshot
         tables.dead.clear()
+        tables.kept.cuts.clear()  # the earlier run has reported them
         tables.newest = tables.kept.inbox_version() if tables.kept.inboxes else min(tables.newest, STORED_VERSION)
         if damaged:
             position = max(position, _SOME_DATA)

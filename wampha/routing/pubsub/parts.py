@@ -7,6 +7,7 @@ from typing import Final
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.cut_log import CutLog
 from wampha.routing.pubsub.erasures import Erasures
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.pubsub.posting import Posting
@@ -24,3 +25,4 @@ class StoreParts(Group):
         self.posting: Final = Posting(ports)
         self.clears: Final = RetainedClears(ports, writer=self.writer)
         self.erasures: Final = Erasures(ports, log_waits=order.log_waits, writer=self.writer, posting=self.posting)
+        self._cut_log: Final = CutLog(ports)

@@ -103,6 +103,8 @@ class NodeStatus(TypedDict, total=False):
     reasons: Special[list[str]]
     config: Special[ConfigStatus]
     config_refused: First[bool]
+    restart_pending: First[list[str]]  # the file's changes that are not in effect
+    config_ignored: First[list[str]]  # of those, the settings that all nodes share
     certificates: First[dict[str, float | None]]
     certificates_late: First[list[str]]
     components: First[dict[str, dict[str, Any]]]

@@ -97,14 +97,15 @@ def missing_roles(settings: Settings) -> list[str]:
     """Return a message for each component, login, operator or HTTP bridge that names an undefined role or realm."""
     data = settings.model_dump(by_alias=True, exclude_none=True)
     found = [each for rule in (_roles, _components, _bridges) for each in rule(data)]
-    return [f"{_named_path(settings, path)}: {message}" for path, message in found if message != _NO_AUTH]
+    return [f"{named_path(settings, path)}: {message}" for path, message in found if message != _NO_AUTH]
 
 
-def _named_path(settings: Settings, path: PathInFile) -> str:
+def named_path(settings: Settings, path: PathInFile) -> str:
     """Format a setting's path with the endpoint or component name instead of the list index, which a reload shifts."""
-    section, index, *rest = path
+    index = path[1] if len(path) > 1 else None
     if not isinstance(index, int):
         return format_path(path)
+    section, _, *rest = path
     entry = getattr(settings, str(section))[index]
     return f"{section}[{getattr(entry, 'endpoint', None) or entry.name}]{format_path(('', *rest))}"  # "" adds a dot
 

@@ -104,9 +104,7 @@ def check(document: Document, directory: Path, *, converted: bool = False) -> Lo
             workers.report(document)
         _check_certificates(document, settings)
         local_procedures.report(document, settings)
-        for entry in EXTENSIONS.values():
-            if entry.has_check and entry.is_used(settings):
-                entry.load().check(document, settings)
+        check_extensions(document, settings)
         if not converted:
             precedence.report(document, settings)
     document.raise_problems()
@@ -119,6 +117,13 @@ def check(document: Document, directory: Path, *, converted: bool = False) -> Lo
     private = PrivateFiles.named(document.files) | PrivateFiles.of(settings)
     remarks = permission_warnings.remarks(document, settings)
     return Loaded(settings, document.warning_lines(), frozenset(document.files), remarks, private, refusals)
+
+
+def check_extensions(document: Document, settings: Settings) -> None:
+    """Let each extension that `settings` use add its errors and warnings to the document."""
+    for entry in EXTENSIONS.values():
+        if entry.has_check and entry.is_used(settings):
+            entry.load().check(document, settings)
 
 
 def development() -> Settings:
@@ -265,9 +270,3 @@ class ConfigFile:
         self.files = loaded.files
         self.private |= loaded.private
         return loaded
-
-    def transformed(self, change: Callable[[Loaded], Loaded]) -> ConfigFile:
-        """Return a ConfigFile for the same path that applies `change` to the result of each read."""
-        file = ConfigFile(self._path, lambda path: change(self._read(path)))
-        file.files, file.private = self.files, self.private
-        return file

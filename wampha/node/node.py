@@ -96,6 +96,7 @@ class Node:
         endpoints: TcpEndpoints | None = None,
         fresh_ids: bool = False,
         compared: Callable[[Settings], Settings] = lambda settings: settings,
+        derive: Callable[[Settings], Settings] = lambda settings: settings,
     ) -> None:
         """Create all parts, but start nothing.
 
@@ -106,8 +107,9 @@ class Node:
         since the last successful write.
 
         Workers pass `endpoints` for their links, and `compared`, which returns the whole node's settings for comparison
-        with other nodes. With `fresh_ids`, subscription and registration ids differ from those of an earlier cluster,
-        as on a standalone node; all members must use the same value. `machine`, `options` and `clock` are for tests.
+        with other nodes. `derive` does the reverse for a reload. With `fresh_ids`, subscription and registration ids
+        differ from those of an earlier cluster, as on a standalone node; all members must use the same value.
+        `machine`, `options` and `clock` are for tests.
         """
         self.settings = settings  # currently in effect; `reload` replaces them
         self._compared: Final = compared
@@ -165,7 +167,7 @@ class Node:
         self.extensions: Final = Extensions(self._make_host(config_file, random_source))
         self.extensions.prepare(settings)()
         self.lifecycle: Final = self._make_lifecycle()
-        self._reloader: Final = self._make_reloader(config_file, logs)
+        self.reloader: Final = self._make_reloader(config_file, logs, derive)
 
     def __repr__(self) -> str:
         return f"<Node {self.settings.node.name} {self.lifecycle.stage.value}>"
@@ -242,7 +244,7 @@ class Node:
 
         The Deferred fires with the result and never fails. An invalid file changes nothing.
         """
-        return self._reloader.reload()
+        return self.reloader.reload()
 
     def _prepare_settings(self, settings: Settings) -> Callable[[], None]:
         """Return a function that applies `settings`, and has a thread compute the digests that nodes compare."""
@@ -352,7 +354,7 @@ class Node:
             "links": self.links.status() if self.links else {},
             **table_sizes(self.ledger.tables),
             "config": self.router.configuration_check.status(),
-            "config_refused": self._reloader.file_rejected,
+            **self.reloader.status(),
             "realms": self.router.realms(),
             "certificates": {kind: each and each.expires_at for kind, each in self._certificates.expiries().items()},
             "certificates_late": self._expiry_watch.warnings(),
@@ -466,11 +468,14 @@ class Node:
             clock=self._clock,
         )
 
-    def _make_reloader(self, config_file: ConfigFile | None, logs: Logs | None) -> Reloader:
+    def _make_reloader(
+        self, config_file: ConfigFile | None, logs: Logs | None, derive: Callable[[Settings], Settings]
+    ) -> Reloader:
         return Reloader(
             work=self.work,
             file=config_file,
-            node=self,
+            settings=self._compared(self.settings),
+            derive=derive,
             growth=self._growth,
             parts=(
                 lambda settings: lambda: self._limits.replace(settings.limits),

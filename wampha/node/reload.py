@@ -8,23 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 import attrs
 from twisted.internet import defer
 
-from wampha.config.consistency import missing_roles
-from wampha.config.difference import Difference, differences, merged
 from wampha.config.load import ConfigFile
+from wampha.config.reload_plan import ReloadPlan, plan_reload
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
-from wampha.config.shared_settings import (
-    ignored_settings,
-    shared_setting_warnings,
-    with_cluster_change,
-    with_linking_secrets,
-    with_reachable_voters,
-)
 from wampha.errors import ConfigError, StartError
 from wampha.metrics import Counters
 from wampha.node.certificates import NodeCertificates
@@ -33,12 +25,12 @@ from wampha.observe.logs.logs import Logs
 from wampha.routing.ports import Audit, Workers
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import NEW_RULES, Work
+from wampha.status import NodeStatus
 from wampha.system.logger import Logger
 from wampha.system.tls import CertificateError
 
-_NAMED_MAX: Final = 50  # setting paths per log line
+_NAMED_MAX: Final = 50  # setting paths per log line, and in the status
 _BUSY: Final = "cannot reload the configuration, because the node is too busy or is stopping; try again"
-_UNTIL_RESTART: Final = "this section changes only at a restart, so keep the role until then, or restart the node"
 NO_FILE: Final = "cannot reload: this node was started without a configuration file"
 
 # Prepares new settings and returns a function that applies them. It runs in another thread, because the settings may be
@@ -72,16 +64,8 @@ class ReloadResult:
 class _Prepared(NamedTuple):
     """A configuration that was read and prepared, but not yet applied."""
 
-    changed: Sequence[Difference]
-    restart: Sequence[Difference]  # changes that wait for a restart
+    plan: ReloadPlan
     updates: Sequence[Callable[[], None]]  # one per part
-    missing: Sequence[str]  # roles that the file removes, but that settings awaiting a restart still use
-    warnings: Sequence[str]
-    ignored: Sequence[str]
-
-
-class SettingsHolder(Protocol):
-    settings: Settings  # currently in effect
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -91,9 +75,10 @@ class Reloader:
     _log = Logger(namespace="wampha.config")
 
     _file: ConfigFile | None
-    _node: SettingsHolder
+    settings: Settings  # of the whole node, currently in effect
+    _derive: Callable[[Settings], Settings]  # returns this process's share of the node's settings
     _growth: ClusterGrowth
-    _parts: Sequence[Part]  # applied in this order; one of them must update `node.settings`
+    _parts: Sequence[Part]  # applied in this order
     _certificates: NodeCertificates
     _workers: Workers
     _work: Work
@@ -103,6 +88,20 @@ class Reloader:
     _waiters: list[defer.Deferred[ReloadResult]] = attrs.field(factory=list, init=False)  # wait for the next read
     _reading: bool = attrs.field(default=False, init=False)
     file_rejected: bool = attrs.field(default=False, init=False)  # the last read found the file invalid
+    _restart: Sequence[str] = attrs.field(default=(), init=False)  # see `show_pending`
+    _ignored: Sequence[str] = attrs.field(default=(), init=False)
+
+    def show_pending(self, restart: Sequence[str], ignored: Sequence[str]) -> None:
+        """Let the status name the file's changes that are not in effect. `ReloadResult` describes the arguments."""
+        self._restart = restart[:_NAMED_MAX]
+        self._ignored = ignored
+
+    def status(self) -> NodeStatus:
+        return {
+            "config_refused": self.file_rejected,
+            "restart_pending": list(self._restart),
+            "config_ignored": list(self._ignored),
+        }
 
     def reload(self) -> defer.Deferred[ReloadResult]:
         """Read the configuration file, and apply the settings that can change without a restart.
@@ -129,23 +128,9 @@ class Reloader:
         """Read the file and prepare each change without applying it. Runs in a thread: thousands of users are slow."""
         assert self._file is not None, "`_start` checked this"
         try:
-            loaded, before = self._file.read(), self._node.settings
-            settings = with_reachable_voters(before, with_linking_secrets(before, merged(before, loaded.settings)))
-            if self._growth.standalone:
-                settings = with_cluster_change(settings, loaded.settings)
-            # `read` validated the file, but not its mix with old settings that await a restart.
-            missing = missing_roles(settings) if settings != loaded.settings else ()
-            updates = () if missing else [part(settings) for part in (self._growth.prepare, *self._parts)]
-            warnings = (*loaded.warnings, *shared_setting_warnings(before, loaded.settings))
-            found, unapplied = differences(before, loaded.settings), differences(settings, loaded.settings)
-            applied_cluster = (before.cluster is None) != (settings.cluster is None)
-            restart = [
-                each
-                for each in found
-                if each in unapplied or not (each.live or (applied_cluster and each.path == ("cluster",)))
-            ]
-            changed = [each for each in found if each not in restart]
-            return _Prepared(changed, restart, updates, missing, warnings, ignored_settings(before, loaded.settings))
+            plan = plan_reload(self.settings, self._file.read(), standalone=self._growth.standalone)
+            own = self._derive(plan.settings)
+            return _Prepared(plan, [part(own) for part in (self._growth.prepare, *self._parts)])
         except ConfigError as error:
             return error
         except (CertificateError, StartError) as error:  # a file has changed since it was checked
@@ -183,27 +168,21 @@ class Reloader:
         return ReloadResult(problems=tuple(problems))
 
     def _apply(self, read: _Prepared) -> ReloadResult:
-        if read.missing:
-            return self._reject([f"{each}; {_UNTIL_RESTART}" for each in read.missing])
+        plan = read.plan
         certificates = self._certificates.digests()
         try:
             for apply in read.updates:
                 apply()
         except StartError as error:  # only the first update raises it, so nothing has changed
             return self._reject([str(error)])
+        self.settings = plan.settings
+        self.show_pending(plan.restart, plan.ignored)
         self._counters.problems.clear("certificate_unusable")
         if (links := self._certificates.encryption) and links.problem:
             self._counters.problems.report("certificate_unusable", links.problem)
         if self._reports:
             self._counters.add("config_reloads")
-        changed = [str(each) for each in read.changed]
-        renewed = [path for path, new in self._certificates.digests().items() if certificates.get(path, new) != new]
-        result = ReloadResult(
-            changed=(*changed, *(f"{path} (file content)" for path in renewed if path not in changed)),
-            restart=tuple(str(each) for each in read.restart),
-            ignored=tuple(read.ignored),
-            warnings=read.warnings,
-        )
+        result = _result_of(plan, certificates, self._certificates.digests())
         self._report(result)
         return result
 
@@ -219,6 +198,13 @@ class Reloader:
         self._log.info("reloaded the configuration; changed: {changed}", changed=changed)
         if result.restart:
             self._log.warn("these changes take effect only after a restart: {restart}", **fields)
+
+
+def _result_of(plan: ReloadPlan, before: Mapping[str, bytes], after: Mapping[str, bytes]) -> ReloadResult:
+    """Return the result of a valid file. `before` and `after` are the hashes of the TLS files, by setting path."""
+    renewed = [path for path, new in after.items() if before.get(path, new) != new]
+    changed = (*plan.changed, *(f"{path} (file content)" for path in renewed if path not in plan.changed))
+    return ReloadResult(changed=changed, restart=plan.restart, ignored=plan.ignored, warnings=plan.warnings)
 
 
 def _listed(paths: Sequence[str]) -> str:

@@ -17,6 +17,7 @@ from wampha.errors import ConfigError
 from wampha.metrics import Counters
 from wampha.node.node import Node
 from wampha.node.reload import NO_FILE, Reloader, ReloadResult
+from wampha.observe.status.health import cluster_notes
 from wampha.routing.runtime.work import NEW_RULES, SLICE_S, Work
 from wampha.system.tls import CertificateError
 
@@ -52,8 +53,8 @@ class ManualThreads:
 class Bench:
     """A `Reloader` whose file yields the settings or the error that the test chooses."""
 
-    def __init__(self, *, file: bool = True) -> None:
-        self.settings = settings_of()
+    def __init__(self, settings: Settings | None = None, *, file: bool = True) -> None:
+        self.settings = settings or settings_of()
         self.file: Loaded | Exception = Loaded(self.settings)
         self.workers = ManualThreads()
         self.counters = Counters()
@@ -68,7 +69,8 @@ class Bench:
         self.reloader = Reloader(
             work=self.work,
             file=SimpleNamespace(read=self._read) if file else None,
-            node=self,
+            settings=self.settings,
+            derive=lambda settings: settings,
             growth=SimpleNamespace(standalone=False, prepare=lambda _: lambda: None),
             parts=(self._first, self._second),
             certificates=SimpleNamespace(encryption=None, digests=self.certificates.copy),
@@ -98,6 +100,10 @@ class Bench:
             self.settings = settings
 
         return use
+
+    def notes(self) -> dict[str, str]:
+        status: Any = {"voters": [], "nodes": [{"name": "a", **self.reloader.status()}]}
+        return {each["kind"]: each["message"] for each in cluster_notes(status)}
 
     def reload(self) -> tuple[ReloadResult, list[str]]:
         """Reload, and return the result and the log lines."""
@@ -169,6 +175,16 @@ def test_a_change_that_needs_a_restart_is_listed_each_time() -> None:
         assert bench.settings == settings_of()
 
 
+def test_a_pending_restart_is_a_note_until_the_change_is_undone() -> None:
+    bench = Bench()
+    bench.file = Loaded(settings_of(name="b"))
+    bench.reload()
+    assert "not in effect: node.name; restart the node" in bench.notes()["restart_pending"]
+    bench.file = Loaded(settings_of())
+    bench.reload()
+    assert not bench.notes()
+
+
 def anonymous_as(role: str, port: int) -> Settings:
     """Return settings with one role, and one listener that gives it to every client."""
     realm = {"name": "realm1", "roles": [{"name": role}]}
@@ -178,8 +194,8 @@ def anonymous_as(role: str, port: int) -> Settings:
 
 def test_no_listener_is_left_with_a_role_that_is_gone() -> None:
     """A listener whose port changed keeps its old settings until a restart, so its role must remain too."""
-    bench = Bench()
-    before = bench.settings = anonymous_as("guest", 8080)
+    before = anonymous_as("guest", 8080)
+    bench = Bench(before)
     bench.file = Loaded(anonymous_as("visitor", 8081))
     reloaded, lines = bench.reload()
     (problem,) = reloaded.problems
@@ -266,12 +282,13 @@ def test_too_many_new_voters_are_reported_as_ignored() -> None:
         section = {"name": "demo", "listen": "tcp:8071", "advertise": "a:8071", "secret": "x" * 32, "voters": voters}
         return settings_of().model_copy(update={"cluster": ClusterSettings.model_validate(section)})
 
-    bench = Bench()
-    bench.settings, bench.file = with_voters("abc"), Loaded(with_voters("ade"))
+    bench = Bench(with_voters("abc"))
+    bench.file = Loaded(with_voters("ade"))
     reloaded, lines = bench.reload()
     assert reloaded.done and reloaded.restart and reloaded.ignored == ("cluster.voters",)
     assert bench.settings == with_voters("abc")
     assert lines[0].startswith("cluster.voters: warning: the reload ignores the new value")
+    assert "don't restart only this node, because all nodes share cluster.voters" in bench.notes()["restart_pending"]
 
 
 @pytest.mark.limit("_NAMED_MAX")

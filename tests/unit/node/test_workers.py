@@ -143,14 +143,6 @@ def test_a_restarted_worker_takes_only_live_settings_from_the_file(
     assert begin() == first
 
 
-def test_a_worker_watches_the_files_that_its_configuration_names(tmp_path: Path) -> None:
-    initial = read(tmp_path)
-    named = frozenset({tmp_path / "node.yaml", tmp_path / "node.key"})
-    file = ConfigFile(tmp_path / "node.yaml", lambda _: Loaded(initial, files=named))
-    file.read()
-    assert WorkerProcess(worker(2)).file(file).files == named
-
-
 def test_a_process_learns_once_which_worker_it_is() -> None:
     environment = {**worker(2).as_environment(), "HOME": "/"}
     assert VARIABLE in environment

@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Any, Final
 from twisted.internet import defer
 
 from wampha.auth.throttle import Unshared
-from wampha.config.consistency import missing_roles
-from wampha.config.difference import merged
+from wampha.config.difference import differences, merged
 from wampha.config.load import ConfigFile, Loaded
+from wampha.config.reload_plan import made_whole
 from wampha.config.schema import Settings
+from wampha.config.shared_settings import ignored_settings
 from wampha.errors import ConfigError
 from wampha.node.dead_sockets import remove_dead_sockets
 from wampha.node.signals import ignore_stop_signals
@@ -45,6 +46,8 @@ class WorkerProcess:
         self.worker: Final = worker
         self._node: Settings | None = None  # the whole node's settings
         self._read: Fingerprints = {}  # the files' fingerprints when this worker read them
+        self._restart: list[str] = []  # the file's changes that were not in effect when this worker started
+        self._ignored: list[str] = []  # of those, the settings that all nodes share
         self.commands: WorkerCommands  # set by `join`
 
     def initial_settings(self, file: ConfigFile) -> Loaded:
@@ -56,20 +59,22 @@ class WorkerProcess:
         self._read = stat_fingerprints(file.files)
         before: Settings = pickle.loads(base64.b64decode(sys.stdin.buffer.read()))
         try:
-            now = merged(before, file.read().settings)
+            wanted = file.read().settings
+            now, _ = made_whole(before, merged(before, wanted), wanted)
+            self._restart = [str(each) for each in differences(now, wanted)]
+            self._ignored = ignored_settings(now, wanted)
         except ConfigError as error:
             sys.stderr.write(
                 f"wampha: the configuration cannot be used, so this worker uses the initial one:\n{error}\n"
             )
             now = before
         self._read = {**stat_fingerprints(file.files), **self._read}
-        return self.settings(Loaded(before if missing_roles(now) else now))
+        return Loaded(self.derive(now))
 
-    def settings(self, loaded: Loaded) -> Loaded:
-        """Derive this worker's settings from the node's. Only the first worker keeps the warnings."""
-        self._node = loaded.settings
-        own = settings_of(self.worker, divided(loaded.settings, self.worker.count))
-        return loaded._replace(settings=own, warnings=loaded.warnings if self.is_first else (), remarks=())
+    def derive(self, node: Settings) -> Settings:
+        """Return this worker's share of the node's settings, and remember those for `as_node`."""
+        self._node = node
+        return settings_of(self.worker, divided(node, self.worker.count))
 
     def as_node(self, own: Settings) -> Settings:
         """Return the whole node's settings, which are compared with those of other nodes.
@@ -77,10 +82,6 @@ class WorkerProcess:
         Until the configuration has been loaded, return `own`, this worker's settings.
         """
         return self._node or own
-
-    def file(self, file: ConfigFile) -> ConfigFile:
-        """Wrap the configuration `file`, so that each read returns this worker's settings instead of the node's."""
-        return file.transformed(self.settings)
 
     def share_ports(self, reactor: Any, settings: Settings) -> None:
         """Make the listeners share their ports with the other workers."""
@@ -113,6 +114,7 @@ class WorkerProcess:
         """
         monitor, queries, clock = node.monitor, node.router.cluster_queries, ReactorClock(reactor)
         monitor.workers = self.worker.count
+        node.reloader.show_pending(self._restart, self._ignored)
         metrics = NodeMetrics(
             ledger=node.ledger,
             cluster_queries=queries,

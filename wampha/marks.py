@@ -1,7 +1,7 @@
 """Marks that say how a configuration key behaves. They wrap the key's whole type, as in `Live[Added[int | None]]`.
 
 An unmarked key needs a restart, unless its section is `Live`. Nodes compare it if they compare its section
-(`config/difference.py`). `Field(repr=False)` marks a secret.
+(`config/key_digests.py`). `Field(repr=False)` marks a secret.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Annotated, TypeVar
 
 _Type = TypeVar("_Type")
 
-Mark = enum.Enum("Mark", "LIVE RESTART PER_NODE DIVIDED ADDED")
+Mark = enum.Enum("Mark", "LIVE RESTART PER_NODE NOTED DIVIDED ADDED")
 
 # A reload changes the key and everything below it at once, so code must not cache it.
 Live = Annotated[_Type, Mark.LIVE]
@@ -19,6 +19,8 @@ Live = Annotated[_Type, Mark.LIVE]
 Restart = Annotated[_Type, Mark.RESTART]
 # Nodes may differ in the key, so they don't compare it.
 PerNode = Annotated[_Type, Mark.PER_NODE]
+# Nodes compare the key, but a difference is only a note: the fingerprint omits it (`config/difference.py`).
+Noted = Annotated[_Type, Mark.NOTED]
 # The number is a limit for the whole node. Each worker gets an equal share, rounded up.
 Divided = Annotated[_Type, Mark.DIVIDED]
 # An earlier release compares the key's section, but lacks the key. Nodes compare it only if it is not at its default.

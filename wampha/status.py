@@ -102,6 +102,7 @@ class NodeStatus(TypedDict, total=False):
     problems: Special[list[dict[str, Any]]]  # each is a `Problem`
     reasons: Special[list[str]]
     config: Special[ConfigStatus]
+    differing_keys: First[dict[str, list[str]]]  # other node -> the keys in which its settings differ
     config_refused: First[bool]
     restart_pending: First[list[str]]  # the file's changes that are not in effect
     config_ignored: First[list[str]]  # of those, the settings that all nodes share

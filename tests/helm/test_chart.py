@@ -25,6 +25,8 @@ from wampha.config import authorities
 from wampha.config.difference import differences
 from wampha.config.load import load
 from wampha.config.schema import Settings
+from wampha.node.compared_settings import LoadedTrust, configuration_of
+from wampha.transport.tls import Trust
 
 CASES: Final = {path.stem: yaml.safe_load(path.read_text()) for path in sorted((CHART / "ci").glob("*.yaml"))}
 KUBERNETES: Final = ("1.30", "1.33", "1.37")
@@ -360,6 +362,7 @@ def test_every_node_can_use_its_configuration(
     made = [] if values.get("peerTls", {}).get("enabled", True) else of_kind(objects, "Secret")
     secrets = {**SECRETS, **{(each["metadata"]["name"], key): "s" * 48 for each in made for key in each["data"]}}
     given = foreign if {"tls", "peerTls"} & values.keys() else {}
+    compared = []
     for name, template in nodes(objects):
         settings = settled(objects, (name, template), tmp_path / name, foreign=given, secrets=secrets)
         assert settings.node.name == name
@@ -369,6 +372,10 @@ def test_every_node_can_use_its_configuration(
         assert (name in decide) == is_voter
         assert not is_voter or decide[name] == settings.cluster.advertise
         assert len(decide) == voters(objects)["spec"]["replicas"]
+        trusts = [Trust(each.tls) if each.tls else None for each in settings.listeners]
+        cluster_ca = Path(settings.cluster.tls.ca).read_bytes() if settings.cluster.tls else b""
+        compared.append(configuration_of(settings, LoadedTrust(trusts, cluster_ca)))
+        assert compared[-1] == compared[0], "the status would report differing settings"
 
 
 def settled(

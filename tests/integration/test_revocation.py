@@ -128,6 +128,15 @@ def test_outgoing_connections_trust_an_issuing_ca(site: Site) -> None:
         connection.do_handshake()
 
 
+def test_a_node_that_has_not_loaded_the_new_list_differs(site: Site) -> None:
+    outdated = site.nodes[1]
+    site.reload(list=crl(DEVICES, LAMP))
+    eventually(lambda: outdated.status()["differing_keys"] == {"a": ["listeners.tls.crl"]}, START_S, "a difference")
+    assert outdated.status()["config"]["differing"] == {}
+    site.reload()
+    eventually(lambda: outdated.status()["differing_keys"] == {}, START_S, "agreement")
+
+
 def test_all_common_names_count(site: Site) -> None:
     names = [site.join(issue(each, by=STAFF))[1][2]["authid"] for each in ("Users ann", "ann Users", "ann ann")]
     assert names == ["Users,ann", "ann,Users", "ann"]

@@ -160,8 +160,8 @@ def _is_live(path: Path) -> bool:
 
 
 # Nodes compare fingerprints to detect configuration drift. A fingerprint has one digest for each part that should be
-# the same on all nodes. It omits the keys that are marked `PerNode` (`marks.py`). An extension's section is a part of
-# its own, but only while it is in use.
+# the same on all nodes. It omits the keys that are marked `PerNode` or `Noted` (`marks.py`). An extension's section is
+# a part of its own, but only while it is in use.
 #
 # Secrets have a separate digest, keyed with all cluster secrets. It reveals a change, but an outsider cannot use it to
 # test guesses. It is sent only to other nodes, and never shown.
@@ -252,7 +252,7 @@ def _keys_of(section: type[BaseModel]) -> Sequence[_Key]:
             optional=Mark.ADDED in field.metadata,
         )
         for name, field in section.model_fields.items()
-        if Mark.PER_NODE not in field.metadata
+        if Mark.PER_NODE not in field.metadata and Mark.NOTED not in field.metadata
     ]
 
 

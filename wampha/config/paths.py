@@ -12,7 +12,7 @@ from wampha.config.authentication import Auth
 from wampha.config.components import DIRECTORY, ENVIRONMENT, INHERIT, PYTHON_PATH, ClassName
 from wampha.config.section import Origin, RealmName, RoleName, Section, Uri, fitting
 from wampha.limits import MIB, ConnectionLimits
-from wampha.marks import Divided, Live
+from wampha.marks import Divided, Live, PerNode
 
 _FORBIDDEN: Final = re.compile(r"[?#%\\\x00-\x20\x7f]")
 _URL: Final = r"(https?://[^\s/?#\x00-\x20\x7f]+|/|\.\.?/)[\x21-\x7e]*"
@@ -149,7 +149,7 @@ class StaticPath(FilesPath):
     """
 
     type: Literal["static"] = Field(description="static files from a directory")
-    directory: str = Field(min_length=1, description="directory to serve, relative to the configuration file")
+    directory: PerNode[str] = Field(min_length=1, description="directory to serve, relative to the configuration file")
 
 
 class ArchivePath(FilesPath):
@@ -159,7 +159,7 @@ class ArchivePath(FilesPath):
     """
 
     type: Literal["archive"] = Field(description="static files from a ZIP archive")
-    archive: str = Field(min_length=1, description="path of the archive, relative to the configuration file")
+    archive: PerNode[str] = Field(min_length=1, description="path of the archive, relative to the configuration file")
     folder: str = Field(
         "", max_length=1000, description="directory inside the archive to serve; default: the whole archive"
     )
@@ -172,7 +172,7 @@ class ArchivePath(FilesPath):
         description="accepted SHA-256 checksums of the archive; an archive with another checksum is not served. By "
         "default, any archive is accepted",
     )
-    origin: DownloadUrl | None = Field(
+    origin: PerNode[DownloadUrl | None] = Field(
         None, description="URL from which to download the archive if the file is missing"
     )
 
@@ -206,7 +206,7 @@ class ProxyPath(PathSettings):
     """A reverse proxy that forwards HTTP requests and WebSocket connections to another web server."""
 
     type: Literal["proxy"] = Field(description="a reverse proxy to another web server")
-    url: BackendUrl = Field(
+    url: PerNode[BackendUrl] = Field(
         description="URL of the backend server, such as http://127.0.0.1:3000; the URL's path replaces `path` in "
         "forwarded requests"
     )
@@ -325,10 +325,10 @@ class WebhookPath(BridgePath):
 class ProgramPath(PathSettings):
     """Settings common to Python web programs. Each runs in a child process, which the node restarts when it exits."""
 
-    directory: str | None = DIRECTORY
-    environment: dict[str, str] = ENVIRONMENT
-    inherit: tuple[str, ...] | None = INHERIT
-    python_path: tuple[str, ...] = PYTHON_PATH
+    directory: PerNode[str | None] = DIRECTORY
+    environment: PerNode[dict[str, str]] = ENVIRONMENT
+    inherit: PerNode[tuple[str, ...] | None] = INHERIT
+    python_path: PerNode[tuple[str, ...]] = PYTHON_PATH
     body_bytes_max: int = _STREAMED_BODY
     timeout_s: float = Field(
         300.0,
@@ -355,11 +355,11 @@ class WsgiPath(ProgramPath):
 
     type: Literal["wsgi"] = Field(description="a WSGI application")
     module: PythonName | None = Field(None, description="module that contains the application, such as project.wsgi")
-    file: str | None = Field(
+    file: PerNode[str | None] = Field(
         None, min_length=1, description="instead of a module: a Python file, relative to the configuration file"
     )
     object: PythonName = Field("application", description="name of the application object in the module or file")
-    threads: int = Field(20, ge=1, le=1000, description="number of threads that handle requests")
+    threads: PerNode[int] = Field(20, ge=1, le=1000, description="number of threads that handle requests")
 
     @model_validator(mode="after")
     def _check_one(self) -> Self:

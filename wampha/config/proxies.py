@@ -9,7 +9,7 @@ from typing import Annotated, Final, Literal
 from pydantic import AfterValidator, Field
 
 from wampha.config.section import Section
-from wampha.marks import Live
+from wampha.marks import Live, PerNode
 
 UNIX: Final = "unix"
 PROXY_PROTOCOL: Final = "proxy-protocol"
@@ -47,7 +47,7 @@ class TrustedProxies(Section):
     trusted.
     """
 
-    addresses: Live[tuple[Annotated[str, AfterValidator(_check_proxy)], ...]] = Field(
+    addresses: Live[PerNode[tuple[Annotated[str, AfterValidator(_check_proxy)], ...]]] = Field(
         min_length=1,
         max_length=100,
         description="addresses and networks of the proxies, such as 10.1.0.0/16; unix: every process that can "

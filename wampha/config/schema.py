@@ -36,7 +36,7 @@ from wampha.config.section import (
 from wampha.config.tls import ClusterTls, Tls
 from wampha.config.tokens import TokenIssuer
 from wampha.limits import CALL_WAIT_LIMIT_S, KIB, MIB, ConnectionLimits, Limits, RoleLimits
-from wampha.marks import Added, Divided, Live, PerNode
+from wampha.marks import Added, Divided, Live, Noted, PerNode
 from wampha.transport.browsers import SAME_HOST
 from wampha.transport.http.responses import PATHS
 
@@ -130,7 +130,7 @@ class Voter(Section):
     """A node that votes in leader elections and counts towards the quorum."""
 
     name: Name = Field(description="the voter's node.name")
-    address: Address = Field(description="address at which other nodes reach the voter, as host:port")
+    address: PerNode[Address] = Field(description="address at which other nodes reach the voter, as host:port")
 
 
 def _check_secrets(given: Any) -> Any:
@@ -154,10 +154,10 @@ class ClusterSettings(Section):
     """Clustering for high availability and failover. Nodes that are not voters are observers, and serve clients too."""
 
     name: Name = Field(description="name of the cluster; must be the same on all nodes")
-    listen: Endpoint = Field(
+    listen: PerNode[Endpoint] = Field(
         description="Twisted endpoint on which to listen for other nodes, e.g. tcp:8071:interface=127.0.0.1"
     )
-    advertise: Address = Field(description="address at which other nodes reach this node, as host:port")
+    advertise: PerNode[Address] = Field(description="address at which other nodes reach this node, as host:port")
     secret: Live[_Secrets] = Field(
         None,
         repr=False,
@@ -409,9 +409,7 @@ class Realm(Section):
         "message that it might not understand; accepted: it also gets payloads in passthru mode, and a callee's "
         "wamp.error.unavailable reroutes the call",
     )
-    history: tuple[HistorySettings, ...] = Field(
-        (), max_length=32, description="topics with an event history; must be the same on all nodes"
-    )
+    history: tuple[HistorySettings, ...] = Field((), max_length=32, description="topics with an event history")
     history_answer: Literal["arguments", "list"] = Field(
         "arguments",
         description="result format of wamp.subscription.get_events. arguments: one argument per event; list: one "
@@ -425,7 +423,7 @@ class Realm(Section):
     presence: Added[PresenceEntries] = Field(
         (), description="topics whose subscribers clients can list and watch; must be the same on all nodes"
     )
-    queues: Added[Queues] = Field((), description="job queues; must be the same on all nodes")
+    queues: Added[Queues] = Field((), description="job queues")
     pattern_subscriptions: Literal["whole", "filtered", "any"] = Field(
         "whole",
         description="rule for subscribing to a pattern. whole: the role needs permission for all matching topics; "
@@ -485,7 +483,7 @@ class RealmTemplate(Realm):
 class ListenerSettings(Section):
     """A port or Unix socket for clients. Its protocols can share it, because the first byte tells them apart."""
 
-    endpoint: Endpoint = Field(
+    endpoint: PerNode[Endpoint] = Field(
         description="Twisted endpoint, e.g. tcp:8080 (IPv4), tcp6:8080 (IPv6 and IPv4) or unix:/run/wampha.sock"
     )
     protocols: tuple[Literal["websocket", "rawsocket", "mqtt"], ...] = Field(
@@ -494,7 +492,7 @@ class ListenerSettings(Section):
         description="the protocols that clients may use: WAMP over WebSocket, WAMP over RawSocket, and MQTT over TCP "
         "and WebSocket",
     )
-    optional: bool = Field(
+    optional: PerNode[bool] = Field(
         False,
         description="start without this listener if its address cannot be bound, and report that; a node with several "
         "workers still needs the address",
@@ -539,7 +537,7 @@ class ListenerSettings(Section):
         description="HTTP routes, each with a path and a type. Without a path of type websocket, WebSocket is served "
         "at /ws and /, unless another entry uses that path",
     )
-    access_log: bool = Field(False, description="log each HTTP request to the `paths`")
+    access_log: PerNode[bool] = Field(False, description="log each HTTP request to the `paths`")
     hsts_max_age: int | None = Field(
         None,
         ge=0,
@@ -630,7 +628,7 @@ _HOST_PATTERN: Final = fitting(
 class MonitoringSettings(Section):
     """The HTTP port for health checks, Prometheus metrics and the dashboard. Without `auth`, it is read-only."""
 
-    endpoint: Endpoint = Field(
+    endpoint: PerNode[Endpoint] = Field(
         "tcp:9180:interface=127.0.0.1",
         description="Twisted endpoint of the monitoring port; without `interface=`, it listens on all interfaces",
     )
@@ -644,12 +642,12 @@ class MonitoringSettings(Section):
         description="dashboard login for operators, who can then see clients and live events; with `access: act`, "
         "they can also act on the cluster",
     )
-    url: BackendUrl | None = Field(
+    url: PerNode[BackendUrl | None] = Field(
         None,
         description="public URL of this node's dashboard, such as https://node1.example.com; the other nodes' "
         "dashboards link to it",
     )
-    hosts: tuple[Annotated[str, _HOST_PATTERN], ...] = Field(
+    hosts: PerNode[tuple[Annotated[str, _HOST_PATTERN], ...]] = Field(
         (),
         description="additional host names that browsers use for this port, such as `status.example.com` or "
         "`*.example.com`; the node rejects unknown names to prevent DNS rebinding",
@@ -673,14 +671,14 @@ class Settings(Section):
     node: PerNode[NodeSettings] = Field(
         NodeSettings(), description="name, directories and worker processes of this node"
     )
-    cluster: PerNode[ClusterSettings | None] = Field(
+    cluster: Noted[ClusterSettings | None] = Field(
         None, description="clustering for high availability; omit it for a standalone node"
     )
     realms: Live[tuple[Realm, ...]] = Field(min_length=1, description="the realms that clients can join")
     realm_templates: Live[tuple[RealmTemplate, ...]] = Field(
-        (), description="templates for realms that are created on demand; must be the same on all nodes"
+        (), description="templates for realms that are created on demand"
     )
-    listeners: PerNode[tuple[ListenerSettings, ...]] = Field(
+    listeners: Noted[tuple[ListenerSettings, ...]] = Field(
         description="ports and sockets for clients; use [] for a node that only runs components or only votes"
     )
     tokens: Live[dict[Name, TokenIssuer]] = Field(
@@ -698,7 +696,7 @@ class Settings(Section):
         "all nodes",
     )
     limits: Limits = Field(Limits(), description="limits, rate limits and timeouts; the defaults suit most deployments")
-    monitoring: PerNode[MonitoringSettings | None] = Field(
+    monitoring: Noted[MonitoringSettings | None] = Field(
         MonitoringSettings(), description="health checks, metrics and the dashboard; null turns them off"
     )
     log: Live[PerNode[LogSettings]] = Field(LogSettings(), description="log level and format")

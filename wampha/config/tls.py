@@ -7,7 +7,7 @@ from typing import Annotated, Literal, Self
 from pydantic import Field, model_validator
 
 from wampha.config.section import Section
-from wampha.marks import Added, Live
+from wampha.marks import Added, Live, PerNode
 
 _File = Annotated[str, Field(min_length=1)]
 
@@ -15,12 +15,14 @@ _File = Annotated[str, Field(min_length=1)]
 class Tls(Section):
     """TLS (SSL) for clients. Files are PEM, and relative to the configuration file. SIGHUP reloads them."""
 
-    certificate: Live[str] = Field(
+    certificate: Live[PerNode[str]] = Field(
         min_length=1,
         description="file with the listener's certificate, optionally followed by its intermediate certificates",
     )
-    key: Live[str] = Field(min_length=1, description="file with the certificate's private key, without a passphrase")
-    chain_certificates: Live[tuple[_File, ...]] = Field(
+    key: Live[PerNode[str]] = Field(
+        min_length=1, description="file with the certificate's private key, without a passphrase"
+    )
+    chain_certificates: Live[PerNode[tuple[_File, ...]]] = Field(
         (),
         max_length=10,
         description="files with the intermediate certificates, starting with the issuer, if `certificate` does not "
@@ -64,12 +66,12 @@ class ClusterTls(Section):
     SIGHUP reloads the files. Open connections between nodes keep their old certificates.
     """
 
-    certificate: str = Field(
+    certificate: PerNode[str] = Field(
         min_length=1,
         description="file with this node's certificate, followed by its intermediate certificates; its DNS names must "
         "include `node.name`",
     )
-    key: str = Field(min_length=1, description="file with the certificate's private key, without a passphrase")
+    key: PerNode[str] = Field(min_length=1, description="file with the certificate's private key, without a passphrase")
     ca: str = Field(
         min_length=1,
         description="file with the CAs that sign node certificates; without cluster.secret they must sign nothing else",

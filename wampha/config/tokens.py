@@ -9,7 +9,7 @@ from pydantic import BeforeValidator, Field, model_validator
 
 from wampha.config.endpoints import is_loopback
 from wampha.config.section import RealmName, RoleName, Section
-from wampha.marks import PerNode
+from wampha.marks import Noted, PerNode
 
 SECRET_BYTES_MIN: Final = 32  # the size of HS256's hash (RFC 7518, section 3.2)
 _TOKEN_SECRETS_MAX: Final = 4
@@ -114,7 +114,7 @@ class TokenIssuer(Section):
         "it, list up to 4",
     )
     allow_http: bool = Field(False, description="fetch keys without TLS from other machines; only for trusted networks")
-    ca: PerNode[str | None] = Field(
+    ca: Noted[str | None] = Field(
         None, min_length=1, description="CA certificates (PEM) to trust instead of the system's; use {file: PATH}"
     )
     proxy: PerNode[str | None] = Field(

@@ -17,7 +17,7 @@ from wampha.limits import ConnectionLimits, Limits, LiveLimits, overridden
 from wampha.system.logger import Logger
 from wampha.system.tls import Expiry
 from wampha.transport.browsers import Origins
-from wampha.transport.tls import Certificates
+from wampha.transport.tls import Certificates, Trust
 
 if TYPE_CHECKING:
     from wampha.transport.proxies.trusted_proxies import TrustedProxies
@@ -151,6 +151,10 @@ class AccessPoints:
         used = [each.certificates for each in self._listeners if each.certificates]
         crls = [end for each in used for end in each.trust.expiries]
         return {"listeners": min((each.expires for each in used), default=None)} | ({"crl": min(crls)} if crls else {})
+
+    def trusts(self) -> list[Trust | None]:
+        """Return each listener's loaded CAs and revocations, or None for a listener without TLS."""
+        return [each.certificates.trust if each.certificates else None for each in self._listeners]
 
     def digests(self) -> dict[str, bytes]:
         """Return a hash of each certificate or key file by setting path, so that a reload can detect renewals."""

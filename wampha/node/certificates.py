@@ -13,6 +13,7 @@ import attrs
 
 from wampha.cluster.encryption import Encryption
 from wampha.node.access_points import AccessPoints
+from wampha.node.compared_settings import LoadedTrust
 from wampha.routing.ports import Cancellable, Clock
 from wampha.system.logger import Logger
 from wampha.system.tls import Expiry
@@ -37,6 +38,9 @@ class NodeCertificates:
     def expiries(self) -> Mapping[str, Expiry | None]:
         links = self.encryption.expires if self.encryption else None
         return {**self._access_points.expiries(), "links": links}
+
+    def trust(self) -> LoadedTrust:
+        return LoadedTrust(self._access_points.trusts(), self.encryption.digests["ca"] if self.encryption else b"")
 
     def digests(self) -> dict[str, bytes]:
         """Return a hash of each certificate or key file by setting path, so that a reload can detect renewals."""

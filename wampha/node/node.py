@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import datetime
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -20,7 +20,6 @@ from wampha import __version__
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import RandomSource
 from wampha.cluster.dialer import TcpEndpoints
-from wampha.config.difference import fingerprint
 from wampha.config.load import ConfigFile
 from wampha.config.private_files import PrivateFiles
 from wampha.config.rules import rules_of
@@ -35,6 +34,7 @@ from wampha.names.workers import node_of
 from wampha.node.access_points import AccessPoints
 from wampha.node.certificates import ExpiryWatch, NodeCertificates
 from wampha.node.cluster import ClusterLayer
+from wampha.node.compared_settings import configuration_of
 from wampha.node.decoy_key import DecoyKey
 from wampha.node.extensions import Extensions
 from wampha.node.growth import ClusterGrowth
@@ -55,6 +55,7 @@ from wampha.observe.status.reactor_lag import ReactorLag
 from wampha.observe.status.recent_events import RecentEvents
 from wampha.observe.status.status import StatusReport, process_usage, table_sizes
 from wampha.routing.access.decoy_exchange import DecoyExchange
+from wampha.routing.config_check import Configuration
 from wampha.routing.failures import RecentFailures
 from wampha.routing.ports import Clock, Differing, Ports
 from wampha.routing.router import Router
@@ -155,7 +156,8 @@ class Node:
         self.work: Final = Work(self._clock, self.ledger)
         ports, random_source = self._make_ports(), RandomSource(self._rng.randbytes, _utc)
         self.router: Final = self._make_router(ports, random_source)
-        self.router.configuration_check.set_fingerprint(fingerprint(compared(settings)))
+        digests = configuration_of(compared(settings), self._certificates.trust())
+        self.router.configuration_check.set_fingerprint(digests.fingerprint, digests.keys)
         self.router.store_room.read_memory = all_memory_limits
         self._store_notes = store_notes(compared(settings))
         self.counters.problems.watch(lambda: self._store_notes if self._reports else ())
@@ -250,13 +252,13 @@ class Node:
         """Return a function that applies `settings`, and has a thread compute the digests that nodes compare."""
         notes = store_notes(self._compared(settings))  # reads files
 
-        def publish(digests: Mapping[str, str]) -> None:
+        def publish(digests: Configuration) -> None:
             if settings is self.settings:  # thousands of users take a second, in which another reload may finish
-                self.router.configuration_check.set_fingerprint(digests)
+                self.router.configuration_check.set_fingerprint(digests.fingerprint, digests.keys)
 
         def apply() -> None:
             self.settings, self._store_notes = settings, notes
-            make = partial(fingerprint, self._compared(settings))
+            make = partial(configuration_of, self._compared(settings), self._certificates.trust())
             if not self._threads.run(make, publish):
                 publish(make())
 
@@ -355,6 +357,7 @@ class Node:
             **table_sizes(self.ledger.tables),
             "config": self.router.configuration_check.status(),
             **self.reloader.status(),
+            "differing_keys": self.router.configuration_check.differing_keys(),
             "realms": self.router.realms(),
             "certificates": {kind: each and each.expires_at for kind, each in self._certificates.expiries().items()},
             "certificates_late": self._expiry_watch.warnings(),

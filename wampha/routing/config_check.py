@@ -3,6 +3,8 @@
 A *fingerprint* has one hash for each part of the configuration. A node asks another for its fingerprint when that node
 comes up, and when its own fingerprint changes. The request carries the sender's fingerprint, so both learn. Brief
 differences are not reported, because operators change one node after the other.
+
+The same messages carry a digest of each key (`config_keys.py`). These cover more settings, but only lead to notes.
 """
 
 from __future__ import annotations
@@ -15,7 +17,9 @@ from typing import Final
 import msgspec
 
 from wampha.errors import Unavailable
+from wampha.names.workers import node_of
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.config_keys import KeyDigests, differing_keys
 from wampha.routing.ports import Differing, Ports
 from wampha.routing.runtime.parts import Part
 from wampha.state.commands import Owner
@@ -35,6 +39,14 @@ class ConfigurationOf(Question, frozen=True, tag="ConfigurationOf"):
     asker: Owner
     mine: dict[str, str]  # empty and never read; other releases require the field
     present: dict[str, str] = msgspec.field(default_factory=dict)  # the fingerprint
+    keys: KeyDigests | None = None  # a node that omits them expects only a fingerprint as the answer
+
+
+class Configuration(msgspec.Struct, frozen=True, array_like=True):
+    """The hashes of a node's configuration."""
+
+    fingerprint: dict[str, str]
+    keys: KeyDigests | None = None  # None from a standalone node, and from releases up to 0.10.0
 
 
 class ConfigurationCheck(Part):
@@ -47,22 +59,29 @@ class ConfigurationCheck(Part):
         self._counters: Final = ports.counters
         self._node: Final = ports.node
         self._own: dict[str, str] = {}  # configuration part -> digest; empty until the check starts
-        self._others: Final[dict[Owner, dict[str, str]]] = {}
+        self._keys: KeyDigests | None = None
+        self._others: Final[dict[Owner, Configuration]] = {}
+        self._differing_keys: Final[dict[Owner, list[str]]] = {}  # other member -> the keys in which it differs
         self._retries: Final[dict[Owner, tuple[float, float]]] = {}  # node to ask -> (when, next delay)
         self._check_at = ports.clock.now()
         self._differ_since: float | None = None
         self._reported = False  # the current difference was reported
-        cluster_queries.answer(ConfigurationOf, self._asked, answers=dict[str, str])
+        cluster_queries.answer(ConfigurationOf, self._asked, answers=Configuration | dict[str, str])
 
-    def set_fingerprint(self, fingerprint: Mapping[str, str]) -> None:
+    def set_fingerprint(self, fingerprint: Mapping[str, str], keys: KeyDigests | None = None) -> None:
         """Store this node's configuration hashes, and schedule a new request for those of all other nodes."""
         self._own = dict(fingerprint)
+        self._keys = keys
+        for owner, theirs in self._others.items():
+            self._compare_keys(owner, theirs.keys)
         self._retries.clear()
         self._retries.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
 
     def fingerprint_of(self, owner: Owner) -> Mapping[str, str]:
         """Return a node's hash for each part of its configuration, or {} if they are unknown."""
-        return self._own if owner == self._ledger.owner else self._others.get(owner, {})
+        if owner == self._ledger.owner:
+            return self._own
+        return self._others[owner].fingerprint if owner in self._others else {}
 
     def status(self) -> ConfigStatus:
         """Return a hash of this node's configuration, and the nodes with a different one, for the status report."""
@@ -72,9 +91,25 @@ class ConfigurationCheck(Part):
         """Return the nodes whose configuration is known to differ, each with the differing parts."""
         found = {}
         for owner, theirs in self._others.items():
-            if theirs != self._own and (parts := self._parts_that_differ(theirs)):
+            if theirs.fingerprint != self._own and (parts := self._parts_that_differ(theirs.fingerprint)):
                 found[owner.name] = parts
         return found
+
+    def differing_keys(self) -> dict[str, list[str]]:
+        """Return the other nodes that differ from this process in any of their workers, each with the keys."""
+        found: dict[str, list[str]] = {}
+        for owner, keys in self._differing_keys.items():
+            node = node_of(owner.name)
+            if keys and node != node_of(self._ledger.owner.name):
+                found[node] = sorted({*keys, *found.get(node, ())})
+        return found
+
+    def _record(self, owner: Owner, theirs: Configuration) -> None:
+        self._others[owner] = theirs
+        self._compare_keys(owner, theirs.keys)
+
+    def _compare_keys(self, owner: Owner, theirs: KeyDigests | None) -> None:
+        self._differing_keys[owner] = differing_keys(self._keys, theirs) if self._keys and theirs else []
 
     def _parts_that_differ(self, theirs: Mapping[str, str]) -> list[str]:
         return [part for part in {**self._own, **theirs} if theirs.get(part) != self._own.get(part)]
@@ -98,7 +133,7 @@ class ConfigurationCheck(Part):
     def _sync_nodes(self, now: float) -> None:
         """Forget the configuration hashes of nodes that are gone, and schedule a request for those of new nodes."""
         others = self._other_nodes()
-        for table in (self._others, self._retries):
+        for table in (self._others, self._differing_keys, self._retries):
             for owner in [owner for owner in table if owner not in others]:
                 table.pop(owner)
         for owner in others:
@@ -106,7 +141,7 @@ class ConfigurationCheck(Part):
                 self._retries.setdefault(owner, (now, _AGAIN_S[0]))
 
     def _ask(self, owner: Owner) -> None:
-        question = ConfigurationOf(self._ledger.owner, {}, self._own)
+        question = ConfigurationOf(self._ledger.owner, {}, self._own, self._keys)
         try:
             self._cluster_queries.ask(question, partial(self._answered, owner, self._own), nodes=(owner,))
         except Unavailable:
@@ -115,14 +150,14 @@ class ConfigurationCheck(Part):
     def _answered(self, owner: Owner, mine: dict[str, str], result: QueryResult) -> None:
         theirs = result.answers.get(owner)
         if theirs is not None:
-            self._others[owner] = theirs
+            self._record(owner, theirs if isinstance(theirs, Configuration) else Configuration(theirs))
             if mine is self._own:
                 self._retries.pop(owner, None)
 
-    def _asked(self, question: ConfigurationOf) -> dict[str, str]:
+    def _asked(self, question: ConfigurationOf) -> Configuration | dict[str, str]:
         if question.asker != self._ledger.owner:
-            self._others[question.asker] = question.present
-        return self._own
+            self._record(question.asker, Configuration(question.present, question.keys))
+        return self._own if question.keys is None else Configuration(self._own, self._keys)
 
     def _report_if_due(self, now: float) -> None:
         differing = self.differing()

@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 from tests.unit.observe.readings import cluster, node
+from wampha.cli.operate import status as command
 from wampha.cli.operate.status import lines, problems
 from wampha.observe.status.health import LAG_ENTRIES
 
@@ -173,3 +175,27 @@ def test_a_standalone_node_shows_no_voters_or_leader() -> None:
     alone = cluster(node("a", links={}), cluster=None, voters=[], leader=None, term=None)
     assert problems(alone) == []
     assert lines(alone, None)[0] == "standalone node, as seen by a"
+
+
+def test_differing_keys_are_notes_that_name_the_smallest_group_first() -> None:
+    status = cluster(
+        node("a", differing_keys={"b": ["limits.x"], "c": ["limits.x", "listeners.origins", "listeners.tls.crl"]}),
+        node("b", differing_keys={"c": ["limits.x", "listeners.origins", "listeners.tls.crl"]}),
+        node("c"),
+    )
+    assert [line.partition(";")[0] for line in lines(status, None)[-3:]] == [
+        "note: a differs from b and from c in `limits.x`",
+        "note: c differs from a, b in `listeners.origins`, `listeners.tls.crl`",
+        "All is well.",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("fields", "strict"), [({"differing_keys": {"b": ["listeners.origins"]}}, 1), ({"clock_ahead_s": 60}, 0)]
+)
+def test_an_unfinished_change_fails_only_with_strict(
+    fields: dict[str, Any], strict: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(command, "fetch_status", lambda *_: cluster(node("a", **fields), node("b"), node("c")))
+    assert CliRunner().invoke(command.status, ["--json"]).exit_code == 0
+    assert CliRunner().invoke(command.status, ["--json", "--strict"]).exit_code == strict

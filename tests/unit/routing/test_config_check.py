@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+import msgspec
+
 from tests.support.core import Cluster
 from wampha.messages.model import Result
-from wampha.messages.relayed import Query
+from wampha.messages.relayed import Query, QueryReply
 from wampha.routing.config_check import _AGAIN_S, DIFFERS_S, SECRETS, public_digest
+from wampha.routing.config_keys import KeyDigests
 from wampha.state.commands import Up
 
 FIRST = {"realms": "1", "limits": "2", SECRETS: "3"}
@@ -142,3 +145,30 @@ def test_clients_can_read_the_digest() -> None:
         "a": public_digest(FIRST),
         "b": public_digest(OTHER),
     }
+
+
+def test_a_differing_key_is_named_without_a_warning_until_the_node_agrees_or_is_gone() -> None:
+    nodes = Nodes("a", "b", "worker-2.b")
+    checks = {name: node.router.configuration_check for name, node in nodes.nodes.items()}
+    for name, digest in zip(checks, (b"new", b"new", b"old"), strict=True):
+        checks[name].set_fingerprint(FIRST, KeyDigests({"key": digest}, [], None))
+    nodes.pass_s(DIFFERS_S + 5)
+    assert [each.differing_keys() for each in checks.values()] == [{"b": ["key"]}, {}, {"a": ["key"]}]
+    assert not nodes.differing("a") and not nodes.told["a"]
+    checks["a"].set_fingerprint(FIRST, KeyDigests({"key": b"old"}, [], None))
+    nodes.pass_s(2)
+    assert [each.differing_keys() for each in checks.values()] == [{"b": ["key"]}, {"a": ["key"]}, {}]
+    nodes.die("b")
+    nodes.pass_s(1)
+    assert checks["a"].differing_keys() == {}
+
+
+def test_a_node_of_a_release_without_key_digests_gets_only_the_fingerprint() -> None:
+    nodes = Nodes("a", "b")
+    check = nodes["a"].router.configuration_check
+    check.set_fingerprint(FIRST, KeyDigests({"key": b"new"}, [], None))
+    question = msgspec.msgpack.encode(["ConfigurationOf", nodes["b"].owner, {}, FIRST])
+    nodes["a"].router.cluster_queries.asked(nodes["b"].owner, Query(1, question))
+    reply = nodes.wires["a", "b"].pop()[2]
+    assert isinstance(reply, QueryReply) and reply.answer == msgspec.msgpack.encode(FIRST)
+    assert not check.differing() and not check.differing_keys()

@@ -38,7 +38,7 @@ function update(container, children) {
   if (children.map((child) => child.textContent).join("") !== container.textContent) container.replaceChildren(...children);
 }
 
-// List the same problems and notes as `wampha status`. A note is about clients, and leaves the cluster healthy.
+// List the same problems and notes as `wampha status`. A note leaves the cluster healthy.
 function renderCurrent({ problems, notes = [], undecided }) {
   for (const [id, entries] of Object.entries({ problems, notes })) {
     update($(id), entries.map(({ node, message }) => element("li", {}, ...prose(node ? `${node}: ${message}` : message))));

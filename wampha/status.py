@@ -137,6 +137,7 @@ class NodeStatus(TypedDict, total=False):
     storing: First[bool]
     storage: First[dict[str, Any] | None]
     log_entries: First[int]
+    oldest_release: First[str | None]  # that can still join the cluster
     committed: First[int]
     applied: First[int]
     safe: First[int]

@@ -10,6 +10,7 @@ from tests.simulation import world as world_module
 from tests.simulation.scenes import a_cluster, acknowledge
 from tests.simulation.world import REALM, Host, World
 from wampha.ledger import member as member_module
+from wampha.ledger import older_voters
 from wampha.state import commands
 from wampha.state.commands import AddRegistration, Outcome
 
@@ -64,6 +65,28 @@ def test_a_command_is_refused_while_any_member_cannot_read_it(old: set[str], nam
     world.run(8.0)
     assert register(world, world.leader) is Outcome.OK
     world.run(0.5)
+    world.check_equal_tables()
+
+
+@pytest.mark.parametrize("end", ["upgraded", "lost", "locked out"])
+def test_an_older_voter_counts_while_it_restarts(old: set[str], end: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(older_voters, "RETURN_S", 20.0)
+    old.update(EITHER)
+    world = a_cluster(observers=1)
+    for name in EITHER:
+        world.kill(name)
+    world.run(10.0)
+    tables = world.leader.ledger.tables
+    assert (tables.readable_by_members(), tables.readable(), tables.older_nodes(2)) == (2, 1, ["v2"])
+    if end == "upgraded":
+        old.clear()
+        world.start("v2")
+    elif end == "lost":
+        world.run(20.0)
+    else:
+        assert register(world, world.leader) is Outcome.OK  # as from a node that never saw the voter
+    world.run(3.0)
+    assert (tables.readable(), tables.older_nodes(2)) == (2, [])
     world.check_equal_tables()
 
 

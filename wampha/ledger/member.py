@@ -17,6 +17,7 @@ from wampha.ledger.consensus.replica import ResultCallback
 from wampha.ledger.context import LedgerContext, RaftSender
 from wampha.ledger.frames import Ping, PreVote, PreVoted, RaftBody, Reply, TimeoutNow
 from wampha.ledger.lease import LeaseBook
+from wampha.ledger.older_voters import OlderVoters
 from wampha.metrics import Counters
 from wampha.state.commands import Command, Lead, Outcome, Owner, Up, decode_readable, encode, version_of
 from wampha.state.machine import Machine
@@ -146,6 +147,7 @@ class RaftMember:
         self._lead_proposed = -math.inf
         self.lease_end = -math.inf
         self.outdated: list[str] = []  # the members whose release is too old to serve beside (rule 217)
+        self.older_voters: Final = OlderVoters(machine.reads)
         self._leader_at = self._now()  # the last time this node was the leader, or the time it joined
         self.safe = 0  # the highest index that a leader has claimed (rule 21)
         self._echo: tuple[int, float] | None = None  # (term, timestamp) of the leader's last reply
@@ -197,7 +199,7 @@ class RaftMember:
     def propose(self, command: Command, settled: ResultCallback) -> None:
         """Propose a command, or report REFUSED to `settled` at once if a member's release is too old to read it."""
         version = version_of(command)
-        if version > 1 and version > self.tables.readable():
+        if version > 1 and version > self.tables.readable_by_members():
             settled(Outcome.REFUSED, SUCCESS)
         else:
             self.engine.propose(encode(command), settled)
@@ -290,7 +292,8 @@ class RaftMember:
             self._time.agree(now, known, min(majority, 1 + len(known)))
 
     def check_releases(self) -> None:
-        """Give up the lease if a member is outdated (rule 217). Call this when the members may have changed."""
+        """Note the older voters, and give up the lease beside an outdated member (rule 217), after any change."""
+        self.older_voters.update(self.tables, self._context.voters, self._now())
         self.outdated = [owner.name for owner, node in self.tables.nodes.items() if node.reads < _READS_MIN]
         if self.outdated:
             self.lease_end = -math.inf

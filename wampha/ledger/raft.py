@@ -48,7 +48,7 @@ from wampha.metrics import Counters
 from wampha.names.workers import nodes_in
 from wampha.problems import Problem
 from wampha.routing.ports import Clock, LedgerEvents
-from wampha.state.commands import Command, Outcome, Owner, decode_readable
+from wampha.state.commands import Command, Outcome, Owner, decode_readable, oldest_release
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 from wampha.status import NodeStatus
@@ -424,6 +424,8 @@ class RaftLedger:
         self.throttles = bool(spans) and any(self._worked_at < end for _, end in spans)
         if member and member.book:
             member.agree_on_time(self._worked_at)
+        if member and member.older_voters.formats:
+            member.check_releases()
         self._guarded(self._events.ticked)
         self.ticking = False
 
@@ -699,6 +701,7 @@ class RaftLedger:
             "applied": engine.applied if engine else 0,
             "committed": engine.committed if engine else 0,
             "log_entries": engine.log_length() if engine else 0,
+            "oldest_release": oldest_release(self.tables.newest) if self.serving() else None,
             "safe": self.safe,
             "serving": self.serving(),
             "lease_left_s": round(max(0.0, member.lease_end - now), 3) if member else 0.0,

@@ -137,6 +137,8 @@ class Lifecycle:
         if self._links is None:
             return None
         status = self._ledger.status()
+        if refused := status.get("refused"):
+            return f"{refused} Install the release that the other nodes run."
         if founding := status.get("founding"):
             return founding
         voters = status.get("voters", ())

@@ -347,7 +347,7 @@ class Node:
             "ready": self.lifecycle.ready,
             "drained": self.lifecycle.drained,
             "listening": self.listeners.open_to_clients,
-            "waits_for": None if ledger["serving"] else self.lifecycle.waits_for() or ledger.get("refused"),
+            "waits_for": None if ledger["serving"] else self.lifecycle.waits_for(),
             **ledger,
             **self.ledger.time.status(),
             "lag": ledger["committed"] - ledger["applied"],

@@ -394,6 +394,8 @@ VERSION: Final = 6  # the newest command version that this release can read
 KEYS_SINCE: Final = 4  # the version that introduced session keys and retained testaments
 INBOXES_SINCE: Final = 5
 EXTENDED_INBOXES_SINCE: Final = 6
+# The first release that reads each version. Still earlier releases cannot join at all (rule 217).
+_FIRST_READERS: Final = {3: "0.6.0", 4: "0.8.0", 5: "0.9.0", 6: "0.10.0"}
 # The version that introduced each command, if later than 1.
 SINCE: Final[dict[type[Command], int]] = {
     RememberCookie: 2,
@@ -466,6 +468,11 @@ def decode(data: bytes) -> Command:
     except (ValueError, RecursionError) as error:  # msgspec's errors and UTF-8 errors are ValueErrors
         raise UnreadableError(str(error)) from None
     return command
+
+
+def oldest_release(version: int) -> str:
+    """Return the oldest release that can join a cluster whose log has used this command version."""
+    return next(release for reads, release in _FIRST_READERS.items() if reads >= version)
 
 
 def decode_readable(entries: Iterable[bytes]) -> Iterator[Command]:

@@ -108,7 +108,7 @@ class Machine:
 
     def _accept_version(self, version: int) -> bool:
         """Return True, and record the log format version as used, if this node and all other members can read it."""
-        if version > self.tables.readable():
+        if version > self.tables.readable_by_members():
             self._counters.add("apply_failures")
             return False
         if version > self.reads:

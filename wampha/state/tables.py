@@ -17,6 +17,7 @@ import msgspec
 
 from wampha.names.patterns import PatternIndex, overlap
 from wampha.names.uri import PREFIX
+from wampha.names.workers import nodes_in
 from wampha.state.commands import Owner
 from wampha.state.cookie_table import Cookies
 from wampha.state.disposal import DISPOSAL
@@ -81,6 +82,7 @@ class Tables:
     kept: EventTable = attrs.Factory(EventTable)
     cookies: Cookies = attrs.Factory(Cookies)
     vacancies: Vacancies = attrs.Factory(Vacancies)  # not replicated; routing may change it
+    older_voters: dict[str, int] = attrs.Factory(dict)  # not replicated: voter, also if absent -> `NodeRow.reads`
     # Realm -> ids of its routes for meta events of subscriptions or registrations. Other realms have no entry.
     watched: dict[str, set[int]] = attrs.Factory(dict)
     _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # registration id -> (realm, match, procedure)
@@ -90,6 +92,16 @@ class Tables:
     _owned_callees: dict[Owner, dict[int, int]] = attrs.Factory(lambda: defaultdict(dict))  # log index -> registration
 
     def readable(self) -> int:
+        """Return the newest log format version that a feature may use. It leaves an absent voter able to return."""
+        return min((self.readable_by_members(), *self.older_voters.values()))
+
+    def older_nodes(self, version: int) -> list[str]:
+        """Return the names of the nodes that keep `readable` below this version."""
+        members = [owner.name for owner, node in self.nodes.items() if node.reads < version]
+        voters = [name for name, reads in self.older_voters.items() if reads < version]
+        return nodes_in(members + voters)
+
+    def readable_by_members(self) -> int:
         """Return the newest log format version that all live nodes can read. Newer commands are refused."""
         return min((node.reads for node in self.nodes.values()), default=self.newest)
 

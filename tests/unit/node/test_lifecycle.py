@@ -165,6 +165,11 @@ def test_the_node_reports_why_it_does_not_serve(node: FakeNode) -> None:
     assert FakeNode(voters=()).lifecycle.condition() == "joining: it is starting"
 
 
+def test_a_node_that_is_too_old_for_the_log_reports_that_first(node: FakeNode) -> None:
+    node.status = lambda: {"voters": ("a", "b"), "founding": "it waits for b", "refused": "It is too old."}
+    assert node.lifecycle.waits_for() == "It is too old. Install the release that the other nodes run."
+
+
 def test_the_warning_repeats_until_the_node_stops(node: FakeNode) -> None:
     node.lifecycle.start()
     node.clock.advance(3 * WARNING_INTERVAL_S)

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from wampha.auth.users import Name, User
 from wampha.errors import NotAuthorized, Unavailable, WampError
-from wampha.names.workers import nodes_in
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.inboxes.sweep import Sweep
 from wampha.routing.order.log_delivery import LogDelivery
@@ -87,7 +86,7 @@ class Inboxes(Part):
 
     def obstacle(self) -> str | None:
         """Return why no inbox can be opened now, or None."""
-        older = nodes_in(owner.name for owner, node in self._ledger.tables.nodes.items() if node.reads < INBOXES_SINCE)
+        older = self._ledger.tables.older_nodes(INBOXES_SINCE)
         return f"these nodes run an older release: {', '.join(older)}; upgrade all nodes" if older else None
 
     def check(self, session: Session, name: str) -> None:

@@ -42,6 +42,7 @@ from wampha.routing.rules.permissions import ACTIONS, Authorizer, Permission, Pe
 from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.work import SLICE_S, Work
+from wampha.routing.stores import Stores
 from wampha.state.commands import VERSION, Command, Down, Lead, Outcome, Owner, Report, Ring, Up, decode, encode
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
@@ -620,6 +621,7 @@ class Node:
                 counters=self.counters,
                 audit=self.audit,
                 node=self.local_node,
+                stores=Stores(),
             ),
             realms=[
                 RealmRules(

@@ -8,6 +8,7 @@ from wampha.names.uri import Ids
 from wampha.routing.ports import Ports
 from wampha.routing.reconciler import Rows
 from wampha.routing.runtime.work import Work
+from wampha.routing.stores import Stores
 
 _LIMITS = Limits()
 
@@ -24,5 +25,6 @@ def rows_on(ledger, counters, clock) -> Rows:
             limits=_LIMITS,
             counters=counters,
             node=FakeLocalNode(),
+            stores=Stores(),
         )
     )

@@ -18,8 +18,9 @@ from wampha.routing.rules.client_features import Undeclared
 from wampha.routing.rules.named_permissions import static_permissions
 from wampha.routing.rules.permissions import ACTIONS, REST, Authorizer, Permission, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
-from wampha.routing.rules.realm_rules import QueueRule, RealmRules, RealmTemplate, ResumptionRules
+from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
+from wampha.routing.store_settings import QueueRule
 from wampha.state.commands import ExtendedRing, Ring
 
 _TIMEOUT_UNITS_S: Final[Mapping[str, float | None]] = {"ms": 0.001, "s": 1.0, "library": None}
@@ -68,7 +69,7 @@ def realm_rules(realm: schema.Realm) -> RealmRules:
         strict_uris=realm.uri_check == "strict",
         slow_clients=SlowPolicy(realm.slow_clients),
         histories=tuple(map(_ring, realm.history)),
-        queues=tuple(QueueRule(each.match, each.uri, each.name, each.bytes_max) for each in realm.queues),
+        queues=tuple(QueueRule(each.match, each.uri, each.name, each.bytes_max, each.call) for each in realm.queues),
         history_as_list=realm.history_answer == "list",
         sessions_like_crossbar=realm.session_details == "crossbar",
         undeclared=Undeclared(realm.undeclared_features),

@@ -60,6 +60,7 @@ from wampha.routing.failures import RecentFailures
 from wampha.routing.ports import Clock, Differing, Ports
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import Work
+from wampha.routing.stores import Stores
 from wampha.state.commands import Owner
 from wampha.state.machine import Machine
 from wampha.status import ClusterReport, NodeStatus
@@ -403,6 +404,7 @@ class Node:
             audit=RefusalRecorder(self.audit, failures),
             failures=failures,
             node=self,
+            stores=Stores(),
             standalone=self.links is None,
         )
 

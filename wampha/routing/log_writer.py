@@ -37,6 +37,7 @@ class LogWriter(Part, ABC, Generic[_Fact]):
         self._facts_max: Final = facts_max
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
+        self._store_limits: Final = ports.stores.limits
         self._counters: Final = ports.counters
         self._outbox: Final = ports.outbox
         self._clock: Final = ports.clock

@@ -15,6 +15,7 @@ from wampha.names.peer import ClientAddress
 from wampha.names.uri import Ids
 from wampha.routing.failures import RecentFailures
 from wampha.routing.runtime.work import Work
+from wampha.routing.stores import Stores
 from wampha.state.commands import Command, Outcome, Owner
 from wampha.state.tables import Tables
 
@@ -353,6 +354,7 @@ class Ports:
     limits: Limits
     counters: Counters
     node: LocalNode
+    stores: Stores
     audit: Audit = NO_AUDIT
     failures: RecentFailures = field(default_factory=RecentFailures)
     standalone: bool = False  # the ledger is local, and applies each command at once

@@ -34,6 +34,7 @@ from wampha.routing.router import Router
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.work import Work
+from wampha.routing.stores import Stores
 from wampha.state.commands import Owner, Ring
 from wampha.state.machine import Machine
 
@@ -62,6 +63,7 @@ class Alone:
                 limits=Limits(**limits),
                 counters=self.counters,
                 node=FakeLocalNode(),
+                stores=Stores(),
                 standalone=True,
             ),
             realms=[RealmRules("realm1", {"user": Permissions([ALL])}, histories=histories)],

@@ -9,7 +9,7 @@ from wampha.messages.model import Goodbye
 from wampha.routing.resume.session_registry import join_of
 from wampha.routing.sessions import session_updates as reporting
 from wampha.routing.sessions.end_reasons import ID_TAKEN
-from wampha.state.commands import Down, Lead, Leave, Outcome, Owner, Report, Up
+from wampha.state.commands import VERSION, Down, Lead, Leave, Outcome, Owner, Report, Up
 from wampha.state.session_updates import Bequeath, End, Join, Modify
 
 
@@ -173,7 +173,7 @@ def test_sessions_of_a_dead_incarnation_are_removed_and_reports_restart() -> Non
     cluster.log.append(Down(a.owner, 2))
     a.ledger.owner = Owner("a", 2)
     a.router.fenced("dead")
-    cluster.log.append(Up(a.ledger.owner, (a.owner.incarnation,), "", ""))
+    cluster.log.append(Up(a.ledger.owner, (a.owner.incarnation,), "", "", VERSION))
     cluster.settle()
     assert rows(cluster["b"]) == []
     peer = a.join()

@@ -7,6 +7,7 @@ import pytest
 from tests.support.core import Log, Node
 from wampha.routing.ports import Ports
 from wampha.routing.sessions.session_updates import SessionUpdates
+from wampha.routing.stores import Stores
 from wampha.state.commands import Report
 from wampha.state.session_updates import AnyFact, End, Kill
 
@@ -31,6 +32,7 @@ class Place:
                 limits=node.limits,
                 counters=node.counters,
                 node=node.local_node,
+                stores=Stores(),
             ),
         )
 

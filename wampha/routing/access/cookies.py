@@ -50,6 +50,7 @@ class KnownCookies:
         self._listener_auths: Final = listener_auths
         self._ledger: Final = ports.ledger
         self._cookies_max: Final = ports.limits.cookies_max
+        self._stores: Final = ports.stores
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
         self._audit: Final = ports.audit
@@ -144,7 +145,12 @@ class KnownCookies:
 
     def _rows_max(self) -> int:
         """Return the cookie table's row limit: the cookie limit, plus the rows that name a cookie's authenticator."""
-        return self._cookies_max + min(self._ledger.tables.cookies.bindings, self._cookies_max)
+        cookies = self._ledger.tables.cookies
+        cookies_max = self._stores.limits.cookies_max
+        rows_max = cookies_max + min(cookies.bindings, cookies_max)
+        if self._stores.unknown and len(cookies) > rows_max:  # that node may have a higher limit
+            return 2 * len(cookies)
+        return rows_max
 
     def _remembered(self, outcome: Outcome) -> None:
         if outcome is Outcome.OK:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cache
 from typing import Final
 
 from wampha.errors import Unavailable
@@ -15,6 +16,8 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.end_reasons import Ending, EndReason
+from wampha.routing.store_settings import Pattern
+from wampha.routing.stores import RealmStores
 
 _ORDER_ENDED: Final = Ending(
     EndReason.SENT_AWAY, Unavailable.uri, "A history that this session follows is no longer ordered; connect again."
@@ -29,6 +32,7 @@ class HistoryUpkeep(Part):
     ) -> None:
         self._realms: Final[Mapping[str, Realm]] = realms.by_name
         self._session_manager: Final = session_manager
+        self._stores: Final = ports.stores
         self.declarations: Final = Declarations(ports, events=self)
         self._expiry: Final = HistoryExpiry(ports, event_store_writer, realms=realms, declarations=self.declarations)
         self._retained_expiry: Final = RetainedExpiry(ports, event_store_writer)
@@ -37,6 +41,9 @@ class HistoryUpkeep(Part):
         self.declarations.check()
         self._expiry.ticked()
         self._retained_expiry.ticked()
+
+    def installed(self) -> None:
+        self.declarations.installed()
 
     def reset(self) -> None:
         self.declarations.reset()
@@ -50,7 +57,13 @@ class HistoryUpkeep(Part):
     def is_storing(self) -> bool:
         return not all(realm.broker.idle for realm in self._realms.values())
 
-    def order_ended(self, histories: frozenset[bytes]) -> None:
-        """Disconnect the sessions that have resumed in these histories, since live events may now lack a position."""
-        sessions = self._session_manager.sessions.values()
-        self._session_manager.expel([(each, _ORDER_ENDED) for each in sessions if each.resumed_in & histories])
+    def order_ended(self, continued: frozenset[bytes]) -> None:
+        """Disconnect the sessions that have resumed in an ended history, since live events may now lack a position."""
+
+        @cache
+        def still_ordered(stores: RealmStores) -> set[Pattern]:
+            return {(ring.match, ring.topic) for ring, names in stores.ordered.items() if names & continued}
+
+        resumed = (each for each in self._session_manager.sessions.values() if each.resumed_in)
+        ended = [each for each in resumed if each.resumed_in - still_ordered(self._stores.of(each.realm))]
+        self._session_manager.expel([(each, _ORDER_ENDED) for each in ended])

@@ -51,6 +51,8 @@ _UNORDERED: Final = Payload(JSON, 1, b'[{"ordered":false}]')
 _is_numbered: Final = attrgetter("is_numbered")
 _START_OVER: Final = "Reload the application's state, and call without `after` to get a new position."
 
+_Named = Mapping[ExtendedRing, frozenset[bytes]]  # ordered histories with their names in declarations
+
 
 @attrs.define(eq=False, repr=False)
 class _Request:
@@ -97,7 +99,7 @@ class ResumeApi:
                     return None
             return _UNORDERED
         ordering, index = self._ledger.tables.kept.ordering, self._ledger.applied
-        if payload.data not in _NO_ARGUMENTS or ordering.since.keys().isdisjoint(ordered.values()):
+        if payload.data not in _NO_ARGUMENTS or all(map(ordering.since.keys().isdisjoint, ordered.values())):
             return None
         if not self._log_delivery.is_settled(position := position_at(index)):
             return None
@@ -162,13 +164,11 @@ class ResumeApi:
             self._retry(call, partial(self._try_resume, realm, request))
             return
         self._check_origin(request.epoch or self._epoch)
-        call.caller.resumed_in |= frozenset(complete.values())
+        call.caller.resumed_in |= {(ring.match, ring.topic) for ring in complete}
         search = Search(self._ports, call, request.route, ((ring.match, ring.topic) for ring in complete))
         search.run(self._answer(call, request, search, complete))
 
-    def _answer(
-        self, call: MetaCall, request: _Request, search: Search, rings: Mapping[ExtendedRing, bytes]
-    ) -> Iterator[None]:
+    def _answer(self, call: MetaCall, request: _Request, search: Search, rings: _Named) -> Iterator[None]:
         after, epoch, position = request.after, self._epoch, position_at(search.index)
         missed = after is not None and request.epoch != epoch
         found, omitted = list[StoredEvent](), None
@@ -196,13 +196,14 @@ class ResumeApi:
         page = {"events": described, "more": bool(omitted), "position": position, "epoch": epoch, "missed": missed}
         call.answer_with(result_of(call.payload.family, [page]))
 
-    def _is_intact(self, route: Route, rings: Mapping[ExtendedRing, bytes], after: int) -> bool:
+    def _is_intact(self, route: Route, rings: _Named, after: int) -> bool:
         """Return True if one of the histories has all of the subscription's events after a position."""
         kept = self._ledger.tables.kept
         return any(
             after >= position_at(kept.ordering.since[name])
             and not kept.losses_of(route.realm, ring).any_after(after, route.match, route.topic)
-            for ring, name in rings.items()
+            for ring, names in rings.items()
+            for name in names
             if name in kept.ordering.since
         )
 
@@ -220,13 +221,13 @@ class ResumeApi:
     def _epoch(self) -> str:
         return self._ledger.tables.kept.ordering.epoch
 
-    def _complete(self, realm: Realm, rings: tuple[ExtendedRing, ...], deadline: float) -> dict[ExtendedRing, bytes]:
-        """Return those of the histories that all nodes keep in order, each with its name in declarations.
+    def _complete(self, realm: Realm, rings: tuple[ExtendedRing, ...], deadline: float) -> _Named:
+        """Return those of the histories that all nodes keep in order, each with its names in declarations.
 
         Return none if the call should wait for the nodes' declarations. Raise Unavailable if waiting is useless.
         """
         since, ids = self._ledger.tables.kept.ordering.since, realm.retention.ordered
-        complete = {ring: ids[ring] for ring in rings if ids[ring] in since}
+        complete = {ring: ids[ring] for ring in rings if not since.keys().isdisjoint(ids[ring])}
         if not complete:
             if (obstacle := self._declarations.obstacle(ids[ring] for ring in rings)) is not None:
                 raise Unavailable(f"Cannot resume: {obstacle}.")

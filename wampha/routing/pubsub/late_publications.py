@@ -18,7 +18,7 @@ from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import Retention, job_refusal, no_room, report_no_room
 from wampha.routing.pubsub.store_conditions import Condition, Kept
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import Clear
+from wampha.state.commands import Clear, Ring
 from wampha.state.session_updates import CLEAR
 
 _IF_ROOM: Final = Condition.ROOM
@@ -45,6 +45,7 @@ class LatePublications:
         self._disk_waits: Final = order.disk_waits
         self._ports: Final = ports
         self._limits: Final = ports.limits
+        self._store_limits: Final = ports.stores.limits
         self._counters: Final = ports.counters
         self._counts: Final = ports.counters.values
         self._failures: Final = ports.failures
@@ -78,7 +79,7 @@ class LatePublications:
         publication = Publication(publisher, publish, self._ids.publication(), details, receiver_filter, retain)
         rings = self._retention.rings(publish.topic, publish.options)
         if rings or retain or posts:
-            if self._room.refusal and not (retain and publish.options.get(CLEAR) is True):
+            if self._room.refusal and not self._frees_room(publication, rings):
                 self._counters.add("events_not_kept")
                 raise Unavailable(self._room.refusal)
             self._event_store_writer.check_room()
@@ -115,6 +116,10 @@ class LatePublications:
         queue = self.queues.get(publisher)
         must_wait = self._limits.acknowledge_on_disk or (queue is not None and queue.unstarted)  # rule 258
         return not must_wait and self._link_order.all_links_work()
+
+    def _frees_room(self, publication: Publication, rings: tuple[Ring, ...]) -> bool:
+        is_deletion = publication.retained and publication.publish.options.get(CLEAR) is True
+        return is_deletion or self._retention.frees_room(rings)
 
     def _start_early(self, publication: Publication, step: Step) -> None:
         """Store a publication now, although earlier messages wait in its session's pipeline. Queue it in its turn."""
@@ -171,7 +176,7 @@ class LatePublications:
         ):
             publication.outcome = refusal
         elif kept is None:
-            publication.outcome = no_room(self._limits)
+            publication.outcome = no_room(self._store_limits)
             publish, publisher = publication.publish, publication.publisher
             report_no_room(self._ports, publisher.realm, publish.topic, publisher.id)
         elif self._limits.acknowledge_on_disk and not waited and publication.publish.options.get("acknowledge") is True:

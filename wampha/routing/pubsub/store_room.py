@@ -72,11 +72,13 @@ class StoreRoom(Part):
             found[key] = Store(*key, max(size, known.bytes), size_max, dropped + known.dropped)
 
         for realm, archive in kept.archives.items():
-            add(rules := rules_of(realm), "retained", archive.retained_bytes, self._ports.limits.retained_bytes_max, 0)
-            limits = {(ring.match, ring.topic): ring.bytes_max for ring in rules.histories} if rules else {}
+            rules = rules_of(realm)
+            stores = self._ports.stores.of(realm)
+            add(rules, "retained", archive.retained_bytes, self._ports.stores.limits.retained_bytes_max, 0)
+            limits = {(ring.match, ring.topic): ring.bytes_max for ring in stores.histories}
             for pattern, history in archive.event_histories().items():
                 add(rules, " ".join(("history", *pattern)), history.bytes, limits.get(pattern, 0), history.dropped)
-            for queue in rules.queues if rules else ():
+            for queue in stores.queues:
                 add(rules, f"jobs {queue.name}", queue_bytes(archive, queue.name), queue.bytes_max, 0)
         for realm, table in kept.inboxes.items():
             add(
@@ -123,7 +125,8 @@ class StoreRoom(Part):
             return
         message = (
             f"the stored events ({stored // MIB} MiB) fill the memory of node {node_of(lowest.name)}, so further ones "
-            "are refused; delete some, or give it more memory. `limits.memory_reserved_percent: 0` turns this off"
+            "are refused; delete some, lower the limits on all nodes, or give it more memory. "
+            "`limits.memory_reserved_percent: 0` turns this off"
         )
         if not self.refusal:
             self._ports.audit.record("store_full", {"message": message})

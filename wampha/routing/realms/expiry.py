@@ -105,7 +105,8 @@ class HistoryExpiry(_Expiry):
 
     def _may_write(self) -> bool:
         declarations = self._declarations
-        return declarations.has_ages and declarations.is_extended and not declarations.holds and super()._may_write()
+        is_ready = declarations.is_extended and not declarations.holds and not self._ports.stores.unknown
+        return self._ports.stores.has_ages and is_ready and super()._may_write()
 
     def _searching(self) -> _Search:
         realms = list(self._ports.ledger.tables.kept.archives)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from wampha.limits import RoleLimits
@@ -11,7 +11,8 @@ from wampha.routing.rules.client_features import Undeclared
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.slow_policy import SlowPolicy
-from wampha.state.commands import Ring
+from wampha.routing.store_settings import Pattern, QueueRule, Section
+from wampha.state.commands import ExtendedRing, Ring
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,16 +22,6 @@ class ResumptionRules:
     grace_s: float
     buffer_bytes: int
     sessions_max: int
-
-
-@dataclass(frozen=True, slots=True)
-class QueueRule:
-    """The topics whose events enter a job queue (`config.jobs.QueueSettings`)."""
-
-    match: str
-    uri: str
-    name: str
-    bytes_max: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,3 +58,13 @@ class RealmTemplate:
     def named(self, name: str) -> RealmRules:
         """Return the rules for one realm of this template. All its realms share the role objects and their caches."""
         return replace(self.rules, name=name, template=self.rules.name)
+
+
+def sections_of(realms: Sequence[RealmRules], templates: Sequence[RealmTemplate]) -> tuple[Section, ...]:
+    sections = [_section(rules, None) for rules in realms]
+    sections += [_section(each.rules, (each.match, each.pattern)) for each in templates]
+    return tuple(sections)
+
+
+def _section(rules: RealmRules, pattern: Pattern | None) -> Section:
+    return Section(rules.name, pattern, tuple(map(ExtendedRing.of, rules.histories)), rules.queues)

@@ -129,7 +129,9 @@ def test_events_of_a_removed_history_are_hidden_unless_their_topic_still_has_a_h
     exact, prefix = place.subscribed(), place.subscribed("com.", match="prefix")
     wider = Ring("prefix", "com.", 9, 10**6)
     for rings, of_prefix in [((last,), [1, 2]), ((LOG, audit), [1, 2, 3]), ((wider,), [1, 2, 3])]:
-        place.home.router.reconfigure([RealmRules("realm1", {"user": Permissions((ALL,))}, histories=rings)])
+        for node in place.cluster.nodes.values():
+            node.router.reconfigure([RealmRules("realm1", {"user": Permissions((ALL,))}, histories=rings)])
+        place.cluster.settle()
         assert (place.events(exact), place.events(prefix)) == ([1, 2], of_prefix)
 
 

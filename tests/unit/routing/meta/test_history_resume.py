@@ -23,7 +23,7 @@ from wampha.routing.pubsub.event_keys import key_of
 from wampha.routing.realms import expiry
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
-from wampha.state.commands import ExtendedRing, Lead, Owner, Ring
+from wampha.state.commands import VERSION, DeclareOrdered, ExtendedRing, Lead, Leave, Owner, Ring, Up
 from wampha.state.tables import NodeRow, Tables
 
 
@@ -115,7 +115,8 @@ def test_a_much_lower_limit_takes_effect_in_steps(lowered: Ring, monkeypatch: py
     place, sizes = Place(PLAIN), []
     for number in range(30):
         place.publish(number, "log.1")
-    place.configure("a", lowered)
+    for name in place.cluster.nodes:
+        place.configure(name, lowered)
     for number in range(4):
         place.publish(number, "log.1")
         sizes.append(len(place.cluster["b"].ledger.tables.kept.archives["realm1"].histories["prefix", "log."].events))
@@ -398,19 +399,20 @@ def test_an_event_that_is_dropped_during_a_search_counts_as_missed(place: Place,
 # ---- changes of the configuration and of the members
 
 
-@pytest.mark.parametrize("meanwhile", [(), (Ring("prefix", "doc.", 100, 10**6),)], ids=["removed", "unordered"])
-def test_a_time_in_which_one_node_did_not_order_the_topic_counts_as_missed(
-    place: Place, meanwhile: tuple[Ring, ...]
-) -> None:
+def test_a_time_in_which_a_node_of_an_earlier_release_did_not_order_the_topic_counts_as_missed(place: Place) -> None:
     start = place.ask(RESUME, place.subscribed())
-    place.configure("a", *meanwhile)
+    old = Owner("old", 1)
+    place.cluster.log.append(Up(old, (), "", "0.10.0", VERSION))
+    place.cluster.log.append(DeclareOrdered(old, 1, (), "epoch"))
+    place.cluster.settle()
     assert isinstance(place.client.take()[-1], Reconnect)  # its live events would have no positions
     place.client = place.cluster["b"].join()
     subscription = place.subscribed()
-    assert "node a has a configuration without" in place.ask(RESUME, subscription).payload.args()[0]
+    assert "node old has a configuration without" in place.ask(RESUME, subscription).payload.args()[0]
     place.run(1, 61)
     assert [problem.kind for problem in place.cluster["b"].counters.problems.current()] == ["history_settings_unused"]
-    place.configure("a", DOCS)
+    place.cluster.log.append(Leave(old))
+    place.cluster.settle()
     assert place.resume(subscription, start) == "missed"
     assert not place.cluster["b"].counters.problems.current()
 
@@ -431,7 +433,7 @@ def test_other_changes_of_configuration_and_members_cause_no_gap(place: Place) -
 def test_a_node_publishes_nothing_until_the_log_has_its_declaration(place: Place) -> None:
     place.subscribed()
     node = place.cluster["a"]
-    node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL])})])
+    node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL])}, histories=(docs(topic="new."),))])
     with pytest.raises(NodeBehind):
         place.publisher.publish("doc.1")
     place.cluster.settle()
@@ -445,11 +447,10 @@ def test_a_history_begins_once_the_node_that_lacked_it_is_gone(place: Place) -> 
     assert place.ask(RESUME, place.subscribed())["missed"] is False
 
 
-def test_without_the_settings_no_new_command_is_used() -> None:
+def test_a_plain_history_ignores_keys() -> None:
     place = Place(PLAIN)
     ids = {place.publish(1, "log.1", transaction_hash="same" * 100, _key=7) for _ in range(2)}
     assert len(ids) == 2
-    assert place.cluster["a"].ledger.tables.newest == 1
 
 
 def test_a_realm_from_a_template_is_ordered_at_once() -> None:

@@ -50,7 +50,7 @@ def test_without_the_realm_setting_it_is_a_plain_testament_and_the_log_stays_rea
     devices.device("a").client_leaves()
     devices.run()
     assert (texts(watcher), devices.retained()) == (["offline"], [])
-    assert {entry[0] for entry in devices.log.entries} == {1}
+    assert {entry[0] for entry in devices.log.entries} == {1, 3}
 
 
 def test_kill_all_and_a_flush_retain_nothing(devices: Devices) -> None:
@@ -200,7 +200,7 @@ def test_a_clearing_event_is_delivered_in_its_turn_and_deletes_the_retained_one(
     assert [(each.payload.args()[0], "_clear" in each.details) for each in events] == [
         *(("1", False), ("2", False), ("3", True), ("4", True))
     ]
-    assert devices.retained() == [] and {entry[0] for entry in devices.log.entries} == {1}
+    assert devices.retained() == [] and {entry[0] for entry in devices.log.entries} == {1, 3}
     assert len(devices["c"].ledger.tables.kept.in_realm("realm1").history("exact", STATUS).events) == 3
 
 

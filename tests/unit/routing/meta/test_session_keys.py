@@ -187,7 +187,7 @@ def test_each_client_continues_the_session_that_it_has_at_a_node_of_release_0_8(
 def test_the_procedure_needs_an_explicit_permission() -> None:
     devices = Devices(permissions=(ALL,))
     assert devices.ask(devices["a"].join(), CLAIM, "k") == NotAuthorized.uri
-    assert devices["a"].ledger.tables.newest == 1
+    assert devices["a"].ledger.tables.newest == 3
 
 
 @pytest.mark.limit("KEY_BYTES_MAX")
@@ -344,7 +344,7 @@ def test_an_older_node_that_joins_meanwhile_blocks_no_session_updates(devices: D
     devices.run(0.3)
     assert [type(each) for each in outcome] == [Unavailable] and peer.one().error == Unavailable.uri
     tables = devices["old"].ledger.tables
-    assert (tables.newest, tables.session_table.all_testaments()) == (1, {})
+    assert (tables.newest, tables.session_table.all_testaments()) == (3, {})
     assert tables.session_table.has(later.session)
 
 

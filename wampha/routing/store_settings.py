@@ -1,0 +1,140 @@
+"""The settings of one configuration file that govern stored data, in the form in which nodes exchange them."""
+
+from __future__ import annotations
+
+import hashlib
+import zlib
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+import msgspec
+
+from wampha.names.patterns import PatternIndex, beginning, overlap
+from wampha.state.commands import ExtendedRing
+
+DIGEST_BYTES: Final = 8
+
+Pattern = tuple[str, str]  # a match policy and a URI
+
+
+@dataclass(frozen=True, slots=True)
+class QueueRule:
+    """The topics whose events enter a job queue (`config.jobs.QueueSettings`)."""
+
+    match: str
+    uri: str
+    name: str
+    bytes_max: int
+    call: str = ""
+
+
+class Section(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
+    """The part of a realm or template that decides what is stored."""
+
+    name: str
+    pattern: Pattern | None  # None unless it is a template
+    histories: tuple[ExtendedRing, ...]
+    queues: tuple[QueueRule, ...]
+
+
+class _Content(msgspec.Struct, frozen=True, array_like=True):
+    sections: tuple[Section, ...]
+    limits: dict[str, int]  # a higher value keeps more
+    readers: bytes  # who may read the inboxes, in the format of their extension
+
+
+class StoreSettings:
+    """One file's histories, queues and limits of stored data. It never changes."""
+
+    def __init__(self, sections: tuple[Section, ...], limits: Mapping[str, int], readers: bytes) -> None:
+        self.sections: Final = sections
+        self.limits: Final = dict(sorted(limits.items()))
+        self.readers: Final = readers
+        self._realms: Final = {each.name: each for each in sections if each.pattern is None}
+        self._patterns: Final = sorted(each.pattern for each in sections if each.pattern is not None)
+        self._templates: Final = PatternIndex[Section]()
+        for section in sections:
+            if section.pattern is not None:
+                self._templates.add(*section.pattern, section)
+
+    @staticmethod
+    def decode(data: bytes, digest: bytes) -> StoreSettings | None:
+        """Return the settings that `encoded` describes, or None if this release cannot read them."""
+        try:
+            content = msgspec.msgpack.decode(zlib.decompress(data), type=_Content)
+        except (ValueError, zlib.error):
+            return None
+        settings = StoreSettings(content.sections, content.limits, content.readers)
+        settings.encoded = data  # a later release may have added fields, which must be passed on
+        settings.digest = digest
+        return settings
+
+    @cached_property
+    def encoded(self) -> bytes:
+        return zlib.compress(msgspec.msgpack.encode(_Content(self.sections, self.limits, self.readers)))
+
+    @cached_property
+    def digest(self) -> bytes:
+        return digest_of(self.sections, self.limits, self.readers)
+
+    def section_of(self, realm: str) -> Section | None:
+        """Return the section that applies to a realm, by the rule of `Realms`."""
+        if (section := self._realms.get(realm)) is not None:
+            return section
+        templates = self._templates.narrowest(realm)
+        return templates[0] if templates else None
+
+    def counterpart(self, other: Section) -> Section | None:
+        """Return the section that takes the place of another file's section."""
+        return self.section_of(other.name) if other.pattern is None else self._templates.get(*other.pattern)
+
+    @cached_property
+    def ordered(self) -> Mapping[tuple[Section, Pattern], frozenset[bytes]]:
+        """The names under which nodes declare each ordered history (protocol rule 111)."""
+        names = {}
+        for section in self.sections:
+            patterns = [(ring.match, ring.topic) for ring in section.histories if ring.ordered]
+            scopes = list(self._scopes(section)) if patterns else []
+            for pattern in patterns:
+                names[section, pattern] = frozenset(digest_of(scope, *pattern) for scope in scopes)
+        return names
+
+    def _scopes(self, section: Section) -> Iterator[object]:
+        """Yield values that identify the realms of a section.
+
+        A template has two. The first survives the change of an unrelated template. Nodes that declare no settings know
+        only the second.
+        """
+        if section.pattern is None:
+            yield section.name
+            return
+        start = beginning(*section.pattern)
+        near = (each for each, other in self._beginnings if other.startswith(start) or start.startswith(other))
+        rivals = [each for each in near if overlap(*section.pattern, *each)]
+        yield section.name, digest_of(rivals, self._covered.get(section, [])).hex()
+        yield section.name, self._layout
+
+    @cached_property
+    def _beginnings(self) -> list[tuple[Pattern, str]]:
+        return [(each, beginning(*each)) for each in self._patterns]
+
+    @cached_property
+    def _covered(self) -> Mapping[Section, list[str]]:
+        """The configured realms that each template's pattern matches."""
+        covered: dict[Section, list[str]] = {}
+        for realm in sorted(self._realms):
+            for template in self._templates.match(realm):
+                covered.setdefault(template, []).append(realm)
+        return covered
+
+    @cached_property
+    def _layout(self) -> str:
+        """A digest of everything that decides which template a realm gets."""
+        covered = {realm for realms in self._covered.values() for realm in realms}
+        return digest_of(self._patterns, sorted(covered)).hex()
+
+
+def digest_of(*parts: object) -> bytes:
+    return hashlib.blake2b(msgspec.msgpack.encode(parts), digest_size=DIGEST_BYTES).digest()

@@ -1,0 +1,216 @@
+"""Combine the nodes' settings for stored data: while they differ, the one that keeps the most wins (G23)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from wampha.limits import Limits, LiveLimits
+from wampha.names.patterns import PatternIndex
+from wampha.routing.store_settings import Pattern, QueueRule, Section, StoreSettings
+from wampha.state.commands import JOBS, ExtendedRing, Ring
+
+_SHARED_LIMITS: Final = ("cookies_max", "kept_event_bytes_max", "retained_bytes_max", "retained_topics_max")
+
+
+class OtherNode(NamedTuple):
+    """A node whose settings count. It appears twice while its workers differ."""
+
+    name: str
+    settings: StoreSettings
+
+
+class RealmStores:
+    """The histories and job queues in effect in a realm. The realms of a template share this object."""
+
+    def __init__(self, files: Mapping[StoreSettings, Section]) -> None:
+        """`files` has the realm's section in each file. This node's comes first."""
+        self.histories: Final = _widest_histories(files.values())
+        self.queues: Final = _widest_queues(files.values())
+        self.has_extended: Final = ExtendedRing in map(type, self.histories)
+        self.ordered: Final[dict[ExtendedRing, frozenset[bytes]]] = {}  # history -> its names in declarations
+        for ring in self.histories:
+            if isinstance(ring, ExtendedRing) and ring.ordered:
+                names = (file.ordered.get((section, (ring.match, ring.topic)), ()) for file, section in files.items())
+                self.ordered[ring] = frozenset[bytes]().union(*names)
+
+    @cached_property
+    def history_index(self) -> PatternIndex[Ring]:
+        index: PatternIndex[Ring] = PatternIndex()
+        for ring in self.histories:
+            index.add(ring.match, ring.topic, ring)
+        return index
+
+    @cached_property
+    def queue_index(self) -> PatternIndex[tuple[Ring, ...]]:
+        """The job queues of each pattern. Only its bytes limit a queue."""
+        by_pattern: dict[Pattern, list[Ring]] = {}
+        for queue in self.queues:
+            ring = ExtendedRing(JOBS, queue.name, queue.bytes_max, queue.bytes_max)
+            by_pattern.setdefault((queue.match, queue.uri), []).append(ring)
+        index: PatternIndex[tuple[Ring, ...]] = PatternIndex()
+        for pattern, rings in by_pattern.items():
+            index.add(*pattern, tuple(rings))
+        return index
+
+
+class Stores:
+    """The settings for stored data that are in effect on this node. `Declarations` keeps them current."""
+
+    def __init__(self) -> None:
+        self.own = StoreSettings((), {}, b"")
+        self.others: Sequence[OtherNode] = ()
+        self.unknown: tuple[str, ...] = ()  # nodes that count, but whose settings are not known; nothing may shrink
+        self._own_limits = Limits()
+        self.limits: Final = LiveLimits.of(self._own_limits)  # with the highest value for each of `_SHARED_LIMITS`
+        self.version = 0  # grows with each change
+        self.has_ages = False  # some history has `age_s`
+        self.has_extended = False  # some history has a setting of `ExtendedRing`
+        self.ordered = frozenset[bytes]()  # the names of all ordered histories
+        self.files = [self.own]  # the different settings
+        self._realms: Final[dict[tuple[Section | None, ...], RealmStores]] = {}  # by the section in each file
+
+    # ---- changing
+
+    def configure(self, sections: tuple[Section, ...], limits: Limits) -> None:
+        """Take this node's settings from its configuration."""
+        self._own_limits = limits
+        shared = {f"limits.{name}": getattr(limits, name) for name in _SHARED_LIMITS}
+        self._set_own(StoreSettings(sections, self.own.limits | shared, self.own.readers))
+        self._combine_limits()
+
+    def declare(self, limits: Mapping[str, int], readers: bytes = b"") -> None:
+        """Add an extension's limits to this node's settings. Name them by their keys, which the status shows."""
+        self._set_own(StoreSettings(self.own.sections, {**self.own.limits, **limits}, readers))
+
+    def set_others(self, others: Sequence[OtherNode], unknown: tuple[str, ...]) -> None:
+        if (others, unknown) != (self.others, self.unknown):
+            self.others = others
+            self.unknown = unknown
+            self._combine()
+
+    def preview(self, sections: tuple[Section, ...], *, alone: bool = False) -> Stores:
+        """Return what would be in effect if this node had these sections, or with `alone` if all nodes had them."""
+        stores = Stores()
+        stores.configure(sections, self._own_limits)
+        if not alone:
+            stores.set_others(self.others, self.unknown)
+        return stores
+
+    def _set_own(self, own: StoreSettings) -> None:
+        if own.digest != self.own.digest:
+            self.own = own
+            self._combine()
+
+    def _combine(self) -> None:
+        self.version += 1
+        differing = {each.settings.digest: each.settings for each in self.others}
+        differing.pop(self.own.digest, None)
+        files = [self.own, *differing.values()]
+        if files == self.files:
+            return
+        self.files = files
+        self._realms.clear()
+        rings = {ring for file in files for section in file.sections for ring in section.histories}
+        self.has_ages = any(ring.age_ms for ring in rings)
+        self.has_extended = any(map(_is_extended, rings))
+        self.ordered = frozenset(name for file in files for names in file.ordered.values() for name in names)
+        self._combine_limits()
+
+    def _combine_limits(self) -> None:
+        highest = {name: self.highest(f"limits.{name}") for name in _SHARED_LIMITS}
+        self.limits.replace(self._own_limits.model_copy(update=highest))
+
+    # ---- reading
+
+    def of(self, realm: str) -> RealmStores:
+        """Return what is in effect in a realm, even if only other nodes have that realm."""
+        sections = tuple([file.section_of(realm) for file in self.files])
+        stores = self._realms.get(sections)
+        if stores is None:
+            files = {file: section for file, section in zip(self.files, sections, strict=True) if section}
+            stores = self._realms[sections] = RealmStores(files)
+        return stores
+
+    def highest(self, limit: str) -> int:
+        """Return the highest value of a declared limit, or 0 if no node has it."""
+        return max(file.limits.get(limit, 0) for file in self.files)
+
+    def other_readers(self) -> dict[str, bytes]:
+        """Return the `readers` of each other node that has declared some."""
+        return {node: settings.readers for node, settings in self.others if settings.readers}
+
+    def other_queues(self, realm: str) -> dict[str, tuple[QueueRule, ...]]:
+        """Return the job queues that each other node's own file gives this realm."""
+        queues: dict[str, tuple[QueueRule, ...]] = {}
+        for node, settings in self.others:
+            section = settings.section_of(realm)
+            queues[node] = queues.get(node, ()) + (section.queues if section else ())
+        return queues
+
+
+def keys_that_keep_more(other: StoreSettings, own: StoreSettings) -> Iterator[str]:
+    """Yield the configuration keys with which another file keeps more than this node's."""
+    if other.digest == own.digest:
+        return
+    yield from (name for name, value in other.limits.items() if value > own.limits.get(name, 0))
+    sections = {(each.name, each.pattern): each for each in (*other.sections, *own.sections)}
+    for section in sections.values():
+        theirs = other.counterpart(section)
+        ours = own.counterpart(section)
+        if theirs is None or theirs == ours:
+            continue
+        alone = [ours] if ours else []
+        path = f"{'realm_templates' if theirs.pattern else 'realms'}[{theirs.name}]"
+        histories = set(_widest_histories([*alone, theirs])).difference(_widest_histories(alone))
+        yield from sorted(f"{path}.history[{ring.topic}]" for ring in histories)
+        queues = set(_widest_queues([*alone, theirs])).difference(_widest_queues(alone))
+        yield from sorted({f"{path}.queues[{queue.name}]" for queue in queues})
+
+
+def _widest_histories(sections: Iterable[Section]) -> tuple[Ring, ...]:
+    rings: dict[Pattern, ExtendedRing] = {}
+    for section in sections:
+        for ring in section.histories:
+            known = rings.get((ring.match, ring.topic))
+            rings[ring.match, ring.topic] = ring if known is None else _wider(known, ring)
+    return tuple(map(_simplest, rings.values()))
+
+
+def _wider(first: ExtendedRing, second: ExtendedRing) -> ExtendedRing:
+    return ExtendedRing(
+        first.match,
+        first.topic,
+        events_max=max(first.events_max, second.events_max),
+        bytes_max=max(first.bytes_max, second.bytes_max),
+        ordered=first.ordered or second.ordered,
+        topic_events_max=_higher(first.topic_events_max, second.topic_events_max),
+        age_ms=_higher(first.age_ms, second.age_ms),
+    )
+
+
+def _higher(first: int, second: int) -> int:
+    """Return the higher of two limits for which 0 means no limit."""
+    return max(first, second) if first and second else 0
+
+
+def _is_extended(ring: ExtendedRing) -> bool:
+    return bool(ring.ordered or ring.topic_events_max or ring.age_ms)
+
+
+def _simplest(ring: ExtendedRing) -> Ring:
+    """Return a plain `Ring` if that suffices, since its events are cheaper to store."""
+    return ring if _is_extended(ring) else Ring(ring.match, ring.topic, ring.events_max, ring.bytes_max)
+
+
+def _widest_queues(sections: Iterable[Section]) -> tuple[QueueRule, ...]:
+    """Return each queue with its highest limit, once for each pattern that some section gives it."""
+    queues: dict[tuple[str, str, str], QueueRule] = {}
+    sizes: dict[str, int] = {}
+    for section in sections:
+        for queue in section.queues:
+            queues.setdefault((queue.name, queue.match, queue.uri), queue)
+            sizes[queue.name] = max(queue.bytes_max, sizes.get(queue.name, 0))
+    return tuple(replace(queue, bytes_max=sizes[queue.name]) for queue in queues.values())

@@ -211,6 +211,8 @@ def _warn_of_trust(document: Document, section: PathInFile, tls: Tls) -> None:
     trust, cas = Certificates(tls).trust, read_certificates(files_of(tls.client_ca))
     if any(has_signed(root, each) and not has_signed(each, root) for root in cas for each in cas):
         document.warn((*section, "client_ca"), "has a CA and its root; remove the root, unless you trust all its CAs")
+    for warning in trust.warnings:
+        document.warn((*section, "crl"), warning)
     if any(each.expires_at <= time.time() for each in trust.expiries):
         document.warn((*section, "crl"), "has expired, and lacks later revocations; get the CA's current list")
     with contextlib.suppress(ValueError):  # OpenSSL accepts some malformed names

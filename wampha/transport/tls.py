@@ -34,6 +34,7 @@ from wampha.system.logger import Logger, LogRateLimit
 from wampha.system.sockets import over_tls
 from wampha.system.tls import CertificateError, Expiry, TlsFiles, common_name, context, error_text, files_of, trust_ca
 from wampha.system.twisted_internals import LeanTlsTransport
+from wampha.transport.crl_file import CrlFile
 
 VERSIONS: Final = {"1.2": SSL.TLS1_2_VERSION, "1.3": SSL.TLS1_3_VERSION}
 _NEVER: Final = b":!aNULL:!eNULL"  # ciphers without a certificate or encryption; `DEFAULT` works only at the start
@@ -69,27 +70,32 @@ class Trust:
         self.revoked: Final = {_MALFORMED} if tls.crl else set()  # as `_serial_of` writes them
         self.expiries: Final[list[Expiry]] = []  # of the lists
         self.issuers: Final[set[str]] = set()  # of the lists
+        self.warnings: Final[list[str]] = []  # about revocations that have no effect
         for path in files_of(tls.client_ca):
-            for block in _pem_blocks(files.read("client_ca", path), b"CERTIFICATE"):
+            for block in _pem_certificates(files.read("client_ca", path)):
                 with suppress(ValueError, crypto.Error):  # OpenSSL has loaded the file, so it has skipped this block
                     self.ca_keys.add(_key_of(crypto.load_certificate(crypto.FILETYPE_ASN1, b64decode(block))))
         for path in files_of(tls.crl):
             try:
-                self._add_lists(files.read("crl", path))
+                self._add_lists(path, CrlFile(files.read("crl", path)))
             except (ValueError, x509.InvalidVersion):
                 raise CertificateError("crl", f"{path} is not a complete CRL; use DER, or PEM in UTF-8") from None
 
-    def _add_lists(self, data: bytes) -> None:
-        for crl in map(x509.load_der_x509_crl, [*map(b64decode, _pem_blocks(data, b"CRL"))] or [data]):
+    def _add_lists(self, path: str, file: CrlFile) -> None:
+        if file.has_unread_part:
+            self.warnings.append(f"{path} has an unreadable part, which revokes nothing; use whole lists in PEM or DER")
+        if file.has_indirect_list():
+            self.warnings.append(f"{path} has an indirect list, which applies only to its issuer; add each CA's list")
+        for crl in file.lists:
             self.issuers.add(issuer := crl.issuer.rfc4514_string())
             self.revoked.update(f"{each.serial_number:x} {issuer}" for each in crl)
             if end := crl.next_update_utc:
                 self.expiries.append(Expiry(end.timestamp(), end.timestamp()))
 
 
-def _pem_blocks(data: bytes, label: bytes) -> list[bytes]:
-    """Return the Base64 text of each block that is not commented out. `cryptography` reads only a file's first CRL."""
-    return re.findall(rb"-----BEGIN [\w ]*%b-----([^-]*)" % label, re.sub(rb"#.*", b"", data))
+def _pem_certificates(data: bytes) -> list[bytes]:
+    """Return the Base64 text of each certificate that is not commented out."""
+    return re.findall(rb"-----BEGIN [\w ]*CERTIFICATE-----([^-]*)", re.sub(rb"#.*", b"", data))
 
 
 def _key_of(certificate: crypto.X509) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import json
 from pathlib import Path
 from typing import Any, Final
@@ -9,6 +10,7 @@ from typing import Any, Final
 import pytest
 from click.testing import CliRunner
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from tests.support.nodes import client_settings
@@ -22,6 +24,8 @@ ROOT: Final = issue("root", IS_CA)
 CA: Final = issue("devices", IS_CA, by=ROOT)
 GOOD: Final = issue("a", by=CA)
 LIST: Final = crl(CA, GOOD)
+DER: Final = crl(CA, GOOD, encoding=Encoding.DER)
+UTF_16: Final = LIST.decode().encode("utf-16")
 CA_PEM: Final = pem(CA[0])
 
 
@@ -65,8 +69,32 @@ def test_a_list_is_read_as_people_save_it(tmp_path: Path) -> None:
         assert trust(tmp_path, revoked=each).revoked == expected
 
 
+def test_each_list_of_a_joined_file_applies(tmp_path: Path) -> None:
+    other = issue("b", by=CA)
+    expected = trust(tmp_path, revoked=crl(CA, GOOD, other)).revoked
+    for first in (crl(CA, other), crl(CA, other, encoding=Encoding.DER)):
+        for second in (DER, UTF_16, b"# a comment\r" + LIST.replace(b"\n", b"\r"), b"text\n" + CA_PEM + LIST):
+            for joined in (first + second, second + first):
+                found = trust(tmp_path, revoked=joined)
+                assert (found.revoked, found.warnings) == (expected, [])
+
+
+def test_an_unreadable_part_beside_a_list_is_a_warning(tmp_path: Path) -> None:
+    bare = b"".join(LIST.splitlines(True)[1:-1])
+    for part in (DER[:-9], UTF_16[:200], bare, b"# no line end" + LIST, LIST.replace(b"X509 CRL", b"PKCS7")):
+        assert "list has an unreadable part" in str(checked(tmp_path, revoked=LIST + part).warnings), part
+
+
+def test_an_indirect_list_is_a_warning(tmp_path: Path) -> None:
+    day = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
+    scope = x509.IssuingDistributionPoint(None, None, False, False, None, True, False)
+    draft = x509.CertificateRevocationListBuilder(x509.load_der_x509_crl(DER).issuer, day, day)
+    indirect = draft.add_extension(scope, critical=True).sign(Ed25519PrivateKey.generate(), None)
+    assert "list has an indirect list" in str(checked(tmp_path, revoked=indirect.public_bytes(Encoding.DER)).warnings)
+
+
 def test_an_unusable_list_is_an_error(tmp_path: Path) -> None:
-    for each in (b"", CA_PEM, LIST + LIST[:100], LIST.decode().encode("utf-16")):
+    for each in (b"", CA_PEM, LIST + LIST[:100], DER + DER[:100]):
         with pytest.raises(ConfigError, match=r"tls.crl: .*list is not a complete CRL; use DER, or PEM in UTF-8"):
             checked(tmp_path, revoked=each)
 

@@ -18,6 +18,7 @@ from wampha.config.crossbar.file import find, is_node_file, node_directory
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.json_schema import json_schema
 from wampha.config.load import examine
+from wampha.config.mqtt import MqttSettings
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.ledger.disk.journal_file import FILE, HEADS
@@ -71,6 +72,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         *directory_warnings,
         *loaded.remarks,
         *_growth_advice(loaded.settings),
+        *_persistence_advice(loaded.settings),
         *_mqtt_advice(loaded.settings),
         *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},
@@ -80,14 +82,43 @@ def check(path: Path | None, cbdir: str | None) -> None:
         click.echo(escape_controls(line))
 
 
+def _persistence_advice(settings: Settings) -> list[str]:
+    """Return a note if the file configures stored data, and this node could write it to disk but does not."""
+    node, cluster = settings.node, settings.cluster
+    is_observer = cluster is not None and node.name not in (voter.name for voter in cluster.voters)
+    realms = (*settings.realms, *settings.realm_templates)
+    configured = {
+        "histories": any(realm.history for realm in realms),
+        "jobs": any(realm.queues for realm in realms),
+        "durable MQTT sessions": any(each.durable_sessions for each in _keeping_mqtt(settings)),
+        "login cookies": any(auth.cookie and auth.cookie.login for _, auth in settings.auth_sections()),
+    }
+    kinds = ", ".join(kind for kind, is_configured in configured.items() if is_configured)
+    if node.data_dir or is_observer or not kinds:
+        return []
+    stopping = "a majority of the voters" if cluster else "this node"
+    remedy = "set node.data_dir" if cluster or node.workers == 1 else "set node.data_dir and node.workers: 1"
+    return [f"note: {kinds} and retained events are lost when {stopping} stops; to keep them, {remedy}"]
+
+
+def _keeping_mqtt(settings: Settings) -> list[MqttSettings]:
+    """Return the MQTT settings of the listeners that keep sessions."""
+    return [each.mqtt for each in settings.listeners if "mqtt" in each.protocols and each.mqtt.session_expiry_max_s]
+
+
 def _mqtt_advice(settings: Settings) -> list[str]:
-    """Return a note if kept MQTT sessions would end with their node."""
-    sections = [each.mqtt for each in settings.listeners if "mqtt" in each.protocols and each.mqtt.session_expiry_max_s]
+    """Return a note if kept MQTT sessions would end with their node, or lack extended queues."""
+    sections = _keeping_mqtt(settings)
+    is_extended = any(each.mqtt.extended_queues for each in settings.listeners)  # one listener sets it for all
+    notes = []
     if not all(each.durable_sessions for each in sections):
-        return ["note: kept MQTT sessions end with their node; to keep them, set mqtt.durable_sessions: true"]
-    if sections and settings.node.data_dir is None:
-        return ["note: durable MQTT sessions end when all nodes stop; to keep them, set node.data_dir"]
-    return []
+        notes.append("note: kept MQTT sessions end with their node; to keep them, set mqtt.durable_sessions: true")
+    if any(each.durable_sessions for each in sections) and not is_extended:
+        notes.append(
+            "note: forbidden, expired and deleted messages stay in the queues of durable MQTT sessions, and can push "
+            "others out; to prevent that, set mqtt.extended_queues: true"
+        )
+    return notes
 
 
 def _host_advice(settings: Settings) -> tuple[list[str], str]:

@@ -1,0 +1,46 @@
+"""The notes of `wampha check` about stored data."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.nodes import client_settings
+from wampha.cli.configure.check import check
+
+HISTORY = {"history": [{"uri": "chat.*"}]}
+DURABLE = {"protocols": ["mqtt"], "mqtt": {"durable_sessions": True}}
+EXTENDED = {"protocols": ["mqtt"], "mqtt": {"durable_sessions": True, "extended_queues": True}}
+VOTERS = [{"name": "a", "address": "localhost:8071"}]
+CLUSTER = {"name": "c", "listen": "tcp:8071", "advertise": "localhost:8071", "secret": "s" * 32, "voters": VOTERS}
+OBSERVER = {"node": {"name": "b"}, "cluster": {**CLUSTER, "advertise": "localhost:8072"}}
+
+
+@pytest.mark.parametrize(
+    ("realm", "listener", "sections", "expected"),
+    [
+        ({}, {}, {}, None),
+        (HISTORY, {}, {}, "histories and retained events are lost when this node stops"),
+        (HISTORY, {}, {"node": {"data_dir": "data"}}, None),
+        (HISTORY, {}, {"node": {"workers": 2}}, "node.workers: 1"),
+        (HISTORY, {}, {"node": {"name": "a"}, "cluster": CLUSTER}, "a majority of the voters stops"),
+        (HISTORY, {}, OBSERVER, None),
+        ({"queues": [{"name": "mail", "uri": "mail.*", "call": "send"}]}, {}, {}, "note: jobs and"),
+        ({}, EXTENDED, {}, "note: durable MQTT sessions and"),
+        ({}, DURABLE, {"node": {"data_dir": "data"}}, "set mqtt.extended_queues"),
+    ],
+)
+def test_check_notes_data_at_risk(tmp_path: Path, realm: Any, listener: Any, sections: Any, expected: Any) -> None:
+    settings = client_settings(8080) | sections
+    settings["realms"] = [settings["realms"][0] | {"history": []} | realm]
+    settings["listeners"] = [settings["listeners"][0] | listener]
+    file = tmp_path / "a.yaml"
+    file.write_text(json.dumps(settings))
+    result = CliRunner().invoke(check, [str(file)])
+    notes = [line for line in result.output.splitlines() if "node.data_dir" in line or "extended_queues" in line]
+    assert result.exit_code == 0, result.output
+    assert [str(expected) in note for note in notes] == [True] * bool(expected), notes

@@ -30,6 +30,7 @@ from wampha.state.commands import (
     ExtendedReport,
     Keep,
     Outcome,
+    Ring,
     encode,
 )
 from wampha.state.cookie_table import PERIOD_S
@@ -103,7 +104,22 @@ def test_the_counts_and_the_last_time_are_logged_at_the_start(tmp_path: Path) ->
     node.end()
     with capturedLogs() as logs:
         Process(tmp_path).end()
-    assert [(line["topics"], line["events"], line["time"]) for line in logs] == [(1, 2, "2023-11-14 22:13:20 UTC")]
+    [line] = logs
+    assert (line["content"], line["time"]) == ("1 retained topic(s), 2 history event(s)", "2023-11-14 22:13:20 UTC")
+
+
+def test_a_restart_knows_the_time_of_the_stop_and_reports_no_earlier_cut(tmp_path: Path) -> None:
+    times = [NOW_MS]
+    node = Process(tmp_path, lambda: times[-1])
+    node.keep(*map(retained, range(5)))
+    node.keep(Entrusted("realm1", event(5, "com.h.a"), False, (Ring("prefix", "com.h.", 2, 10_000),)))
+    assert node.machine.tables.kept.cuts.total() == 3
+    times.append(NOW_MS + 60_000)
+    node.end()
+    later = Process(tmp_path)
+    later.end()
+    assert later.journal.stopped_ms == NOW_MS + 60_000
+    assert not later.machine.tables.kept.cuts
 
 
 def test_a_write_is_synced_after_one_second(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -107,10 +107,10 @@ def test_the_records_of_earlier_foundings_are_limited() -> None:
     version, record = Version(OURS, 1, 1), LineageRecord()
     for generation in range(2, 100):
         version = Version(version.successor(9, alone=False), generation, generation)
-        record = record.with_lineage(generation, version.lineage).with_unused(generation, 1)
+        record = record.with_lineage(generation, version.lineage).with_unused(generation, "1 job(s)")
     assert (version.lineage.id, len(version.lineage.ancestors)) == (OURS.id, ANCESTORS_MAX)
     assert version.contains(Point(1, 99 - ANCESTORS_MAX, 1)) and not version.contains(Point(1, 1, 1))
-    assert list(record.lineages) == list(record.unused_topics) == list(range(92, 100))
+    assert list(record.lineages) == list(record.unused_contents) == list(range(92, 100))
 
 
 # ---- the files
@@ -123,7 +123,7 @@ def test_the_first_format_of_the_lineage_file_is_read(tmp_path: Path) -> None:
     node = Voter(tmp_path)
     node.end()
     assert node.storage.lineage == Lineage(5, (Point(5, 1600000000, 40), Point(0, 0, 12)), False, 1500000000000)
-    assert read_lineages(DataDirectory(tmp_path)).unused_topics == {1600000000: 3}
+    assert read_lineages(DataDirectory(tmp_path)).unused_contents == {}  # its count of retained topics would mislead
 
 
 @pytest.mark.parametrize("name", ["lineage.json", "restored"])
@@ -215,7 +215,28 @@ def test_a_journal_is_not_replaced_if_it_cannot_be_kept(tmp_path: Path, monkeypa
     later = Voter(tmp_path)
     later.end()
     [problem] = later.journal.problems()
-    assert problem.kind == "journal_unused" and "(2 retained topic(s), last written 20" in problem.message
+    assert problem.kind == "journal_unused" and "(2 retained topic(s), " in problem.message
+
+
+@pytest.mark.parametrize(
+    ("sample", "content"),
+    [
+        ("journal-2", "2 retained topic(s), 3 history event(s)"),
+        ("journal-jobs", "4 job(s)"),
+        ("journal-inboxes", "2 durable session(s), 6 queued message(s)"),
+    ],
+)
+def test_an_unused_journal_is_described_with_all_its_data(tmp_path: Path, sample: str, content: str) -> None:
+    copy_sample(sample, tmp_path)
+    node = Voter(tmp_path)
+    with capturedLogs() as logs:
+        node.storage.adopt(StoredData(position=Position(2 * GENERATION, 3), lineage=THEIRS))
+        node.end()
+    later = Voter(tmp_path)
+    later.end()
+    [problem] = later.journal.problems()
+    assert f"({content}, last written 20" in problem.message
+    assert any(f"which has {content} and" in formatEvent(line) for line in logs)
 
 
 @pytest.mark.parametrize("snapshot", [True, False], ids=["a leader's snapshot", "a founder's data"])
@@ -249,7 +270,7 @@ def test_a_journal_is_kept_if_the_new_data_lacks_the_queued_events_of_its_snapsh
         lineage = successor.successor(9, alone=False)
         node.storage.adopt(StoredData(position=Position(GENERATION + 1, 3), lineage=lineage))
         node.end()
-    assert "and 1 durable session(s) from" in formatEvent(logs[0])
+    assert "loaded 1 durable session(s), 1 queued message(s) from" in formatEvent(logs[0])
     later = Voter(tmp_path)
     later.end()
     messages = [problem.message for problem in later.journal.problems()]

@@ -57,7 +57,11 @@ def delete(realm: str | None, history: str | None, match: str | None, *, yes: bo
         raise click.UsageError("--delete needs --realm NAME")
     publication, erase = options["publication"], "false" if options["no_erase"] else None
     part = f"event {publication} of" if publication else "the events below" if match == "below" else "the history"
-    what = "all stored events, durable sessions and login cookies" if history is None else f"{part} {to_json(history)}"
+    what = (
+        "all stored events, jobs, durable sessions and login cookies"
+        if history is None
+        else f"{part} {to_json(history)}"
+    )
     if not yes and is_terminal(sys.stdin):
         question = escape_controls(f"Delete {what} of realm {to_json(realm)} on all nodes? This cannot be undone.")
         if not click.confirm(question, err=True):

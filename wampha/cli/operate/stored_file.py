@@ -14,9 +14,8 @@ from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.table import table
 from wampha.cli.values import Printer, escaped, is_terminal, print_note, to_json
 from wampha.ledger.disk.backup_file import Origin
-from wampha.ledger.disk.stored_data import durable_sessions, format_time, queued_events
+from wampha.ledger.disk.stored_data import durable_sessions, format_time, queued_events, stored_jobs
 from wampha.ledger.disk.stored_file import JOURNAL, StoredFile, UnusableFileError, read_stored_file
-from wampha.state.commands import FAILED_JOBS, JOBS
 from wampha.state.event_table import Archive
 
 STANDARD: Final = "-"  # as a file's name: standard input or output
@@ -85,12 +84,7 @@ def facts_of(stored: StoredFile) -> dict[str, Any]:
         "cookies": len(data.tables.cookies) - data.tables.cookies.bindings,
         "durable_sessions": durable_sessions(data.tables),
         "queued_messages": queued_events(data.tables),
-        "jobs": sum(
-            len(history.events)
-            for archive in archives.values()
-            for (kind, _), history in archive.histories.items()
-            if kind in (JOBS, FAILED_JOBS)
-        ),
+        "jobs": stored_jobs(data.tables),
         "realms": {realm: _counts(archives[realm]) for realm in sorted(data.tables.kept.realms())},
     }
 
@@ -129,7 +123,7 @@ def describe(stored: StoredFile) -> Iterator[str]:
 def _realm_lines(realms: Mapping[str, Mapping[str, int]]) -> list[str]:
     rows = [(realm, *map(str, counts.values())) for realm, counts in realms.items()]
     head = ("REALM", "RETAINED TOPICS", "HISTORIES", "HISTORY EVENTS", "BYTES")
-    return table(head, rows) if rows else ["It has no stored events."]
+    return table(head, rows) if rows else ["It has no retained events or histories."]
 
 
 def source_of(origin: Origin) -> str:

@@ -8,6 +8,7 @@ import filecmp
 import os
 import shutil
 import time
+from contextlib import suppress
 from pathlib import Path
 from threading import Thread, Timer
 from typing import IO, Final, Protocol
@@ -34,6 +35,7 @@ class DataDirectory:
 
     def __init__(self, path: Path) -> None:
         self.path: Final = path
+        self.stopped_ms = 0  # the time of the last `note_stop`, or of the first `lock`; 0 in a new directory
         self._lock: IO[bytes] | None = None
         self._thread: Thread | None = None
         self._syncs_names = True
@@ -48,8 +50,16 @@ class DataDirectory:
         """
         self._slow_start.start()
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if self.exists("lock"):
+            self.stopped_ms = round(1000 * self.size_and_time("lock")[1])
         self._lock = self.open("lock", "ab")
         fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def note_stop(self, time_ms: int) -> None:
+        """Record the time of a clean stop on the lock file. That needs no disk space, and never raises."""
+        if self._lock and not self._lock.closed:
+            with suppress(OSError):
+                os.utime(self._lock.fileno(), (time_ms / 1000, time_ms / 1000))
 
     def unlock(self) -> None:
         self._slow_start.cancel()

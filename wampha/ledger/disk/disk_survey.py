@@ -47,21 +47,21 @@ class DiskSurvey(NamedTuple):
     def is_nearly_full(self) -> bool:
         return self.free_bytes is not None and self.free_bytes < self.needed_bytes
 
-    def problems(self, directory: Path, unused_topics: Mapping[int, int]) -> Iterator[Problem]:
+    def problems(self, directory: Path, unused_contents: Mapping[int, str]) -> Iterator[Problem]:
         """Yield a problem if the disk is nearly full, and one for each journal that only the operator removes.
 
-        `unused_topics` has the number of retained topics in an unused journal, by its generation, where that is known.
+        `unused_contents` describes the data in an unused journal, by its generation, where that is known.
         """
         if self.is_nearly_full():
             free, needed = _size(self.free_bytes or 0), _size(self.needed_bytes)
             yield Problem("disk_nearly_full", _NEARLY_FULL.format(path=directory, free=free, needed=needed))
-        topics = {f"{UNUSED}-{generation}": count for generation, count in unused_topics.items()}
+        contents = {f"{UNUSED}-{generation}": content for generation, content in unused_contents.items()}
         if any(file.name.count("-") > 1 and file.name.startswith(UNUSED) for file in self.kept):
-            topics = {}  # several files may share a generation, so a count could belong to another file
+            contents = {}  # several files may share a generation, so a count could belong to another file
         for name, size_bytes, written_s in self.kept:
             facts = {
                 "path": directory / name,
-                "content": f"{topics[name]} retained topic(s)" if topics.get(name) else _size(size_bytes),
+                "content": contents.get(name) or _size(size_bytes),
                 "time": time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(written_s)),
             }
             if name.startswith(UNUSED):

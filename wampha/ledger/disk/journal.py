@@ -27,10 +27,10 @@ from wampha.ledger.disk.seal import take_seal
 from wampha.ledger.disk.stored_data import (
     STORED_VERSION,
     StoredData,
+    describe_content,
     has_events,
     next_generation,
     persistent_part,
-    retained_topics,
 )
 from wampha.ledger.disk.voter_files import LINEAGE_FILE, RESTORED, VOTER_FILE, LineageRecord, VoterRecord, read_voter
 from wampha.limits import MIB
@@ -92,7 +92,7 @@ class _Content(NamedTuple):
     """A summary of the data in the journal file."""
 
     changed: int = 0  # the log index of the last change to the events
-    topics: int = 0  # retained topics
+    description: str = ""
     is_worth_keeping: bool = False  # it has events, and is not kept already as a damaged journal
 
 
@@ -121,7 +121,7 @@ class Journal:
         self.failure: str | None = None  # the reason why the journal cannot be written now
         self.damage: str | None = None  # describes the damage that was found at startup
         self.restored_ms = 0  # the time of the `wampha restore` whose mark applies (protocol rule 77)
-        self.stopped_ms = 0  # the wall clock when the loaded data was last up to date
+        self.stopped_ms = 0  # the last time at which the previous run is known to have run
         self.emptied = False  # at startup, the directory had `voter.json` but no data
         self.stored_position: tuple[int | None, int] = (None, 0)  # (generation, log index) of the file on the disk
         self.load: JournalLoad | None = None  # until `take_loaded` has returned its data
@@ -216,9 +216,9 @@ class Journal:
         self.index, self.lineage, self._lineages = data.last_index, data.lineage, loaded.lineages
         self.stored_position, self._writer.erased = data.position, data.erased
         self.restored_ms, self._is_marked, self.emptied = loaded.restored_ms, loaded.marked, loaded.emptied
-        self.stopped_ms = data.time_ms
+        self.stopped_ms = data.time_ms if loaded.marked else max(data.time_ms, self._directory.stopped_ms)
         is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
-        self._content = _Content(loaded.changed, retained_topics(data.tables), is_worth_keeping)
+        self._content = _Content(loaded.changed, describe_content(data.tables), is_worth_keeping)
         self.damage = loaded.report(self.path, is_voter=self.voter is not None)
         return data
 
@@ -263,32 +263,32 @@ class Journal:
 
         Keep the old file as unused if it has events, and the new data does not descend from it (protocol rule 76).
         """
-        if not is_own and (topics := self._passed_over_topics(version)) is not None:
+        if not is_own and (content := self._passed_over_topics(version)) is not None:
             self._log.warn(
-                "the cluster's stored data does not descend from that in {path}, which has {topics} retained topic(s) "
+                "the cluster's stored data does not descend from that in {path}, which has {content} "
                 "and may be newer; the file is kept as {path}.unused-{generation}, and `wampha status` says what to do",
                 path=self.path,
-                topics=topics,
+                content=content,
                 generation=self.generation or 0,
             )
-            self._lineages = self._lineages.with_unused(self.generation or 0, topics)
+            self._lineages = self._lineages.with_unused(self.generation or 0, content)
             self._writer.keep_as_unused()
         self.lineage, self._switched_at, self.load = version.lineage, version.log_index, None
         self._writer.marks_failure, self.seal = True, None
         self.restart(tables, version.generation, version.log_index)
 
-    def _passed_over_topics(self, successor: Version) -> int | None:
-        """Return the journal's number of retained topics if it has events that `successor` may lack, or else None."""
+    def _passed_over_topics(self, successor: Version) -> str | None:
+        """Describe the journal's content if it has events that `successor` may lack. Otherwise return None."""
         own, tables, content = self.version, self.tables, self._content
         is_comparable = self.generation is not None  # all standalone nodes have generation 0
         if is_comparable and successor.contains(own.point):
             return None
         if tables is not None:
             changed = self.index if self.index != self._switched_at else newest_event_index(tables)
-            content = _Content(changed, retained_topics(tables), has_events(tables))
+            content = _Content(changed, describe_content(tables), has_events(tables))
         if is_comparable and any(map(successor.contains, own.points_since(content.changed))):
             return None
-        return content.topics if content.is_worth_keeping else None
+        return content.description if content.is_worth_keeping else None
 
     def set_lineage(self, lineage: Lineage) -> None:
         """Record what this voter has learned about the lineage of the journal's generation."""
@@ -437,6 +437,7 @@ class Journal:
         if self.seal and not self.failure:
             self.seal.write(self._directory)
         if ended:
+            self._directory.note_stop(self._wall_ms())
             self._directory.unlock()
 
     def status(self) -> dict[str, Any]:
@@ -457,7 +458,7 @@ class Journal:
         """Yield the problems for `wampha status`: a failing or nearly full disk, and unused or damaged journals."""
         if self.failure:
             yield Problem("journal_unwritable", _UNWRITABLE.format(path=self.path, failure=self.failure))
-        for problem in self._writer.survey.problems(self.path.parent, self._lineages.unused_topics):
+        for problem in self._writer.survey.problems(self.path.parent, self._lineages.unused_contents):
             if self.damage and self.damage.endswith(f"/{problem.subject}"):
                 yield problem._replace(message=f"{self.damage}. Delete that file to clear this report")
             elif not (self.failure and problem.kind == "disk_nearly_full"):

@@ -18,12 +18,10 @@ from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.stored_data import (
     NO_DATA,
     StoredData,
+    describe_content,
     drop_cookies,
-    durable_sessions,
     format_time,
     has_events,
-    history_events,
-    retained_topics,
 )
 from wampha.ledger.disk.voter_files import (
     INCOMPLETE,
@@ -75,10 +73,8 @@ class LoadedJournal(NamedTuple):
             _log.warn("dropped an incomplete write: the last {torn} bytes of {path}", torn=self.torn_bytes, path=path)
         if has_events(data.tables):
             _log.info(
-                "loaded {topics} retained topic(s) and {events} history event(s){etc} from {path}, last written {time}",
-                topics=retained_topics(data.tables),
-                events=history_events(data.tables),
-                etc=f" and {count} durable session(s)" if (count := durable_sessions(data.tables)) else "",
+                "loaded {content} from {path}, last written {time}",
+                content=describe_content(data.tables),
                 path=path,
                 time=format_time(data.time_ms),
             )

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from wampha.ledger.disk.lineage import Lineage, Version
+from wampha.state.commands import FAILED_JOBS, JOBS
 from wampha.state.cookie_table import PERIOD_S
 from wampha.state.tables import Tables
 
@@ -75,12 +76,28 @@ def has_events(tables: Tables) -> bool:
     return bool(tables.kept.inboxes) or any(True for _ in tables.kept.realms())
 
 
-def retained_topics(tables: Tables) -> int:
-    return sum(len(archive.retained) for archive in tables.kept.archives.values())
+def describe_content(tables: Tables) -> str:
+    """Count each kind of stored data that a restore would bring back, for a message."""
+    archives = tables.kept.archives.values()
+    counts = {
+        "retained topic(s)": sum(len(archive.retained) for archive in archives),
+        "history event(s)": sum(
+            len(each.events) for archive in archives for each in archive.event_histories().values()
+        ),
+        "job(s)": stored_jobs(tables),
+        "durable session(s)": durable_sessions(tables),
+        "queued message(s)": queued_events(tables),
+    }
+    return ", ".join(f"{count} {name}" for name, count in counts.items() if count) or "no events"
 
 
-def history_events(tables: Tables) -> int:
-    return sum(len(each.events) for archive in tables.kept.archives.values() for each in archive.histories.values())
+def stored_jobs(tables: Tables) -> int:
+    return sum(
+        len(history.events)
+        for archive in tables.kept.archives.values()
+        for (kind, _), history in archive.histories.items()
+        if kind in (JOBS, FAILED_JOBS)
+    )
 
 
 def durable_sessions(tables: Tables) -> int:

@@ -54,13 +54,13 @@ class LineageRecord(msgspec.Struct, frozen=True):
 
     format: Literal[1] = 1
     lineages: dict[int, Lineage] = {}  # by generation
-    unused_topics: dict[int, int] = {}  # generation of a journal that was kept as unused -> its retained topics
+    unused_contents: dict[int, str] = {}  # generation of a journal that was kept as unused -> `describe_content`
 
     def with_lineage(self, generation: int, lineage: Lineage) -> LineageRecord:
         return msgspec.structs.replace(self, lineages=_with(self.lineages, generation, lineage))
 
-    def with_unused(self, generation: int, topics: int) -> LineageRecord:
-        return msgspec.structs.replace(self, unused_topics=_with(self.unused_topics, generation, topics))
+    def with_unused(self, generation: int, content: str) -> LineageRecord:
+        return msgspec.structs.replace(self, unused_contents=_with(self.unused_contents, generation, content))
 
 
 class _RestoreMark(msgspec.Struct, frozen=True):

@@ -27,10 +27,10 @@ from wampha.ledger.disk.stored_data import (
     Position,
     StoredData,
     cluster_id,
+    describe_content,
     drop_cookies,
     generation_of,
     next_generation,
-    retained_topics,
 )
 from wampha.ledger.founding import data_reports
 from wampha.ledger.founding.data_choice import DataChoice, States, is_majority, position_of
@@ -435,9 +435,9 @@ class Bootstrap:
             self._sender = None
         if data and self.origin:
             self._log.info(
-                "the new cluster starts with the stored data of {founder}: {topics} retained topic(s)",
+                "the new cluster starts with the stored data of {founder}: {content}",
                 founder=self.origin[0],
-                topics=retained_topics(data.tables),
+                content=describe_content(data.tables),
             )
         self._host.on_founded(self.pledge, grants_from, data)
 

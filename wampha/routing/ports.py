@@ -226,6 +226,7 @@ class Disk(Protocol):
     tables: Tables | None
     failure: str | None
     needs_pause: bool
+    stopped_ms: int
 
     def sync(self, index: int) -> bool: ...
 

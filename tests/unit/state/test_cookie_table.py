@@ -97,6 +97,9 @@ def test_the_oldest_cookies_are_dropped_at_the_limit() -> None:
         bench.remember(b"%d" % number, Identity("realm1", f"user{number}", "ticket", b""), most=3)
     assert [identity is not None for identity in bench.known(b"0", b"1", b"2", b"3", b"4")] == [False] * 2 + [True] * 3
     assert bench.counters["cookies_crowded_out"] == 2
+    assert not bench.machine.tables.kept.cuts
+    bench.remember(b"5", most=1)
+    assert bench.machine.tables.kept.cuts == {("realm1", "cookies", "limits.cookies_max"): 2}
 
 
 @pytest.mark.limit("IDENTITY_COOKIES_MAX")

@@ -34,7 +34,7 @@ class HistoryUpkeep(Part):
         self._session_manager: Final = session_manager
         self._stores: Final = ports.stores
         self.declarations: Final = Declarations(ports, events=self)
-        self._expiry: Final = HistoryExpiry(ports, event_store_writer, realms=realms, declarations=self.declarations)
+        self._expiry: Final = HistoryExpiry(ports, event_store_writer, declarations=self.declarations)
         self._retained_expiry: Final = RetainedExpiry(ports, event_store_writer)
 
     def ticked(self) -> None:

@@ -12,6 +12,7 @@ from wampha.names.uri import EXACT, HISTORY_RESUME
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import lists_of
+from wampha.routing.realms.history_limits import Ages
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Job
 from wampha.state.stored_event import FIRST, LAST, PLACES, Order, StoredEvent, order_of
@@ -68,8 +69,10 @@ class Search:
         """Return up to `limit` events for the caller, and the first one that the router's limits omit, if any."""
         limits, found, size = self._ports.limits, list[StoredEvent](), 0
         count_max, counts_details = limits.history_events_answered_max, self._call.procedure == HISTORY_RESUME
+        ages = self._former_ages()
         for stored in events:
-            if self.matches(stored.event.topic) and wants(stored) and self._may_see(stored):
+            is_overdue = ages is not None and ages.is_overdue(stored)
+            if not is_overdue and self.matches(stored.event.topic) and wants(stored) and self._may_see(stored):
                 size += len(stored.event.data) + (len(stored.event.details) if counts_details else 0)
                 if found and (len(found) == count_max or size > limits.history_bytes_answered_max):
                     self._ports.counters.add("history_answers_cut")
@@ -79,6 +82,13 @@ class Search:
                     break
             yield
         return found, None
+
+    def _former_ages(self) -> Ages | None:
+        """Return the ages in effect if the search includes a former history, which may keep overdue events."""
+        stores = self._ports.stores.of(self.route.realm)
+        if self._ports.stores.unknown or all(stores.history_index.get(*each) for each in self._histories):
+            return None
+        return Ages(stores.histories, self._ports.ledger.time)
 
     def _may_see(self, stored: StoredEvent) -> bool:
         """Return True if the caller's permissions and the event's lists of authids and roles let it see the event."""

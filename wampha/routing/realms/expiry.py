@@ -6,23 +6,33 @@ the same events, also in a quiet history or without an MQTT listener, and the ti
 
 from __future__ import annotations
 
+import math
+import shlex
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
+from wampha.metrics import Cut
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.declarations import Declarations
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
-from wampha.routing.realms.realms import Realms
+from wampha.routing.realms.history_limits import Ages, cutoff_ms
 from wampha.routing.runtime.work import Job, Steps
-from wampha.state.commands import Expire, ExtendedRing
-from wampha.state.history import DROPS_MAX
+from wampha.state.commands import Expire
+from wampha.state.history import DROPS_MAX, History
 from wampha.state.stored_event import StoredEvent, expiry_ms
 
 _INTERVAL_S: Final = 0.5  # between two searches
 _HISTORIES_MAX: Final = 16  # that lose events in one log entry
 _PARTS_MAX: Final = 4  # of the retained tables, per write; they have up to 2,000 topics
+_LATE_MS: Final = 2000  # a running cluster deletes an expired event within this time
+_LEADER_LAG_S: Final = 30.0  # a serving node assumes that its leader has deleted all that expired this long ago
+_NOTES_S: Final = 5.0  # between two looks for blocked histories
+_BLOCKED: Final = (
+    "a history that is no longer configured has events beyond their age_s. Clients don't get them, but they stay "
+    "stored behind older events that have not expired. To delete that whole history, run `wampha stored --delete {}`"
+)
 
 _Done = Callable[[], None]
 _Search = Iterator[Callable[[_Done], None] | None]  # yields a function that starts a write, or None after a small step
@@ -97,11 +107,30 @@ class RetainedExpiry(_Expiry):
         self._writer.delete_expired(expired, count)
 
 
+class _Deletion(NamedTuple):
+    request: Expire
+    setting: str | None  # the changed setting that causes it; None for ordinary expiry
+
+
 class HistoryExpiry(_Expiry):
-    def __init__(self, ports: Ports, writer: EventStoreWriter, *, realms: Realms, declarations: Declarations) -> None:
+    """Enforces the ages in effect, also in former histories (protocol rules 355, 356)."""
+
+    def __init__(self, ports: Ports, writer: EventStoreWriter, *, declarations: Declarations) -> None:
         super().__init__(ports, writer)
-        self._realms: Final = realms
         self._declarations: Final = declarations
+        self._enforced_at = -math.inf  # all events that had expired by then, under the ages of that time, are gone
+        self._enforced_version: int | None = None  # `Stores.version` during this node's last whole search
+        self._notes_at = 0.0  # when a search next looks for blocked histories
+        self._writes_notes = False  # the current search does
+
+    def ticked(self) -> None:
+        ports = self._ports
+        if ports.ledger.serving() and not ports.stores.unknown:
+            if not ports.stores.has_ages:
+                self._enforced_at = ports.clock.now()
+            elif not super()._may_write():
+                self._enforced_at = max(self._enforced_at, ports.clock.now() - _LEADER_LAG_S)
+        super().ticked()
 
     def _may_write(self) -> bool:
         declarations = self._declarations
@@ -109,27 +138,73 @@ class HistoryExpiry(_Expiry):
         return self._ports.stores.has_ages and is_ready and super()._may_write()
 
     def _searching(self) -> _Search:
+        began_at, version = self._ports.clock.now(), self._ports.stores.version
+        self._writes_notes = began_at >= self._notes_at
+        if self._writes_notes:
+            self._notes_at = began_at + _NOTES_S
         realms = list(self._ports.ledger.tables.kept.archives)
         while realms:
-            requests, events_left = list[Expire](), DROPS_MAX
-            while realms and events_left > 0 and len(requests) < _HISTORIES_MAX:
+            deletions, events_left = list[_Deletion](), DROPS_MAX
+            while realms and events_left > 0 and len(deletions) < _HISTORIES_MAX:
                 realm = realms.pop()
-                for request in self._due(realm, events_left):
-                    requests.append(request)
-                    events_left -= request.events_max
+                for deletion in self._due(realm, events_left):
+                    deletions.append(deletion)
+                    events_left -= deletion.request.events_max
                 if events_left <= 0:  # this realm may have more
                     realms.insert(0, realm)
                 yield None
-            yield partial(self._writer.keep_all, requests)
+            if version != self._ports.stores.version:  # an age may have grown between two steps
+                return
+            yield partial(self._delete, deletions)
+        self._enforced_at = began_at
+        self._enforced_version = version
 
-    def _due(self, realm: str, events_left: int) -> Iterator[Expire]:
-        archive, rules = self._ports.ledger.tables.kept.of(realm), self._realms.rules_of(realm)
-        if archive is None or rules is None:
+    def _due(self, realm: str, events_left: int) -> Iterator[_Deletion]:
+        archive, stores = self._ports.ledger.tables.kept.of(realm), self._ports.stores.of(realm)
+        if archive is None or not stores.has_extended:
             return
-        for ring in rules.histories:
-            history = archive.histories.get((ring.match, ring.topic))
-            if history is not None and isinstance(ring, ExtendedRing) and ring.age_ms:
-                before_ms = self._ports.ledger.time.now_ms(ring.age_ms / 1000) - ring.age_ms
-                if count := len(history.expired(before_ms, events_left)):
-                    events_left -= count
-                    yield Expire(realm, ring.match, ring.topic, before_ms, count)
+        for pattern, history in archive.event_histories().items():
+            if not history.events or events_left <= 0:
+                continue
+            setting: str | None
+            if ring := stores.history_index.get(*pattern):
+                before_ms = cutoff_ms(ring, self._ports.ledger.time)
+                setting = "age_s" if self._had_longer_age(history.events[0], before_ms) else None
+            else:
+                before_ms = self._former_cutoff_ms(realm, pattern, history)
+                setting = "uri"
+            if count := len(history.expired(before_ms, events_left)):
+                events_left -= count
+                yield _Deletion(Expire(realm, *pattern, before_ms, count), setting)
+
+    def _had_longer_age(self, oldest: StoredEvent, before_ms: int) -> bool:
+        """Return True if the present age would have deleted this event earlier. No file records the former age."""
+        ports = self._ports
+        if self._enforced_version == ports.stores.version:
+            return False
+        unenforced_ms = 1000 * (ports.clock.now() - self._enforced_at)
+        if journal := ports.ledger.journal:
+            unenforced_ms = min(unenforced_ms, ports.clock.wall_ms() - journal.stopped_ms + _LATE_MS)
+        return oldest.event.time_ms < before_ms - unenforced_ms
+
+    def _former_cutoff_ms(self, realm: str, pattern: tuple[str, str], former: History) -> int:
+        """Return the time before which a former history's events can go. Show a note if overdue ones must stay."""
+        ages = Ages(self._ports.stores.of(realm).histories, self._ports.ledger.time)
+        before_ms = ages.deletion_cutoff_ms(former)
+        if self._writes_notes and not former.expired(before_ms, 1) and ages.is_blocked(former):
+            match, uri = pattern
+            options = shlex.join(("--realm", realm, "--history", uri, "--match", match))
+            self._ports.counters.problems.report(
+                "expiry_blocked", _BLOCKED.format(options), options, for_s=3 * _NOTES_S
+            )
+        return before_ms
+
+    def _delete(self, deletions: list[_Deletion], done: _Done) -> None:
+        def count() -> None:
+            for request, setting in deletions:
+                if setting is not None:
+                    cut = Cut(request.realm, f"history {request.match} {request.topic}", setting)
+                    self._ports.counters.add_cut(cut, request.events_max)
+            done()
+
+        self._writer.keep_all([each.request for each in deletions], count)

@@ -1,4 +1,4 @@
-"""Find the stored events that a realm's histories no longer keep (protocol rule 114).
+"""Find the stored events that a realm's histories no longer keep (protocol rule 355).
 
 The tables store each history under its pattern. After a change of that pattern or a removal, the earlier events remain
 as a *former history*. Each of them follows the longest age of the histories that match its topic now.

@@ -13,7 +13,6 @@ from tests.unit.routing.meta.keyed import says, session_of
 from wampha.auth.fixed import FixedLogin
 from wampha.auth.steps import Grant
 from wampha.errors import NodeBehind, NotAuthorized, Unavailable
-from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Published
 from wampha.messages.payload import Payload
 from wampha.routing.inboxes.inboxes import InboxesFull
@@ -100,7 +99,9 @@ def test_no_inbox_opens_while_an_older_release_is_a_member(fleet: Fleet) -> None
 
 
 def test_a_stored_event_also_enters_inboxes_and_a_refused_one_does_not() -> None:
-    fleet = Fleet(histories=[Ring("prefix", "dev.", 10, 10_000)], limits=Limits(retained_topics_max=1))
+    fleet = Fleet(histories=[Ring("prefix", "dev.", 10, 10_000)])
+    for node in fleet.nodes.values():
+        object.__setattr__(node.router.stores.limits, "retained_topics_max", 1)
     holder, publisher = fleet.open("b", "d", "dev.#"), fleet["a"].join()
     post(publisher, 1, "dev.status", retain=True)
     post(publisher, 2, "dev.other", retain=True)

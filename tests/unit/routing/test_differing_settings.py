@@ -1,0 +1,285 @@
+"""While nodes have different settings for stored data, the one that keeps the most wins (G23)."""
+
+import pytest
+
+from tests.support.core import ALL, Cluster, Node, Reconnect
+from tests.unit.routing.meta.ordered import DOCS, RESUME, Place, docs
+from wampha.errors import NodeBehind
+from wampha.limits import Limits, LiveLimits
+from wampha.messages.model import Error
+from wampha.routing.pubsub import settings_exchange
+from wampha.routing.pubsub.settings_exchange import ABSENT_S
+from wampha.routing.rules.permissions import Permissions
+from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, sections_of
+from wampha.routing.store_settings import QueueRule, StoreSettings
+from wampha.state.commands import JOBS, VERSION, DeclareOrdered, Owner, Ring, Up, decode
+
+SHORT = Ring("prefix", "doc.", 2, 10**6)
+LONG = Ring("prefix", "doc.", 100, 10**6)
+LOWER = {"limit": docs(events_max=2), "bytes": docs(bytes_max=700), "topic_limit": docs(topic_events_max=2)}
+
+
+def realm(*rings, name="realm1", queues=()):
+    return RealmRules(name, {"user": Permissions([ALL])}, histories=rings, queues=queues)
+
+
+def template(prefix, *rings):
+    return RealmTemplate("prefix", prefix, realm(*rings, name=f"{prefix}*"))
+
+
+class Site(Place):
+    """The voters a, b and c."""
+
+    def __init__(self, *rings):
+        self.cluster = Cluster("nobody")
+        self.cluster.die("nobody")
+        for name in "abc":
+            self.start(name, *rings)
+        self.client = self.cluster["b"].join()
+
+    def start(self, name, *rings, voters="abc"):
+        log = self.cluster.log
+        node = Node(name, log=log, histories=rings, limits=LiveLimits.of(Limits()), up=False)
+        node.owner = node.ledger.owner = Owner(name, len(log.entries))
+        node.ledger.voters = list(voters)
+        self.cluster.nodes[name] = node
+        self.cluster._connect(node)
+        for each in self.cluster.nodes.values():
+            each.local_node.unlinked.discard(name)
+        log.append(Up(node.owner, (), "", "0", VERSION))
+        node.ledger.apply()  # a real node serves only after that
+        self.run()
+
+    def stop(self, names):
+        for name in names:
+            self.cluster.die(name)
+            self.run()
+
+    def reload(self, names, realms, templates=(), **limits):
+        for name in names:
+            self.cluster[name].limits.replace(Limits(**limits))
+            self.cluster[name].router.reconfigure(realms, templates)
+            self.run()
+
+    def send(self, name, count=1, topic="doc.1", realm="realm1", **options):
+        peer = self.cluster[name].join(realm=realm)
+        return [self.publish(number, topic, peer, **options) for number in range(count)][-1]
+
+    def stored(self, key=("prefix", "doc."), realm="realm1"):
+        archives = [node.ledger.tables.kept.archives[realm] for node in self.cluster.nodes.values()]
+        (count,) = {len(archive.histories[key].events) for archive in archives}
+        return count
+
+    def notes(self, name):
+        return " ".join(each.message for each in self.cluster[name].counters.problems.current())
+
+
+@pytest.mark.parametrize("lower", LOWER.values(), ids=LOWER)
+def test_a_lower_limit_applies_once_all_nodes_have_it(lower):
+    site = Site(DOCS)
+    site.reload("ab", [realm(lower)])
+    site.send("a", 5)
+    assert site.stored() == 5
+    assert "node c has other values for realms[realm1].history[doc.]; give all nodes" in site.notes("a")
+    assert not site.notes("c")
+    site.reload("c", [realm(lower)])
+    site.send("a")
+    assert site.stored() == 2
+    assert "other values" not in site.notes("a")
+
+
+@pytest.mark.parametrize("longer", [0, 10**6])
+def test_a_shorter_age_applies_once_all_nodes_have_it(longer):
+    site = Site(docs(age_ms=longer))
+    for node in site.cluster.nodes.values():
+        node.ledger.tables.leader = "a"
+    site.send("a", 3)
+    site.reload("ab", [realm(docs(age_ms=1000))])
+    site.run(3, 2)
+    assert site.stored() == 3
+    site.reload("c", [realm(docs(age_ms=1000))])
+    site.run(3, 2)
+    assert site.stored() == 0
+
+
+def test_a_node_without_an_ordered_history_keeps_it_complete_until_no_node_has_it():
+    site = Site(DOCS)
+    subscription = site.subscribed()
+    start = site.ask(RESUME, subscription)
+    site.stop("a")
+    site.start("a")
+    site.reload("b", [realm()])
+    site.send("a", 2)
+    assert site.resume(subscription, start) == [0, 1]
+    site.reload("c", [realm()])
+    assert isinstance(site.client.take()[-1], Reconnect)
+    site.send("a")
+    assert site.stored() == 2
+
+
+@pytest.mark.parametrize("added", ["shop.", "tenant.large."])
+def test_a_further_template_keeps_the_subscribers_of_other_realms(added):
+    site = Site()
+    site.reload("abc", [], [template("tenant.", DOCS)])
+    site.client = site.cluster["b"].join(realm="tenant.one")
+    subscription = site.subscribed()
+    start = site.ask(RESUME, subscription)
+    for name in "abc":
+        site.reload(name, [], [template("tenant.", DOCS), template(added)])
+        site.send("c", realm="tenant.one")
+        assert site.client.one().payload.args() == [0]
+    assert site.resume(subscription, start) == ([0, 0, 0] if added == "shop." else "missed")
+
+
+def test_a_realm_that_moves_into_an_ordered_template_was_not_complete_before():
+    site = Site()
+    site.reload("abc", [realm(name="tenant.own")], [template("tenant.", DOCS)])
+    site.client = site.cluster["b"].join(realm="tenant.one")
+    start = site.ask(RESUME, site.subscribed())
+    site.send("a", realm="tenant.own")
+    site.reload("abc", [], [template("tenant.", DOCS)])
+    site.client = site.cluster["b"].join(realm="tenant.own")
+    assert site.resume(site.subscribed(), start) == "missed"
+
+
+def test_a_realm_follows_the_template_that_covers_it_on_another_node():
+    site = Site()
+    site.reload("ab", [realm(SHORT, name="tenant.own")])
+    site.reload("c", [], [template("tenant.", LONG)])
+    site.send("a", 5, realm="tenant.own")
+    assert site.stored(realm="tenant.own") == 5
+
+
+def test_the_names_of_ordered_histories_include_those_of_earlier_releases():
+    sections = sections_of([realm(DOCS, name="tenant.own")], [template("tenant.", DOCS), template("shop.")])
+    names = {name.hex() for each in StoreSettings(sections, {}, b"").ordered.values() for name in each}
+    assert names > {"ccb926b869f9c3c6", "96a06940c32f87b0"}  # from release 0.10.0
+
+
+def test_every_node_stores_a_job_once_and_up_to_the_highest_limit():
+    site = Site()
+    site.reload("a", [realm(queues=(QueueRule("prefix", "job.", "mail", 400),))])
+    site.reload("b", [realm(queues=(QueueRule("exact", "job.mail", "mail", 10**6),))])
+    for name in "abc":
+        site.send(name, 2, "job.mail")
+    assert site.stored((JOBS, "mail")) == 6
+    assert "realms[realm1].queues[mail]" in site.notes("c")
+
+
+def test_the_highest_limits_of_retained_events_apply():
+    site = Site()
+    site.reload("ab", [realm()], retained_topics_max=1, kept_event_bytes_max=1024)
+    site.send("a", topic="one", retain=True)
+    assert not isinstance(site.publish("x" * 2000, "two", site.cluster["a"].join(), retain=True), Error)
+    assert "limits.kept_event_bytes_max, limits.retained_topics_max" in site.notes("a")
+    site.reload("c", [realm()], retained_topics_max=1)
+    assert isinstance(site.send("a", topic="three", retain=True), Error)
+
+
+def test_an_absent_voter_counts_for_a_while_also_after_restarts_of_the_others():
+    site = Site(LONG)
+    site.stop("c")
+    for name in "ab":
+        site.stop(name)
+        site.start(name, SHORT)
+    site.run(1, ABSENT_S - 90)
+    site.send("a", 5)
+    assert site.stored() == 5
+    assert "start c with the current file, or wait 2 min" in site.notes("a")
+    site.run(1, 90)
+    site.stop("a")
+    site.start("a", SHORT)  # the wait does not begin again
+    site.send("a")
+    assert site.stored() == 2
+
+
+def test_a_removed_voter_and_an_absent_observer_do_not_count():
+    site = Site(LONG)
+    site.start("observer", LONG)
+    site.stop("c")
+    for node in site.cluster.nodes.values():
+        node.ledger.voters = ["a", "b"]
+    site.reload("ab", [realm(SHORT)])
+    site.send("a", 5)
+    assert site.stored() == 5
+    site.stop(["observer"])
+    site.send("a")
+    assert site.stored() == 2
+
+
+@pytest.mark.parametrize("lower", LOWER.values(), ids=LOWER)
+def test_after_a_stop_of_all_nodes_nothing_shrinks_until_each_voter_is_known(lower):
+    site = Site(DOCS)
+    site.send("a", 5)
+    site.stop("abc")
+    site.start("a", lower)
+    site.start("b", lower)
+    site.send("a", 2)
+    assert site.stored() == 7
+    assert "the settings of node c are not known yet" in site.notes("a")
+    site.start("c", lower)
+    site.send("a")
+    assert site.stored() == 2
+
+
+def test_an_outdated_node_that_starts_first_waits_for_most_voters_and_ends_no_history():
+    site = Site(DOCS)
+    start = site.ask(RESUME, site.subscribed())
+    site.stop("abc")
+    site.start("a")
+    with pytest.raises(NodeBehind):
+        site.send("a")
+    site.start("b", DOCS)
+    site.send("a")
+    site.client = site.cluster["b"].join()
+    assert site.resume(site.subscribed(), start) == [0]
+
+
+def test_the_wait_for_most_voters_ends_and_an_empty_cluster_misses_nobody():
+    site = Site()
+    site.stop("abc")
+    site.start("a", SHORT)
+    site.run(2, Limits().decide_timeout_s)
+    site.send("a")
+    assert site.stored() == 1
+    assert not site.notes("a")
+
+
+def test_a_changed_limit_holds_no_publication_and_a_quiet_cluster_declares_nothing():
+    site = Site(DOCS)
+    site.cluster["a"].router.reconfigure([realm(docs(events_max=200))])
+    site.send("a")
+    site.run()
+    before = len(site.cluster.log.entries)
+    site.stop("c")
+    site.run(20)
+    assert DeclareOrdered not in {type(decode(entry)) for entry in site.cluster.log.entries[before:]}
+
+
+@pytest.mark.limit("SETTINGS_BYTES_MAX")
+def test_settings_that_are_too_large_to_declare_cut_nothing_while_they_differ(monkeypatch):
+    monkeypatch.setattr(settings_exchange, "SETTINGS_BYTES_MAX", 10)
+    site = Site(LONG)
+    site.send("a", 5)
+    assert not site.notes("a")
+    site.reload("b", [realm(SHORT)])
+    site.stop("a")
+    site.start("a", SHORT)
+    site.send("a")
+    assert site.stored() == 6
+    assert "node c are too large to compare" in site.notes("a")
+    site.reload("c", [realm(SHORT)])
+    site.send("a")
+    assert site.stored() == 2
+
+
+def test_a_full_store_accepts_the_event_that_cuts_a_history_to_its_corrected_limit():
+    site = Site(SHORT)
+    site.reload("c", [realm(LONG)])
+    site.send("a", 5)
+    site.cluster["a"].router.store_room.refusal = "no room"
+    site.cluster["a"].router.store_room.ticked = lambda: None
+    assert isinstance(site.send("a"), Error)
+    site.reload("c", [realm(SHORT)])
+    site.send("a")
+    assert site.stored() == 2

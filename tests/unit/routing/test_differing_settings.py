@@ -4,6 +4,8 @@ import pytest
 
 from tests.support.core import ALL, Cluster, Node, Reconnect
 from tests.unit.routing.meta.ordered import DOCS, RESUME, Place, docs
+from tests.unit.routing.test_cookies import Browser
+from wampha.auth.steps import BrowserCookie
 from wampha.errors import NodeBehind
 from wampha.limits import Limits, LiveLimits
 from wampha.messages.model import Error
@@ -176,6 +178,25 @@ def test_the_highest_limits_of_retained_events_apply():
     assert isinstance(site.send("a", topic="three", retain=True), Error)
 
 
+def test_the_highest_limit_of_cookies_applies_and_an_unknown_one_evicts_none():
+    def log_in(letters):
+        for letter in letters:
+            Browser(site.cluster["a"], BrowserCookie(letter * 24, 60.0), authid="joe")
+            site.run()
+        return len(site.cluster["b"].ledger.tables.cookies)
+
+    site = Site()
+    site.reload("ab", [realm()], cookies_max=1)
+    assert log_in("uvw") == 3
+    site.stop("abc")
+    for name in "ab":
+        site.start(name)
+    site.reload("ab", [realm()], cookies_max=1)
+    assert log_in("x") == 4
+    site.run(2, ABSENT_S)
+    assert log_in("y") == 1
+
+
 def test_an_absent_voter_counts_for_a_while_also_after_restarts_of_the_others():
     site = Site(LONG)
     site.stop("c")
@@ -268,7 +289,7 @@ def test_settings_that_are_too_large_to_declare_cut_nothing_while_they_differ(mo
     site.send("a")
     assert site.stored() == 6
     assert "node c are too large to compare" in site.notes("a")
-    site.reload("c", [realm(SHORT)])
+    site.reload("ac", [realm(SHORT)])
     site.send("a")
     assert site.stored() == 2
 

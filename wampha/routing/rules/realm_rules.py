@@ -63,7 +63,7 @@ class RealmTemplate:
 def sections_of(realms: Sequence[RealmRules], templates: Sequence[RealmTemplate]) -> tuple[Section, ...]:
     sections = [_section(rules, None) for rules in realms]
     sections += [_section(each.rules, (each.match, each.pattern)) for each in templates]
-    return tuple(sections)
+    return tuple(sorted(sections, key=lambda each: each.name))
 
 
 def _section(rules: RealmRules, pattern: Pattern | None) -> Section:

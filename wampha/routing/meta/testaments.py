@@ -28,6 +28,7 @@ from wampha.messages.options import BINARY, RECEIVER_LISTS, OptionsReader
 from wampha.messages.payload import Payload, Untranscodable
 from wampha.messages.values import Family, dump
 from wampha.names.uri import check_not_reserved
+from wampha.names.workers import nodes_in
 from wampha.routing.meta.sessions import undecided
 from wampha.routing.order.kinds import CHECK, MOOT, TESTAMENT
 from wampha.routing.order.pipeline import Pipelines
@@ -218,10 +219,12 @@ class TestamentApi:
 
 def check_members(tables: Tables) -> None:
     """Raise Unavailable if a member of the cluster cannot read session keys and retained testaments."""
-    if tables.newest < KEYS_SINCE and (older := tables.older_nodes(KEYS_SINCE)):
+    if tables.newest < KEYS_SINCE and (
+        older := [each.name for each, row in tables.nodes.items() if row.reads < KEYS_SINCE]
+    ):
         raise Unavailable(
             "Session keys and retained testaments cannot be used while a node runs an older release: "
-            f"{', '.join(older)}. Upgrade all nodes first."
+            f"{', '.join(nodes_in(older))}. Upgrade all nodes first."
         )
 
 

@@ -61,7 +61,7 @@ class Acceptor:
         session = MqttSession(gateway, client_id, auth)
         session.attach(connection)
         session.is_bridge = connect.is_bridge
-        limit_s = settings.session_expiry_max_s
+        limit_s = gateway.expiry_max_s
         wanted_s = connect.properties.get("session_expiry", 0 if connect.clean or connect.version == V5 else limit_s)
         session.expiry_s = min(wanted_s, limit_s)
         session.will_delay_s = 0 if connect.will is None else connect.will.properties.get("will_delay", 0)

@@ -19,6 +19,7 @@ from wampha.config.mqtt import DURABLE_WINDOW_MAX
 from wampha.mqtt.connection import Receiver
 from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.outgoing import WINDOW_MAX, Outgoing
+from wampha.mqtt.readers import Readers
 from wampha.mqtt.subscriber import Stored, Subscriber
 from wampha.mqtt.topics import split_group
 from wampha.mqtt.wamp_side import WampSide
@@ -30,6 +31,7 @@ from wampha.state import inbox_requests as requests
 from wampha.state.commands import KeptEvent
 
 _SAVE_S: Final = 0.1  # between two saves that nothing waits for
+_ACKNOWLEDGING_S: Final = 1.0  # before a connection closes; otherwise each reconnect could repeat the same messages
 _DIGEST_BITS: Final = 47  # a receipt is a packet identifier and a digest, in 63 bits
 _UNKEPT: Final = "The client has left before it acknowledged a message that its inbox lacks, such as a too large one."
 _NOT_FOR_MEMBER: Final = "The group has dealt the message to a member that may not receive it."
@@ -57,7 +59,14 @@ class Durable:
     """A session's open inbox."""
 
     def __init__(
-        self, owned: OwnedInbox, owner: Receiver, wamp: WampSide, outgoing: Outgoing, subscriber: Subscriber
+        self,
+        owned: OwnedInbox,
+        owner: Receiver,
+        wamp: WampSide,
+        outgoing: Outgoing,
+        subscriber: Subscriber,
+        *,
+        readers: Readers,
     ) -> None:
         self._filters: Final = {_read_filter(each.data).text: each for each in owned.filters}  # by their text
         self._seats: Final[dict[requests.Filter, set[int]]] = {}  # -> the serials that were taken from the seat
@@ -73,6 +82,7 @@ class Durable:
         self._permissions: Final = wamp.session.permissions  # of the login; a reload replaces the session's
         self._outgoing: Final = outgoing
         self._subscriber: Final = subscriber
+        self._readers: Final = readers
         self._after, self._saved = self._state.after, owned.state
         self._timer: Cancellable | None = None
         self._steps = 0  # since the last save
@@ -85,6 +95,17 @@ class Durable:
         changes = {} if self._state.owes_retained else {"retain_handling": NO_RETAINED}
         return [msgspec.structs.replace(_read_filter(each.data), **changes) for each in self._filters.values()]
 
+    def check_filters(self) -> None:
+        """Raise Refused if `start` would stop or change a filter's queue, while another node might keep it."""
+        session = self._wamp.session
+        for text, stored in self._filters.items():
+            if not (stored.queues or stored.group):
+                continue
+            if self._subscriber.filter(text) is None and (nodes := self._readers.granting_filters(session)):
+                raise self._readers.refusal(session, f"this node refuses the session's filter {text!r}", nodes)
+            if self._pattern(text) != stored.pattern and (nodes := self._readers.with_other_dots()):
+                raise self._readers.refusal(session, f"mqtt.dots changes the session's filter {text!r} here", nodes)
+
     def start(self, done: Stored) -> None:
         """Queue the unfinished messages of earlier sessions, and take the seats. The filters must be subscribed.
 
@@ -93,7 +114,7 @@ class Durable:
         state, copies, released = self._state, list[Copy](), list(self._state.released)
         for serial, packet_id, qos in state.unfinished:
             found = dict(self.owned.read(serial - 1, 1)).get(serial)
-            if found is not None and self._is_in_doubt(found.topic):
+            if found is not None and self._is_in_doubt(found):
                 return  # without a save, since the inbox is not open yet
             if found is not None and (copy := self._copy(None, serial, found, qos if packet_id else 0)):
                 copy.id = packet_id
@@ -206,13 +227,13 @@ class Durable:
         With `until`, read only the session's own events up to that serial.
         """
         if until is None and self._dealt:
-            if self._is_in_doubt(self._dealt[0][2].topic):
+            if self._is_in_doubt(self._dealt[0][2]):
                 return False
             seat, serial, event = self._dealt.popleft()
             copy = self._copy(seat, serial, event) if seat in self._seats else None
         elif (found := self.owned.read(self._after, 1)) and (until is None or found[0][0] <= until):
             serial, event = found[0]
-            if self.owned.is_early(serial) or self._is_in_doubt(event.topic):
+            if self.owned.is_early(serial) or self._is_in_doubt(event):
                 return False
             self._after = serial
             copy = self._copy(None, self._after, event)
@@ -229,15 +250,38 @@ class Durable:
         if has_refused or not all(self._wamp.may_receive(each.message.uri) for each in self._outgoing.unsent()):
             self._await_login()
 
-    def _is_in_doubt(self, topic: str) -> bool:
-        """Return True, and close the connection, if a reload has forbidden this topic. The next login decides.
+    def _is_in_doubt(self, event: KeptEvent) -> bool:
+        """Return True, and close the connection, if the session may not get an event, but its next login might.
 
         A session whose password has changed has no permissions for a moment, and must not discard its queue.
         """
-        if self._wamp.session.permissions is self._permissions or self._wamp.may_receive(topic):
-            return False
-        self._await_login()
-        return True
+        session = self._wamp.session
+        if self._wamp.may_receive(event.topic):
+            if not event.lists or self._wamp.guest.may_receive(event):
+                return False
+            nodes = self._readers.with_other_role(session)
+        elif session.permissions is self._permissions:
+            nodes = self._readers.permitting(session, self.owned.name, event.topic)
+        else:
+            self._await_login()
+            return True
+        if nodes:
+            self._leave_to(nodes, f"the session may not read a queued message on {event.topic!r} here")
+        return bool(nodes)
+
+    def keeps_unencoded(self, message: Message) -> bool:
+        """Return True, and close the connection, if a message's encoder has failed, and another node needs none."""
+        encoder = self._wamp.translator.encoder_of(message.uri)
+        nodes = self._readers.without_encoder(encoder) if encoder else []
+        if nodes:
+            self._leave_to(nodes, f"the encoder {encoder!r} fails for a message of the session")
+        return bool(nodes)
+
+    def _leave_to(self, nodes: Collection[str], cause: str) -> None:
+        """Stop sending and close the connection, because these nodes could deliver the next message (rule 177)."""
+        self._outgoing.pauses += 1
+        refused = self._readers.refusal(self._wamp.session, cause, nodes)
+        self._wamp.host.clock.call_later(_ACKNOWLEDGING_S, self._owner.close, refused)
 
     def _await_login(self) -> None:
         self._outgoing.pauses += 1

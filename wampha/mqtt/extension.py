@@ -18,6 +18,7 @@ from wampha.names.workers import number_of
 
 if TYPE_CHECKING:
     from wampha.mqtt.gateway import Gateway
+    from wampha.mqtt.read_rules import ReadRules
 
 _SUBPROTOCOLS: Final = ("mqtt", "mqttv3.1")
 
@@ -45,7 +46,16 @@ class MqttExtension(Extension):
     check = staticmethod(consistency.check)
 
     def prepare(self, settings: Settings) -> Callable[[], None]:
-        return (lambda: None) if self._gateways else partial(self._build, settings)
+        from wampha.mqtt.read_rules import ReadRules
+
+        return partial(self._apply, settings, ReadRules.of(self.host.node_settings(settings)))
+
+    def _apply(self, settings: Settings, rules: ReadRules) -> None:
+        if not self._gateways:
+            self._build(settings)
+        self._readers.adapt(rules)
+        limits = {name: value for each in self._gateways for name, value in each.own_limits().items()}
+        self.host.router.stores.declare(limits, rules.packed)
 
     def _build(self, settings: Settings) -> None:
         from wampha.guests import Guests
@@ -53,27 +63,33 @@ class MqttExtension(Extension):
         from wampha.mqtt.connection import MqttWebSocketConnection, TcpFactory
         from wampha.mqtt.gateway import Gateway
         from wampha.mqtt.moves import Moves
-        from wampha.mqtt.readers import forbidden
+        from wampha.mqtt.readers import Readers
 
         host, guests, gateways = self.host, Guests(self.host), list[Gateway]()
         self._gateways, self._moves = gateways, Moves(host, guests)
         self._hand_overs = HandOvers(host, self._moves, gateways)
-        hand_over = self._hand_overs.start
+        self._readers = Readers(host)
         whole = [each.mqtt for each in host.node_settings(settings).listeners if MQTT in each.protocols]
         only_realm = settings.realms[0].name if len(settings.realms) == 1 else None
         for section, listener in zip(settings.listeners, host.listeners.configured, strict=True):
             if MQTT not in section.protocols:
                 continue
             service = listener.path_services.get(MQTT, listener.service)
-            auth = service.listener_auth
-            gateways.append(Gateway(host, guests, section, whole=whole, listener_auth=auth, hand_over=hand_over))
-            acceptor = Acceptor(gateways[-1], self._moves, section.mqtt.realm or only_realm)
+            gateway = Gateway(
+                host,
+                guests,
+                section,
+                number=len(gateways) + 1,
+                listener_auth=service.listener_auth,
+                readers=self._readers,
+                whole=whole,
+                hand_over=self._hand_overs.start,
+            )
+            gateways.append(gateway)
+            acceptor = Acceptor(gateway, self._moves, section.mqtt.realm or only_realm)
             take_over = partial(MqttWebSocketConnection.take_over, acceptor)
             listener.serve_other(TcpFactory(service, acceptor), dict.fromkeys(_SUBPROTOCOLS, take_over))
-        inboxes = host.router.inboxes
-        inboxes.posting.forbidden = partial(forbidden, host.router.rules_of)
-        inboxes.limits = next((each.inbox_limits for each in gateways if each.settings.durable_sessions), None)
-        inboxes.posting.is_extended = any(each.extended_queues for each in whole)
+        host.router.inboxes.posting.forbidden = self._readers.forbidden
 
     def on_fenced(self) -> None:
         self._moves.reset()

@@ -13,9 +13,11 @@ from wampha.config.schema import ListenerSettings
 from wampha.extension import Host
 from wampha.guests import GuestRealm, Guests
 from wampha.mqtt.queue_budget import QueueBudget
+from wampha.mqtt.readers import Readers
 from wampha.mqtt.repeats import Repeats
 from wampha.mqtt.translator import Translator
 from wampha.mqtt.wamp_side import WampSide
+from wampha.routing.rules.inbox_limits import named_limits
 from wampha.state.inbox_requests import InboxLimits
 
 _PROBLEM_S: Final = 300.0
@@ -31,7 +33,9 @@ class Gateway:
         guests: Guests,
         section: ListenerSettings,
         *,
+        number: int,  # among the MQTT listeners; endpoints may differ between nodes
         listener_auth: ListenerAuth,
+        readers: Readers,
         whole: Sequence[MqttSettings],  # of all MQTT listeners, before their limits were divided among workers
         hand_over: Callable[[Any, Callable[[], None]], bool],  # `HandOvers.start`
     ) -> None:
@@ -42,6 +46,10 @@ class Gateway:
         self.endpoint: Final = section.endpoint
         self.listener_auth: Final = listener_auth
         self.hand_over: Final = hand_over
+        self.readers: Final = readers
+        self._stores: Final = host.router.stores
+        self._durable_key: Final = f"mqtt.durable_sessions of MQTT listener {number}"
+        self._expiry_key: Final = f"mqtt.session_expiry_max_s of MQTT listener {number}"
         count, size = max(each.kept_sessions_max for each in whole), max(each.queues_bytes_max for each in whole)
         is_extended = any(each.extended_queues for each in whole)
         self.inbox_limits: Final = InboxLimits(count, host.limits.client_queue_bytes_max, size, is_extended)
@@ -49,6 +57,23 @@ class Gateway:
         self.repeats: Final = Repeats(host.clock, settings.repeat_max_s)
         self.online = 0
         self.offline: Final = Counter[str]()  # realm -> its sessions in memory that wait for their clients
+
+    def own_limits(self) -> dict[str, int]:
+        """Return the settings for durable sessions that this node declares to the others."""
+        return {
+            **named_limits(self.inbox_limits),
+            self._durable_key: int(self.settings.durable_sessions),
+            self._expiry_key: self.settings.session_expiry_max_s,
+        }
+
+    @property
+    def is_durable(self) -> bool:
+        """True if this listener has `durable_sessions` on any node."""
+        return bool(self._stores.highest(self._durable_key))
+
+    @property
+    def expiry_max_s(self) -> int:
+        return self._stores.highest(self._expiry_key) if self.is_durable else self.settings.session_expiry_max_s
 
     def translator(self, realm: GuestRealm) -> Translator:
         found = self._translators.get(realm)
@@ -58,7 +83,7 @@ class Gateway:
 
     def obstacle(self) -> str | None:
         """Return why a session cannot get a new inbox, or None if it can."""
-        return self.host.router.inboxes.obstacle() if self.settings.durable_sessions else "mqtt.durable_sessions is off"
+        return self.host.router.inboxes.obstacle() if self.is_durable else "mqtt.durable_sessions is off"
 
     def count_offline(self, realm: str, change: int) -> None:
         self.offline[realm] += change

@@ -12,6 +12,7 @@ from wampha.errors import InvalidArgument, NotAuthorized, WampError
 from wampha.messages.model import Challenge
 from wampha.mqtt.client import answer_to_challenge
 from wampha.mqtt.conventions import is_bridge_state
+from wampha.mqtt.message import Copy
 from wampha.mqtt.moves import KeptState, MoveFailed, Moves
 from wampha.mqtt.session import MqttSession, State
 from wampha.mqtt.waiting import POLL_S
@@ -19,6 +20,7 @@ from wampha.mqtt.wamp_side import reason_of
 from wampha.mqtt.wire.packets import FAILURE, NO_PROPERTIES, TEMPORARY, V5, Filter, Properties, Publish, Reason, Refused
 from wampha.routing.inboxes.inboxes import InboxesFull
 from wampha.routing.ports import Cancellable
+from wampha.state.inbox_table import Inbox
 from wampha.state.session_table import SessionRow
 
 _Result = TypeVar("_Result")
@@ -41,6 +43,7 @@ class Opening:
         self._host: Final = session.gateway.host
         self._keys: Final = self._host.router.session_keys
         self._inboxes: Final = self._host.router.inboxes
+        self._readers: Final = session.gateway.readers
         self._waiting: Final = moves.waiting
         self._timer: Cancellable | None = None
         self._subscribed = 0  # the most subscriptions so far
@@ -170,7 +173,9 @@ class Opening:
             holder = self._holder()
             if only and (holder is None or holder.id != only):
                 raise Refused("the session has ended or moved meanwhile", Reason.SERVER_UNAVAILABLE)
-            clean = clean or (holder is not None and not self._may_continue(holder))
+            if not (clean or holder is None or self._may_continue(holder)):
+                self._check_role()
+                clean = True
             try:
                 state = None if holder is None else await self._wait(self._moves.release(holder, clean=clean))
                 silent = state is not None and state.has_will
@@ -247,19 +252,37 @@ class Opening:
         if state.filters:
             await self._wait(moves.arrival(holder))  # of the events that the client got at the old node
             if not await self._subscribe(state.filters):
+                self._leave_to(self._readers.granting_filters(session.session), "this node refuses a session's filter")
                 await self._reset()
                 return False
         copies = await self._wait(moves.fetch(holder, session, self._restart_timer))
         if copies and session.session.was_chosen_by_role and session.session.authrole != holder.authrole:
+            self._check_role()
             session.report_dropped(len(copies), _OTHER_ROLE)
             await self._reset()
             return False
         if copies:
             await self._wait(moves.arrival(holder))  # of the events that both sessions get
+        self._check_messages(copies)
         session.outgoing.prepend(copies, state.released)
         session.drop_forbidden()
         session.publisher.restore(state.received)
         return True
+
+    def _leave_to(self, nodes: Sequence[str], cause: str) -> None:
+        """Refuse the client if there are nodes that would keep what this node is about to drop (protocol rule 177)."""
+        if nodes:
+            raise self._readers.refusal(self._session.session, cause, nodes)
+
+    def _check_role(self) -> None:
+        self._leave_to(self._readers.with_other_role(self._session.session), "the session has another role here")
+
+    def _check_messages(self, copies: Sequence[Copy]) -> None:
+        session = self._session
+        for uri in dict.fromkeys(each.message.uri for each in copies):
+            if not session.wamp.may_receive(uri):
+                nodes = self._readers.permitting(session.session, session.client_id, uri)
+                self._leave_to(nodes, f"the session may not read a queued message on {uri!r} here")
 
     async def _subscribe(self, filters: Sequence[Filter]) -> bool:
         """Authorize and subscribe the filters of an earlier session. Return False if one is no longer permitted."""
@@ -291,6 +314,8 @@ class Opening:
         session.is_taking = False  # nothing exists only here
         if session.connection is None:
             raise Refused("the client has left", Reason.UNSPECIFIED)
+        if found is not None and not clean:
+            self._protect(found)
         discard = partial(self._inboxes.discard, session.session, session.client_id)
         error = await self._wait(self._answer(partial(session.open_inbox, clean=clean) if is_wanted else discard))
         if isinstance(error, InboxesFull):
@@ -305,10 +330,19 @@ class Opening:
                 await self._subscribe(filters)
         except MoveFailed:
             raise Refused("the session's filters cannot be authorized now", Reason.SERVER_UNAVAILABLE) from None
+        inbox.check_filters()
         await self._wait(self._answer(inbox.start))
         session.is_durable, session.publisher.inbox = True, inbox
         session.publisher.restore(inbox.inherited)
         return inbox.owned.present
+
+    def _protect(self, inbox: Inbox) -> None:
+        """Prevent that this node's settings alone empty an inbox, or shorten its expiry. Raises Refused."""
+        session = self._session
+        if not self._inboxes.is_own(session.session, inbox):
+            self._check_role()
+        elif self._host.router.stores.unknown and session.expiry_s == session.gateway.expiry_max_s:
+            session.expiry_s = max(session.expiry_s, inbox.expiry_s)
 
     async def _reset(self) -> None:
         session = self._session

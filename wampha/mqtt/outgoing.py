@@ -67,6 +67,7 @@ class Inbox(Protocol):
     def has_queued(self, message: Message) -> bool: ...
     def is_chosen(self, message: Message, text: str) -> bool: ...
     def read(self, until: int | None) -> Copy | bool: ...
+    def keeps_unencoded(self, message: Message) -> bool: ...
     def progressed(self) -> None: ...
     def save(self, done: Callable[[], None]) -> None: ...
 
@@ -311,9 +312,14 @@ class Outgoing:
             ):
                 return
             else:
+                if entry.message.payload is None and self._stays_in_inbox(entry):
+                    return
                 room -= max(_STEP_BYTES, entry.message.size)
                 queue.popleft()
                 self._write(channel, entry)
+
+    def _stays_in_inbox(self, copy: Copy) -> bool:
+        return self.inbox is not None and bool(copy.source) and self.inbox.keeps_unencoded(copy.message)
 
     def _lacks_low_id(self) -> bool:
         used, released = self._in_flight, self.released

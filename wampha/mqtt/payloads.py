@@ -183,7 +183,7 @@ class Dynamic:
         self._parsers: Final = parsers
         self._realm: Final = settings.realm or realm
         self._decoder: Final = str(settings.decoder)
-        self._encoder: Final = str(settings.encoder)
+        self.encoder: Final = str(settings.encoder)
         self._call: Final = call
 
     def decode(self, uri: str, topic: str, data: bytes, done: Callable[[Decoded | Refused], None]) -> None:
@@ -202,16 +202,16 @@ class Dynamic:
 
         def answered(result: ProcedureResult) -> None:
             try:
-                value = _returned(self._encoder, result)
+                value = _returned(self.encoder, result)
             except Refused as refused:
                 done(refused)
                 return
             value = value.encode(errors="replace") if type(value) is str else value
-            done(value if type(value) is bytes else _invalid(f"{self._encoder} returned neither binary nor a string"))
+            done(value if type(value) is bytes else _invalid(f"{self.encoder} returned neither binary nor a string"))
 
         args, kwargs = _arguments(payload)
         present = (args, kwargs) if kwargs else (args or None, None)  # as in Crossbar
-        self._call(CallProcedure(self._realm, self._encoder, (topic, uri, *present)), answered)
+        self._call(CallProcedure(self._realm, self.encoder, (topic, uri, *present)), answered)
 
 
 def _returned(procedure: str, result: ProcedureResult) -> Any:

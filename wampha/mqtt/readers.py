@@ -1,26 +1,124 @@
-"""Find the durable sessions that may not receive a message, before it enters their queues (protocol rule 238)."""
+"""Decide which messages and filters a kept session may lose: only those that all nodes refuse (rules 177, 238)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
+from typing import Final
 from urllib.parse import unquote
 
 from wampha.auth.users import Name
+from wampha.extension import Host
+from wampha.mqtt.read_rules import ReadingRole, ReadRules
 from wampha.mqtt.topics import name_in_uris
-from wampha.routing.rules.realm_rules import RealmRules
+from wampha.mqtt.wire.packets import Reason, Refused
+from wampha.routing.rules.permissions import Authorizer, Permissions
+from wampha.routing.sessions.session import Session
 from wampha.state.inbox_table import Inbox
 
+_NOTE_S: Final = 60.0
 
-def forbidden(
-    rules_of: Callable[[str], RealmRules | None], realm: str, topic: str, inboxes: Collection[Inbox]
-) -> list[str]:
-    """Return the names of the inboxes whose last login lacks the static permission for this topic.
 
-    A group is never among them. Nor is a session whose role is gone, because its user may have another one now.
-    """
-    rules, denying = rules_of(realm), {}
-    for name in {each.user[1] for each in inboxes} if rules else ():
-        fixed = role.fixed if rules and (role := rules.roles.get(name)) else None
+class Readers:
+    """Compares this node's `ReadRules` with those of the others. Their rules only keep data, and never deliver any."""
+
+    def __init__(self, host: Host) -> None:
+        self._differing: dict[str, ReadRules] = {}  # node -> its rules, unless they equal this node's
+        self._stores: Final = host.router.stores
+        self._rules_of: Final = host.router.rules_of
+        self._problems: Final = host.counters.problems
+        self._own = ReadRules()
+        self._version: int | None = None  # of the stores, for `_differing`
+
+    def adapt(self, own: ReadRules) -> None:
+        self._own = own
+        self._version = None
+
+    def _others(self) -> dict[str, ReadRules]:
+        if self._version != self._stores.version:
+            self._version = self._stores.version
+            declared = self._stores.other_readers().items()
+            self._differing = {node: ReadRules.unpack(data) for node, data in declared if data != self._own.packed}
+        return self._differing
+
+    def _nodes(self, is_wanted: Callable[[ReadRules], bool]) -> list[str]:
+        return [node for node, rules in self._others().items() if is_wanted(rules)]
+
+    # ---- at the publisher's node
+
+    def forbidden(self, realm: str, topic: str, inboxes: Collection[Inbox]) -> list[str]:
+        """Return the names of the inboxes whose last login lacks the static permission for this topic on all nodes.
+
+        A group is never among them. Nor is a session whose role is gone, because its user may have another one now.
+        """
+        rules = self._rules_of(realm)
+        denied = _denied(rules.roles, topic, inboxes) if rules else []
+        for other in self._others().values():
+            roles = other.roles_in(realm)
+            unknown_there = [each for each in denied if each.user[1] not in roles]
+            denied = unknown_there + _denied(roles, topic, denied)
+        return [each.name for each in denied]
+
+    # ---- at the subscriber's node; each method returns the names of other nodes
+
+    def granting_filters(self, session: Session) -> list[str]:
+        """Return the nodes that might grant the session a filter that this node has refused."""
+        own = self._own.roles_in(session.realm).get(session.authrole)
+
+        def differs(other: ReadRules) -> bool:
+            return other.omitted != self._own.omitted or any(each != own for each in self._roles_at(other, session))
+
+        return [*self._nodes(differs), *self._stores.unknown]
+
+    def permitting(self, session: Session, client_id: str, topic: str) -> list[str]:
+        """Return the nodes whose static permissions let the session read this topic."""
+        authid = session.authid if session.grant.verified else ""
+
+        def permits(other: ReadRules) -> bool:
+            roles = self._roles_at(other, session)
+            return any(each.fixed.for_name(authid, name_in_uris, client_id).may_receive(topic) for each in roles)
+
+        return self._nodes(permits)
+
+    def with_other_role(self, session: Session) -> list[str]:
+        return self._nodes(lambda other: bool(self._other_roles(other, session)))
+
+    def with_other_dots(self) -> list[str]:
+        return self._nodes(lambda other: not other.dots <= self._own.dots)
+
+    def without_encoder(self, encoder: str) -> list[str]:
+        return self._nodes(lambda other: encoder not in other.encoders)
+
+    def _other_roles(self, other: ReadRules, session: Session) -> frozenset[str]:
+        """Return the roles that another node gives the session's user in place of its role here."""
+        here = self._own.roles_of(session.authid)
+        there = other.roles_of(session.authid)
+        return there - here if session.authrole in here - there else frozenset()
+
+    def _roles_at(self, other: ReadRules, session: Session) -> list[ReadingRole]:
+        roles = other.roles_in(session.realm)
+        names = self._other_roles(other, session) or (session.authrole,)
+        return [roles[name] for name in names if name in roles]
+
+    def refusal(self, session: Session, cause: str, nodes: Collection[str]) -> Refused:
+        """Show in the status why a client loses its connection, and return the reason. The client will retry."""
+        shown = (f"{each} (not back since the restart)" if each in self._stores.unknown else each for each in nodes)
+        message = (
+            f"{cause}, but the settings of {', '.join(sorted(shown))} may let it continue. "
+            "The session keeps its messages. Run all nodes with the same file"
+        )
+        clients = f"MQTT clients of role {session.authrole!r} in realm {session.realm!r}"
+        subject = f"{session.realm} {session.authrole}"
+        self._problems.report("mqtt_settings_differ", f"disconnects {clients}: {message}", subject, for_s=_NOTE_S)
+        return Refused(message, Reason.SERVER_UNAVAILABLE)
+
+
+def _denied(
+    roles: Mapping[str, Permissions | Authorizer | ReadingRole], topic: str, inboxes: Collection[Inbox]
+) -> list[Inbox]:
+    """Return the sessions' inboxes that have one of these roles, and lack its static permission for the topic."""
+    denying = {}
+    for name in {each.user[1] for each in inboxes}:
+        fixed = roles[name].fixed if name in roles else None
         if fixed is not None and not fixed.may_receive(topic):  # without names, it permits only what all names may do
             denying[name] = fixed
     if not denying:
@@ -35,5 +133,5 @@ def forbidden(
                 own = denying[role_name].for_name("" if kind == Name.UNVERIFIED else authid, name_in_uris, each.name)
                 verdicts[key] = own.may_receive(topic)
             if not verdicts[key]:
-                found.append(each.name)
+                found.append(each)
     return found

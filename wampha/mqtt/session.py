@@ -221,7 +221,9 @@ class MqttSession(RouterClient):
                 result.close(None if result.present else 0)
                 done(Unavailable("The client has left."))
             else:
-                self.inbox = Durable(result, self, self.wamp, self.outgoing, self.subscriber)
+                self.inbox = Durable(
+                    result, self, self.wamp, self.outgoing, self.subscriber, readers=self.gateway.readers
+                )
                 self.is_durable = result.present  # a new inbox is deleted unless CONNACK follows
                 done(None)
 
@@ -361,7 +363,7 @@ class MqttSession(RouterClient):
         if expiry_s and not self.expiry_s and self.gateway.settings.session_expiry_max_s:
             raise Violation("DISCONNECT sets a session expiry, but CONNECT had none", Reason.PROTOCOL_ERROR)
         if expiry_s is not None:
-            self.expiry_s = min(expiry_s, self.gateway.settings.session_expiry_max_s)
+            self.expiry_s = min(expiry_s, self.gateway.expiry_max_s)
         if packet.reason == Reason.SUCCESS:
             self.discard_will()
         self._disconnect(None)

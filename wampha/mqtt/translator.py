@@ -151,6 +151,10 @@ class Translator:
         self._last.routes = () if routes is None else routes.match(event.topic)
         return self._last
 
+    def encoder_of(self, uri: str) -> str | None:
+        mapping = self._mappings.first(uri)
+        return mapping.encoder if isinstance(mapping, Dynamic) else None
+
     def _stored(self, event: KeptEvent) -> Message:
         """Translate a stored event. The time since its publication counts for its expiry."""
         message = self._message(event.topic, event.publication, *self.realm.read(event))

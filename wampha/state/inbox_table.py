@@ -96,6 +96,7 @@ class News(msgspec.Struct):
     queued: list[tuple[str, int, Collection[str], int]] = []  # (realm, publication id, its inboxes and groups, serial)
     woken: list[tuple[str, str]] = []  # (realm, inbox) whose seat got events, or whose holder has lost it
     dropped: list[tuple[str, str, int, str]] = []  # (realm, inbox, number of undelivered events, cause)
+    cuts: list[tuple[str, str, int]] = []  # (realm, lowered setting, those of the dropped events that it has caused)
     is_full: bool = False  # a realm's queues exceed their room
     references: int = 0  # added or removed; all releases must count alike, because rule 225 depends on it
 
@@ -132,6 +133,8 @@ class InboxTable:
         self.record_bytes = 0
         self.queue_bytes = 0  # of the events and their references
         self.dropped = 0  # events that the limits have pushed out; snapshots omit it
+        self._was_queue_lowered = False  # only for `News.cuts`, so snapshots omit it
+        self._exceeds_lowered_room = False  # the same; it lasts until an event finds room
 
     def __del__(self, disposal: Disposal = DISPOSAL) -> None:  # at exit, the default outlives the module's names
         for each in (self.inboxes, self.events, self._copies, self._sizes):
@@ -165,7 +168,9 @@ class InboxTable:
             if (inbox := self.inboxes.get(request.name)) is not None and request.serials:
                 self._remove(inbox, request, news)
             elif inbox is not None:
-                self._drop(inbox, request.bytes_max, news, "realm_full")
+                count = self._drop(inbox, request.bytes_max, news, "realm_full")
+                if count and self._exceeds_lowered_room:
+                    news.cuts.append((self.realm, "mqtt.queues_bytes_max", count))
         elif inbox is not None:
             _HANDLERS[type(request)](self, request, inbox, news)
 
@@ -195,7 +200,10 @@ class InboxTable:
         elif targets:
             serial = self.serial
             self.add_event(serial, stored, len(targets))
-            news.is_full = news.is_full or self.queue_bytes > self.queue_bytes_max
+            if self.queue_bytes > self.queue_bytes_max:
+                news.is_full = True
+            else:
+                self._exceeds_lowered_room = False
             news.queued.append((self.realm, stored.event.publication, targets, serial))
             for inbox in targets.values():
                 inbox.queue.append(serial)
@@ -203,7 +211,10 @@ class InboxTable:
                 if inbox.seats and inbox.count == 1:  # with older events in the group, all seats are full
                     self._deal(inbox, inbox.seats, news)
                 if inbox.event_bytes > size_max:
-                    self._drop(inbox, size_max, news, "queue_full")
+                    is_cut = self._was_queue_lowered and inbox.event_bytes - size > size_max
+                    count = self._drop(inbox, size_max, news, "queue_full")
+                    if is_cut:
+                        news.cuts.append((self.realm, "limits.client_queue_bytes_max", count))
 
     def _permitted(self, targets: dict[str, Inbox], request: Posted, news: News) -> dict[str, Inbox]:
         listed = {name: targets.pop(name) for name in request.names if name in targets}
@@ -232,7 +243,8 @@ class InboxTable:
                 _advance(group, 1, self._sizes[serial])
                 news.woken.append((self.realm, seat.name.rpartition(SEPARATOR)[2]))
 
-    def _drop(self, inbox: Inbox, bytes_max: int, news: News, cause: str) -> None:
+    def _drop(self, inbox: Inbox, bytes_max: int, news: News, cause: str) -> int:
+        """Drop the oldest events of a queue that exceeds `bytes_max`, and return their number."""
         end, size, queue = inbox.head, inbox.event_bytes, inbox.queue
         while size > bytes_max and end < len(queue):
             end, size = end + 1, size - self._sizes[queue[end]]
@@ -243,6 +255,7 @@ class InboxTable:
             news.dropped.append((self.realm, inbox.name, count, cause))
             if inbox.size and inbox.holder:
                 self._refill(inbox, news)
+        return count
 
     def _remove(self, inbox: Inbox, request: Trim, news: News) -> None:
         """Remove the request's events from any place in a queue. Only a session's own queue is sorted."""
@@ -277,7 +290,8 @@ class InboxTable:
     def _open(self, request: Open, inbox: Inbox | None, news: News) -> None:
         if inbox is None and (request.holder or request.name in self.inboxes or SEPARATOR in request.name):
             return
-        self.limits, existed = request.limits, inbox is not None
+        self._set_limits(request.limits)
+        existed = inbox is not None
         if inbox is not None:
             self._close(Close(self.realm, inbox.name, inbox.holder, 0, 0 if request.clean else 1), inbox, news)
         if inbox is None or request.clean:
@@ -291,6 +305,14 @@ class InboxTable:
         inbox.user = _compact(request.user, inbox.name)
         inbox.holder, inbox.expiry_s, inbox.closed_ms = request.session, request.expiry_s, 0
         self._charge(inbox, size)
+
+    def _set_limits(self, limits: InboxLimits) -> None:
+        former = self.limits
+        self.limits = limits
+        if limits.queue_bytes_max < former.queue_bytes_max:
+            self._was_queue_lowered = True
+        if limits.bytes_max < former.bytes_max:
+            self._exceeds_lowered_room = self.queue_bytes > self.queue_bytes_max
 
     def _listen(self, request: Listen, inbox: Inbox, news: News) -> None:
         filters = {(each.pattern, each.group): each for each in inbox.filters}

@@ -22,6 +22,7 @@ from wampha.ledger.disk.stored_data import persistent_part
 from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.names.filters import matches
+from wampha.routing.rules.inbox_limits import EXTENDED
 from wampha.state.commands import VERSION, Command, Down, ExtendInboxes, InboxKeep, Lead, Outcome, Posted, Up, decode
 from wampha.state.inbox_requests import Filter, InboxLimits
 from wampha.state.inbox_table import SEPARATOR, Inbox
@@ -101,7 +102,7 @@ class World(Cluster):
             reports_sessions=True,
             limits=Limits(order_wait_s=0.1),
         )
-        node.router.inboxes.posting.is_extended = self._is_extended
+        node.router.stores.declare({EXTENDED: int(self._is_extended)})
         self._connect(node)
         self._commit(Up(node.owner, (), "", "", VERSION))
         node.ledger.install(self.machine, len(self.log.entries))

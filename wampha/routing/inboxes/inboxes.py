@@ -17,6 +17,7 @@ from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.pubsub.store_conditions import ignore
+from wampha.routing.rules.inbox_limits import declared_limits, widest
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.runtime.work import Job
@@ -54,12 +55,11 @@ class Inboxes(Part):
         self._writer: Final = store.writer
         self.posting: Final = store.posting
         self._log_delivery: Final = log_delivery
-        self._sweep: Final = Sweep(ports, writer=store.writer, posting=store.posting)
+        self._sweep: Final = Sweep(ports, writer=store.writer, posting=store.posting, limits_for=self._limits_for)
         self._marks: Final = Rounds[Callback](self._mark)
         self.index = 0  # of the last entry with news
         self._erased = 0  # the last known `EventTable.erased`
         self.wants: Final = store.posting.wants
-        self.limits: InboxLimits | None = None  # of this node's settings; as the leader, it gives them to all realms
 
     def table(self, realm: str) -> InboxTable | None:
         return self._ledger.tables.kept.inboxes.get(realm)
@@ -95,6 +95,10 @@ class Inboxes(Part):
         if inbox is not None and not session.may_replace(_user_of(inbox)):
             raise NotAuthorized("An offline session of another user has this key. Use another key.")
 
+    def is_own(self, session: Session, inbox: Inbox) -> bool:
+        """Return True if the session's user has left this inbox, and so may continue it."""
+        return User.of(session.grant).is_same(_user_of(inbox))
+
     def write(self, request: AnyInboxRequest, done: Callback | None = None) -> None:
         self._writer.keep(request, ignore if done is None else lambda _: done())
 
@@ -102,10 +106,22 @@ class Inboxes(Part):
         tables = self._ledger.tables
         return self.posting.is_extended and tables.newest < EXTENDED_INBOXES_SINCE <= tables.readable()
 
-    def _usable(self, limits: InboxLimits) -> InboxLimits:
-        """Return the limits for a request. They are extended only if the log allows that, and the size needs it."""
+    def _limits_for(self, table: InboxTable) -> InboxLimits:
+        """Return the limits that the leader gives to a realm."""
+        declared = declared_limits(self._ports.stores)
+        if not declared.inboxes_max or self._lacks_extension():
+            return table.limits
+        return self._usable(table.realm, declared)
+
+    def _usable(self, realm: str, limits: InboxLimits) -> InboxLimits:
+        """Return the limits for a request. They are extended only if the log allows that, and the size needs it.
+
+        While a node's settings are unknown, they are at least the realm's present ones.
+        """
         is_needed = limits.inbox_bytes_max > QUEUE_BYTES_MAX and self._ledger.tables.newest >= EXTENDED_INBOXES_SINCE
-        return replace(limits, is_extended=False) if limits.is_extended and not is_needed else limits
+        usable = replace(limits, is_extended=limits.is_extended and is_needed)
+        table = self.table(realm)
+        return widest(usable, table.limits) if table is not None and self._ports.stores.unknown else usable
 
     # ---- opening and closing
 
@@ -123,6 +139,7 @@ class Inboxes(Part):
         """Make the session, which has taken the key `name`, the holder of that inbox.
 
         The inbox starts empty with `clean`, after its expiry, and for another user. `done` may run at once.
+        The realm gets `limits`, or the higher ones of another node.
         """
         user = User.of(session.grant)
         # Closures that call each other would form a cycle, which keeps the session in memory.
@@ -157,7 +174,8 @@ class Inboxes(Part):
                 former is not None and not (clean or former.has_expired(now_ms)) and user.is_same(_user_of(former))
             )
             holder, row = former.holder if former else 0, (user.authid, user.role, user.kind.value, user.is_anonymous)
-            request = Open(session.realm, name, holder, session.id, row, expiry_s, not present, self._usable(limits))
+            usable = self._usable(session.realm, widest(limits, declared_limits(self._ports.stores)))
+            request = Open(session.realm, name, holder, session.id, row, expiry_s, not present, usable)
             self.write(request, partial(decided, request))
 
     def discard(self, session: Session, name: str, done: Callable[[WampError | None], None]) -> None:
@@ -246,8 +264,7 @@ class Inboxes(Part):
         if self._ledger.tables.kept.inboxes:
             if self._lacks_extension() and self._marks.current is None:
                 self._marks.join(lambda: None)
-            limits = None if self.limits is None or self._lacks_extension() else self._usable(self.limits)
-            self._sweep.start_if_due(limits)
+            self._sweep.start_if_due()
         if self._owned and self._erased != (erased := self._ledger.tables.kept.erased):
             self._erased = erased
             self._notify(each for owned in self._owned.values() for each in owned.values())

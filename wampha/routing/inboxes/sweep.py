@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Final
 from weakref import WeakKeyDictionary
@@ -19,7 +19,7 @@ from wampha.state.commands import Owner
 from wampha.state.inbox_requests import Close, InboxLimits, Open, Trim
 from wampha.state.inbox_table import SEPARATOR, InboxTable, shown_name
 
-_INTERVAL_S: Final = 0.5  # between two sweeps, unless a realm is full or a node is gone
+_INTERVAL_S: Final = 0.5  # between two sweeps, unless a realm is full, or the members or their settings change
 _INBOX_S: Final = 50e-6  # each inbox adds this much to the interval
 _STEP: Final = 200  # inboxes per step, and requests per write
 _TRIMMED: Final = 0.875  # the part of a realm's room that stays filled
@@ -32,28 +32,39 @@ _Search = Iterator[Open | Close | Trim | None]  # None ends a step
 class Sweep:
     """Searches all inboxes while this node leads. It writes one portion of requests after the other."""
 
-    def __init__(self, ports: Ports, *, writer: EventStoreWriter, posting: Posting) -> None:
+    def __init__(
+        self,
+        ports: Ports,
+        *,
+        writer: EventStoreWriter,
+        posting: Posting,
+        limits_for: Callable[[InboxTable], InboxLimits],
+    ) -> None:
         self._expiring: Final = WeakKeyDictionary[InboxTable, Expiring]()
         self._problems: Final = ports.counters.problems
         self._posting: Final = posting
+        self._limits_for: Final = limits_for
+        self._stores: Final = ports.stores
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._audit: Final = ports.audit
         self._work: Final = ports.work
         self._writer: Final = writer
         self._members: set[Owner] = set()  # at the start of the last sweep
+        self._stores_version = 0  # at that time
         self._is_writing = False
         self.due_at = 0.0
 
-    def start_if_due(self, limits: InboxLimits | None) -> None:
-        """Start a sweep if one is due. It gives `limits` to each realm that has others."""
+    def start_if_due(self) -> None:
         tables = self._ledger.tables
         if self._is_writing or self in self._work or not self._leads():
             return
-        if self._clock.now() >= self.due_at or self._members != tables.up.keys():
+        has_changed = self._members != tables.up.keys() or self._stores_version != self._stores.version
+        if has_changed or self._clock.now() >= self.due_at:
+            self._stores_version = self._stores.version
             count = sum(len(table.inboxes) for table in tables.kept.inboxes.values())
             self.due_at, self._members = self._clock.now() + _INTERVAL_S + _INBOX_S * count, set(tables.up)
-            self._continue(chain(self._tending(limits), self._searching()))
+            self._continue(chain(self._tending(), self._searching()))
 
     def reset(self) -> None:
         self._is_writing = False
@@ -78,10 +89,11 @@ class Sweep:
         for request in requests:
             self._writer.keep(request, ignore if request is not requests[-1] else lambda _: self._continue(search))
 
-    def _tending(self, limits: InboxLimits | None) -> _Search:
+    def _tending(self) -> _Search:
         """Renew each realm's limits, remove its expired events, and show queues that are filling."""
         for table in list(self._ledger.tables.kept.inboxes.values()):
-            if limits is not None and table.limits != limits:
+            limits = self._limits_for(table)
+            if table.limits != limits:
                 yield Open(table.realm, _NO_CLIENT, 0, 1, ("", "", "", False), 0, True, limits)
                 yield Close(table.realm, _NO_CLIENT, 1, 1, 0)
             if self._posting.may_extend:
@@ -92,7 +104,8 @@ class Sweep:
 
     def _searching(self) -> _Search:
         for table in list(self._ledger.tables.kept.inboxes.values()):
-            if table.queue_bytes > table.queue_bytes_max:
+            awaits_room = self._limits_for(table).bytes_max > table.limits.bytes_max
+            if table.queue_bytes > table.queue_bytes_max and not awaits_room:
                 yield from _trims(table)
                 self.due_at = 0.0  # the sizes were estimates
             now_ms, expired = self._ledger.time.now_ms(), Counter[str]()  # name -> queued events

@@ -8,8 +8,10 @@ from typing import Final
 
 from wampha.errors import NodeBehind, Unavailable
 from wampha.messages.model import NotRetained, Publish
+from wampha.metrics import Cut
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.publisher_queue import UNSTORED, Publication
+from wampha.routing.rules.inbox_limits import EXTENDED
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import EXTENDED_INBOXES_SINCE, Clear, Entrusted, ExtendedRing, Posted
@@ -40,11 +42,15 @@ class Posting(Part):
         self._unlogged: Final[dict[tuple[str, str], Counter[str]]] = {}  # (realm, cause) -> inbox -> its dropped events
         self._ports: Final = ports
         self._ledger: Final = ports.ledger
-        self.is_extended = False  # the settings allow extended fields
         self._log_at = 0.0
         self._is_blocked = False  # a publisher waits for room
         # An extension may set it. It gets a realm, a topic and its inboxes, and names those that may not receive it.
         self.forbidden: Callable[[str, str, Collection[Inbox]], Collection[str]] | None = None
+
+    @property
+    def is_extended(self) -> bool:
+        """True if any node's settings allow extended fields."""
+        return bool(self._ports.stores.highest(EXTENDED))
 
     @property
     def may_extend(self) -> bool:
@@ -109,6 +115,8 @@ class Posting(Part):
             totals[cause] += count
         for cause, count in totals.items():
             self._ports.counters.add(_COUNTERS.get(cause, "inbox_events_dropped"), count)
+        for realm, setting, count in news.cuts:
+            self._ports.counters.add_cut(Cut(realm, "durable sessions", setting), count)
         if not _LIMITS.isdisjoint(totals):
             self._ports.counters.problems.report("inbox_events_dropped", _DROPPED, for_s=_PROBLEM_S)
 

@@ -1,0 +1,258 @@
+"""Kept MQTT sessions on three simulated nodes whose files differ (G23; protocol rules 177, 226)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+
+import pytest
+
+from tests.simulation.mqtt_site import KEPT, Site
+from wampha.config.schema import Settings
+from wampha.limits import KIB, MIB
+
+GROUP = "$share/g/new/#"
+BACKLOG = 40 * [3000 * b"x"]
+
+
+@dataclass(frozen=True)
+class File:
+    """A node's configuration. The user `reader` has the role `role`, and a `backend` may do everything."""
+
+    readable: tuple = ("old.*", "new.*")
+    role: str = "reader"
+    anonymous_role: str = "backend"
+    patterns: str = "whole"
+    protocols: tuple = ("rawsocket", "mqtt")
+    options: dict = field(default_factory=dict)
+    limits: dict = field(default_factory=dict)
+
+    def sections(self):
+        readable = {"reader": self.readable, "former": ["old.*"], "backend": ["*"]}
+        roles = [
+            {"name": name, "permissions": [{"uri": uri, "allow": {"subscribe": True, "publish": True}} for uri in uris]}
+            for name, uris in readable.items()
+        ]
+        principals = {"reader": {"ticket": "a long ticket", "role": self.role}}
+        auth = {"anonymous": {"role": self.anonymous_role, "authid": "guest"}, "ticket": {"principals": principals}}
+        listener = {"endpoint": "tcp:8080", "protocols": self.protocols, "auth": auth}
+        if "mqtt" in self.protocols:
+            listener["mqtt"] = {"durable_sessions": True, **self.options}
+        realm = {"name": "realm1", "roles": roles, "pattern_subscriptions": self.patterns}
+        return {"realms": [realm], "listeners": [listener], "limits": self.limits}
+
+
+class MixedSite(Site):
+    """`v0` has the current file, and the other nodes have an outdated one."""
+
+    def __init__(self, current, **outdated):
+        self.outdated = replace(current, **outdated)
+        self.files = {"v0": current}
+        super().__init__()
+
+    def __exit__(self, *_):
+        self.close()
+        assert not self.violations
+
+    def settings(self, name, certified):
+        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+        return Settings.model_validate(given | self.files.get(name, self.outdated).sections())
+
+    def start(self, name, **options):
+        self.operated = True
+        return super().start(name, **options)
+
+    def reload_with(self, name, file):
+        self.files[name] = file
+        self.hosts[name].process.enter(self.hosts[name].node.reload)
+        self.run(1)
+
+    def stop(self, name):
+        self.hosts[name].stop()
+        assert self.run(60, lambda: not self.hosts[name].process.alive)
+        self.run(2)
+
+    def start_with(self, name, file):
+        self.files[name] = file
+        self.start(name)
+        self.until_serving(seconds=30)
+        self.run(2)
+
+    def reader(self, node, name="device"):
+        return self.device(node, name, username="reader", password="a long ticket", **KEPT)
+
+    def leave(self, *filters, node="v0", name="device"):
+        device = self.reader(node, name)
+        assert set(device.subscribe(*filters, options=1)) == {1}
+        device.disconnect()
+        self.run(0.3)
+
+    def send(self, node, topic, *payloads):
+        with self.device(node) as publisher:
+            for payload in payloads:
+                assert publisher.publish(topic, payload, 1) == 0
+
+    def taken(self, node, count, name="device"):
+        """Return to the session, take so many messages, and check that it stays connected without further ones."""
+        device = self.reader(node, name)
+        assert device.connack.present
+        found = [device.message().payload for _ in range(count)]
+        self.run(1.2)
+        assert not device.pending()
+        device.disconnect()
+        return found
+
+    def visit(self, node):
+        """Return the messages that the device gets before the node closes its connection."""
+        found = []
+        with pytest.raises(EOFError):
+            device = self.reader(node)
+            while True:
+                found.append(device.message().payload)
+        return found
+
+    def notes(self, node):
+        problems = self.hosts[node].node.counters.problems.current()
+        return " ".join(each.message for each in problems if each.kind == "mqtt_settings_differ")
+
+    def total(self, counter):
+        return sum(host.node.counters[counter] for host in self.running)
+
+    def table(self, node="v1"):
+        return self.hosts[node].node.router.inboxes.table("realm1")
+
+
+# ---- refusals
+
+_ABSENT_CODEC = {"uri": "new.*", "type": "dynamic", "encoder": "codec.encode", "decoder": "codec.decode"}
+_OLD = {"readable": ("old.*",)}
+_IN_MEMORY = {"durable_sessions": False}
+
+
+@pytest.mark.parametrize(
+    ("current", "outdated", "wanted", "cause"),
+    [
+        (File(), _OLD, "new/#", "filter 'new/#'"),
+        (File(), _OLD, GROUP, GROUP),
+        (File(), {"role": "former"}, GROUP, GROUP),
+        (File(), {"limits": {"session_subscriptions_max": 1}}, "new/#", "filter 'new/#'"),
+        (File(), {"options": {"dots": "separator"}}, "new/a.b", "mqtt.dots"),
+        (File(), {"options": {"payloads": [_ABSENT_CODEC]}}, "new/#", "codec.encode"),
+        (File(patterns="any"), _OLD, "#", "may not read"),
+        (File(patterns="any"), {"role": "former"}, "#", "may not read"),
+        (File(options=_IN_MEMORY), _OLD, "new/#", "filter"),
+        (File(options=_IN_MEMORY, patterns="any"), _OLD, "#", "may not read"),
+    ],
+)
+def test_an_outdated_node_delivers_and_deletes_nothing(current, outdated, wanted, cause):
+    with MixedSite(current, **outdated) as site:
+        site.leave("old/a", wanted)
+        site.send("v0", "new/a.b", b"1", b"2")
+        assert site.visit("v1") == site.visit("v1") == []
+        assert cause in site.notes("v1") and "settings of v0 may" in site.notes("v1")
+        assert site.logged("settings of v0 may")
+        site.send("v0", "new/a.b", b"3")
+        assert site.taken("v0", 3) == [b"1", b"2", b"3"]
+
+
+@pytest.mark.parametrize("options", [{}, _IN_MEMORY])
+def test_an_outdated_role_does_not_replace_an_anonymous_session(options):
+    with MixedSite(File(options=options), anonymous_role="former") as site:
+        site.subscriber("v0", "device").disconnect()
+        site.publish("v0", b"1")
+        with pytest.raises(EOFError):
+            site.device("v1", "device", **KEPT)
+        assert site.device("v0", "device", **KEPT).message().payload == b"1"
+
+
+@pytest.mark.parametrize("options", [{}, _IN_MEMORY])
+def test_an_outdated_role_drops_no_message_for_the_current_one(options):
+    with MixedSite(File(options=options), role="former") as site:
+        site.leave("old/#")
+        publisher, _ = site.session("v0", roles={"publisher": {}})
+        publisher.send([16, 1, {"acknowledge": True, "eligible_authrole": ["reader"]}, "old.a", ["1"]])
+        site.run(0.3)
+        assert site.visit("v1") == []
+        assert site.taken("v0", 1) == [b"1"]
+
+
+def test_the_permitted_messages_before_a_forbidden_one_arrive_once():
+    with MixedSite(File(patterns="any"), **_OLD) as site:
+        site.leave("#")
+        site.send("v0", "old/a", b"old")
+        site.send("v0", "new/a", b"new")
+        assert [site.visit("v1"), site.visit("v1")] == [[b"old"], []]
+        site.reload_with("v1", site.files["v0"])
+        assert site.taken("v1", 1) == [b"new"]
+
+
+def test_a_revocation_stops_the_delivery_at_once_and_deletes_with_the_last_reload():
+    with MixedSite(File()) as site:
+        site.leave("old/#", "new/#", GROUP)
+        site.send("v0", "new/a", b"revoked")
+        device = site.reader("v1")
+        site.reload_with("v1", File(**_OLD))
+        device.until_closed()
+        site.reload_with("v0", File(**_OLD))
+        site.send("v0", "old/a", b"kept")
+        assert site.visit("v1") == [] and "settings of v2 may" in site.notes("v1")
+        site.reload_with("v2", File(**_OLD))
+        assert site.taken("v1", 1) == [b"kept"]
+        assert [*site.table().inboxes] == ["device"] and site.total("inbox_events_forbidden") == 1
+
+
+@pytest.mark.parametrize("is_extended", [False, True])
+def test_an_outdated_publisher_queues_what_another_node_permits_and_other_devices_stay_connected(is_extended):
+    current = File(("old.{client_id}", "new.{client_id}"), patterns="any", options={"extended_queues": is_extended})
+    with MixedSite(current, readable=("old.{client_id}",)) as site:
+        site.leave("#")
+        site.leave("#", name="other")
+        site.send("v1", "new/device", b"new")
+        site.send("v1", "old/other", b"own")
+        assert site.table().inboxes["other"].count == (1 if is_extended else 2)
+        assert site.taken("v1", 1, "other") == [b"own"]
+        assert site.taken("v0", 1) == [b"new"]
+
+
+# ---- limits
+
+
+@pytest.mark.parametrize(
+    "outdated", [{"limits": {"client_queue_bytes_max": 64 * KIB}}, {"options": {"queues_bytes_max": 64 * KIB}}]
+)
+def test_a_lower_limit_applies_once_all_nodes_have_it(outdated):
+    with MixedSite(File(), **outdated) as site:
+        site.leave("new/#")
+        site.send("v0", "new/a", *BACKLOG)
+        site.stop("v0")
+        site.leave("old/#", node="v1", name="other")
+        site.send("v1", "new/a", b"1")
+        site.run(1)
+        assert site.table().inboxes["device"].count == 41
+        site.start_with("v0", site.outdated)
+        site.send("v1", "new/a", b"2")
+        deleted = 42 - site.table().inboxes["device"].count
+        site.send("v1", "new/a", *BACKLOG)
+        site.run(1)
+        assert site.total("inbox_events_dropped") > site.total("deleted_by_setting") == deleted > 0
+
+
+def test_an_outdated_node_keeps_sessions_as_the_current_one_does():
+    current = File(options={"extended_queues": True}, limits={"client_queue_bytes_max": 100 * MIB})
+    options = {"durable_sessions": False, "session_expiry_max_s": 1, "kept_sessions_max": 1}
+    with MixedSite(current, options=options, limits={}) as site:
+        site.leave("old/#", node="v1", name="other")
+        site.leave("new/#", node="v1")
+        assert site.table().limits.queue_bytes_max == 100 * MIB
+        site.send("v1", "new/a", b"1")
+        site.kill("v1")
+        site.run(8)
+        assert site.taken("v2", 1) == [b"1"]
+
+
+def test_a_leader_without_mqtt_applies_a_raised_limit():
+    with MixedSite(File(limits={"client_queue_bytes_max": 64 * KIB}), protocols=("rawsocket",)) as site:
+        site.leave("new/#")
+        site.stop("v0")
+        site.start_with("v0", File())
+        site.send("v0", "new/a", *BACKLOG)
+        assert site.leader.name != "v0" and site.taken("v0", 40) == BACKLOG

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
@@ -12,6 +13,7 @@ from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.editions import PLAIN as EDITION
 from tests.simulation.nodes.network import Path
 from tests.simulation.nodes.run import FoundViolationsError
+from tests.simulation.nodes.sockets import Socket
 from tests.simulation.nodes.world import World
 from tests.simulation.stored.checker import ORDERED, Checker
 from tests.simulation.stored.member import PLAIN, RETAINED, UNORDERED, Member
@@ -65,14 +67,20 @@ class Cluster(World):
         """Make some data and control links slow, so that links and log overtake each other. Make one node busy."""
         one, other = self.chance.sample(self.followers, 2)
         lagging = [(self.leader.name, one, "control"), (self.leader.name, other, "data")]
-        for socket in self.network.sockets:
-            if socket.here in self.hosts and socket.there in self.hosts:
-                link = (socket.peer if socket.connector else socket).protocol  # Twisted wraps the dialling end
-                if (socket.here, socket.there, link.channel.value) in lagging:
-                    socket.path = Path((0.8 * lag_s, 1.2 * lag_s) if link.channel.value == "control" else (0.02, 0.03))
-                elif self.chance.random() < 0.15:
-                    socket.path = Path((0.01, 0.03))
+        for socket, channel in links_of(self):
+            if (socket.here, socket.there, channel) in lagging:
+                socket.path = Path((0.8 * lag_s, 1.2 * lag_s) if channel == "control" else (0.02, 0.03))
+            elif self.chance.random() < 0.15:
+                socket.path = Path((0.01, 0.03))
         self.hosts[self.chance.choice(self.names)].process.cost_s = 0.0005
+
+
+def links_of(world: World) -> Iterator[tuple[Socket, str]]:
+    """Yield each end of the connections between nodes, with the name of its channel."""
+    for socket in world.network.sockets:
+        if socket.here in world.hosts and socket.there in world.hosts:
+            link = (socket.peer if socket.connector else socket).protocol  # Twisted wraps the dialling end
+            yield socket, link.channel.value
 
 
 class Load:

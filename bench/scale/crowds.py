@@ -4,6 +4,9 @@ The node is real, but its sockets are objects in memory. Each client has a topic
 200 each. A reload revokes subscriptions, and then all sessions end: by a kill, by a drain, and by a stop that has too
 little time.
 
+With --realms, the node instead has that many open realms of one template, each with a subscriber and a stored event. It
+leads a second node. For each change of the file, the second node reloads first, and then the measured one.
+
 The figures are CPU times of event-loop iterations. The exit status is 1 if one exceeds 100 ms. Garbage collections are
 shown apart, because no scheduler can divide them.
 """
@@ -12,10 +15,13 @@ from __future__ import annotations
 
 import gc
 import json
+import signal
 import struct
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
+from copy import deepcopy
 from functools import partial
 from itertools import count
 from typing import Any, Final
@@ -35,6 +41,7 @@ SESSIONS_PER_LARGE: Final = 200  # for each of so many clients, there is one mor
 LARGE_TOPICS: Final = 200
 READS: Final = 8  # per iteration, as with real sockets
 CLOSES: Final = 100  # per iteration; they cost little input
+SETTLE_S: Final = 1.5  # after a reload, for the declaration and the next periodic checks
 ROLES: Final = {"roles": {role: {} for role in ("publisher", "subscriber", "caller")}}
 
 inputs: Final[deque[Callable[[], None]]] = deque()
@@ -108,7 +115,7 @@ class Loop:
             reactor.doIteration(0 if inputs or closes else 0.001)
             iterations_ms.append((time.thread_time() - self._collected_s - began) * 1000)
         longest = " ".join(f"{each:5.0f}" for each in sorted(iterations_ms, reverse=True)[:3])
-        print(f"{phase:30} longest, ms: {longest}   collection: {self._collection_s * 1000:4.0f}", flush=True)
+        print(f"{phase:38} longest, ms: {longest}   collection: {self._collection_s * 1000:4.0f}", flush=True)
         if counts:
             self._report.add(f"{phase}, ms", [max(iterations_ms)], goal=GOAL_MS)
 
@@ -176,12 +183,81 @@ def measure(sessions: int, report: Report) -> None:
     loop.run("a stop without time to drain", lambda: stopped and not node.router.sessions())
 
 
+def template_editions(role: dict[str, Any]) -> dict[str, list[dict[str, Any]]]:
+    """Return successive values of `realm_templates`, by the name of the change."""
+    history = {"uri": "orders.*", "limit": 100, "ordered": True, "age_s": 3600}
+    first = {"name": "tenant.*", "roles": [role], "history": [history], "presence": [{"uri": "orders.*"}]}
+    limited = {**first, "history": [{**history, "limit": 50}]}
+    restricted: dict[str, Any] = deepcopy(limited)
+    restricted["roles"][0]["permissions"].append({"uri": "news", "allow": {}})
+    return {
+        "unchanged file": [first],
+        "changed limit": [limited],
+        "changed role": [restricted],
+        "added template": [restricted, {**first, "name": "trial.*"}],
+    }
+
+
+def measure_realms(realms: int, report: Report, stack: ExitStack) -> None:
+    own, other = Wampha().cluster(2)
+    editions = template_editions(own.settings["realms"][0]["roles"][0])
+    for server in (own, other):
+        server.configure(limits={"connections_max": 10**6, "dynamic_realms_max": realms, "ping_interval_s": 3600})
+        server.configure(cluster={"election_timeout_s": 2})  # opening the realms keeps both nodes busy
+        server.settings["realm_templates"] = editions["unchanged file"]
+    stack.callback(other.kill)
+    other.launch()
+    loop = Loop(report)
+    node = embedded.start(own)
+    node.client_listeners.descriptors.has_place = lambda: True
+    loop.run("start", lambda: len(node.ledger.tables.kept.ordering.declared) > 1, counts=False)
+    hello = {"roles": {"publisher": {}, "subscriber": {"features": {"subscription_revocation": True}}}}
+    requests = [[16, 1, {}, "orders.new"], [32, 2, {}, "orders.new"], [32, 3, {}, "news"]]
+    inputs.extend(partial(Client, node, [[1, f"tenant.t{each}", hello], *requests]) for each in range(realms))
+    loop.run("join", settled(node, lambda: routes(node) >= 2 * realms), counts=False)
+
+    def reload_both(change: str) -> None:
+        line = "reloaded the configuration"
+        before = other.log().count(line)
+        other.signal(signal.SIGHUP)
+        loop.run(f"{change}, another node reloads", settled(node, lambda: other.log().count(line) > before))
+        results: list[Any] = []
+        node.reload().addCallback(results.append)
+        loop.run(f"{change}, this node reloads", settled(node, lambda: results))
+        assert results[0].done, results[0].problems
+
+    for change, templates in editions.items():
+        for server in (own, other):
+            server.settings["realm_templates"] = templates
+            server.write()
+        reload_both(change)
+    assert node.router.sessions() == realms, "the reloads have ended sessions"
+
+
+def settled(node: Node, has_happened: Callable[[], object]) -> Callable[[], bool]:
+    """Return a condition that holds once `SETTLE_S` have passed since an event, and the node has no jobs."""
+    end_s: float | None = None
+
+    def is_settled() -> bool:
+        nonlocal end_s
+        if end_s is None and has_happened():
+            end_s = time.monotonic() + SETTLE_S
+        return end_s is not None and time.monotonic() > end_s and not node.work._lanes
+
+    return is_settled
+
+
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--sessions", type=int, default=100_000)
+    parser.add_argument("--realms", type=int, help="measure reloads with this many realms instead")
     parser.add_argument("--short", action="store_true", help=SHORT)
     options = parser.parse_args(argv)
-    measure(options.sessions, report)
+    if options.realms:
+        with ExitStack() as stack:
+            measure_realms(options.realms, report, stack)
+    else:
+        measure(options.sessions, report)
     return report.status(short=options.short)
 
 

@@ -329,13 +329,13 @@ def test_opening_a_realm_does_not_recheck_the_existing_ones(monkeypatch: pytest.
     nodes.report_sessions()
     node = nodes["b"]
     looked_for: list[str] = []
-    template_of = node.router._clients.realms._template
+    template_of = node.router._clients.realms._catalog.template
 
     def counted(name: str) -> Any:
         looked_for.append(name)
         return template_of(name)
 
-    monkeypatch.setattr(node.router._clients.realms, "_template", counted)
+    monkeypatch.setattr(node.router._clients.realms._catalog, "template", counted)
     for number in range(50):
         assert isinstance(node.join(realm=f"tenants.b{number}").opening[0], Welcome)
     assert len(looked_for) < 200 + 10 * 50

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Final
 
 import attrs
@@ -40,6 +41,8 @@ _MIGRATION_S: Final = 30.0  # a session that arrives this soon after `ask_again`
 NO_PERMISSIONS: Final = Permissions(())
 _KNOWN_MAX: Final = 10_000  # results cached during one pass; a full cache is cleared
 
+_ChangedRoles = Mapping[Realm, Collection[str]]
+
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class PolicyReload:
@@ -62,31 +65,49 @@ class PolicyReload:
     _endings: dict[Session, Ending] = attrs.Factory(dict)  # sessions that end after their queues are checked
     _refusals: dict[tuple[Permissions, str, str, str], NotAuthorized | None] = attrs.Factory(dict)
 
-    def revise(self, changed: Mapping[Realm, Collection[str]]) -> None:
+    def revise(self, changed: Iterable[_ChangedRoles]) -> None:
         """Recheck open sessions after a configuration reload, and discard all cached authorizer decisions.
 
         Sessions lose the subscriptions and registrations that are now forbidden. They end if their realm or role is
-        gone, or their principal was changed or removed. `changed` maps realms to their changed roles.
+        gone, or their principal was changed or removed. `changed` has batches of realms with their changed roles, as
+        `Realms.adapt` returns them.
         """
-        roles = {realm.name: frozenset(names) for realm, names in changed.items()}
-        self._work.begin(NEW_RULES, self._revising(roles, self._revalidation.changed()))
+        self._work.begin(NEW_RULES, self._revising(iter(changed), self._revalidation.changed()))
 
-    def _revising(self, roles: Mapping[str, Collection[str]], listeners: Collection[ListenerAuth]) -> Steps:
+    def _revising(self, batches: Iterator[_ChangedRoles], listeners: Collection[ListenerAuth]) -> Steps:
+        """Check all logins together with the first batch of realms, and then each further batch."""
+        first = next(batches, {})
+
         def revise(session: Session) -> None:
             if not session.open:
                 return
             if isinstance(session.permissions, Authorization):
                 session.permissions.purge()
-            if session.authrole in roles.get(session.realm, ()):
-                self._check_queues(session, self._update_permissions(self._realms[session.realm], session))
+            self._revise_role(first, session)
             is_in_doubt = session.listener_auth in listeners or is_untrusted(session.client.certificate())
             if is_in_doubt and (end := self._check_principal(session)) is not None:
                 self._check_queues(session, end)
 
         yield from in_steps(list(self._sessions.values()), revise, _STEP_SESSIONS)
-        for name, changed in roles.items():
-            if (realm := self._realms.get(name)) is not None and realm.open:
-                self._unchecked.append(_of_roles(realm.entitlements(), changed))
+        self._check_entitlements(first)
+        for batch in batches:
+            # `arrive` checks the sessions that still migrate here.
+            sessions = [each for realm in batch for each in realm.sessions if each.id in self._sessions]
+            yield from in_steps(sessions, partial(self._revise_role, batch), _STEP_SESSIONS)
+            self._check_entitlements(batch)
+            yield None
+
+    def _revise_role(self, changed: _ChangedRoles, session: Session) -> None:
+        if not session.open or session in self._endings:
+            return
+        realm = self._realms[session.realm]
+        if session.authrole in changed.get(realm, ()):
+            self._check_queues(session, self._update_permissions(realm, session))
+
+    def _check_entitlements(self, changed: _ChangedRoles) -> None:
+        for realm, roles in changed.items():
+            if realm.open and realm.sessions:
+                self._unchecked.append(_of_roles(realm.entitlements(), roles))
         self._start()
 
     def arrive(self, realm: Realm, session: Session, resume: Callable[[], None], hold: Callable[[bool], None]) -> None:

@@ -459,7 +459,7 @@ class SessionManager(Part):
         """End the sessions whose login is no longer valid, after a change outside the listeners' own settings."""
         for listener_auth in self._listener_auths:
             listener_auth.edition += 1
-        self.policy_reload.revise({})
+        self.policy_reload.revise(())
 
     def installed(self) -> None:
         """Catch up on log entries that this node skipped by installing a snapshot.

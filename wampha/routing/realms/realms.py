@@ -8,15 +8,15 @@ after its last local session has left.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain, islice
 from typing import Any, Final, Protocol
 
-from wampha.errors import InvalidUri, SessionRefused, SessionUnavailable, Unavailable
+from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Event
 from wampha.messages.payload import Payload
-from wampha.names.patterns import PatternIndex
-from wampha.names.uri import EXACT, UriRules, is_reserved
 from wampha.routing.ports import Ports
+from wampha.routing.realms.catalog import RealmCatalog
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rules.permissions import Authorizer
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
@@ -25,6 +25,7 @@ from wampha.routing.runtime.parts import Part
 NO_SUCH_REALM: Final = "wamp.error.no_such_realm"
 NO_SUCH_ROLE: Final = "wamp.error.no_such_role"
 _CHECK_INTERVAL_S: Final = 1.0  # between two checks for empty realms
+_STEP_REALMS: Final = 50  # that get their new rules in one step: about 3 ms
 _COUNT_CACHE_S: Final = 1.0  # how long the count of dynamic realms is cached; realms opened here count at once
 
 
@@ -52,10 +53,9 @@ class Realms(Part):
         self._clock: Final = ports.clock
         self.by_name: Final[dict[str, Realm]] = {}  # always the same object
         self.needs_connection_details = False  # for authorizers or the session meta API
-        self._templates: PatternIndex[RealmTemplate] = PatternIndex()
-        self._names = UriRules(
-            strict=False, bytes_max=ports.limits.uri_bytes_max, components_max=ports.limits.uri_components_max
-        )
+        self._catalog = RealmCatalog((), (), ports.limits)
+        self._outdated: dict[str, Realm] = {}  # name -> a realm that still has the rules from before a reload
+        self._changed: dict[Realm, frozenset[str]] = {}  # updated realm -> roles that `adapt` has not yielded yet
         self._empty: Final[dict[Realm, float]] = {}  # dynamic or closed realm -> since when it is empty
         self._check_at = ports.clock.now()
         self._dynamic_names: set[str] = set()  # dynamic realms at the last count, plus those opened here since
@@ -99,8 +99,8 @@ class Realms(Part):
 
     def has(self, name: str) -> bool:
         """Return True if the named realm is open, or a template can create it."""
-        realm = self.by_name.get(name)
-        return self._template(name) is not None if realm is None else realm.open
+        realm = self._current(name)
+        return self._catalog.template(name) is not None if realm is None else realm.open
 
     def get_or_open(self, name: str, role: str) -> Realm:
         """Return the named realm, and open it from a template if needed.
@@ -108,11 +108,11 @@ class Realms(Part):
         Raises SessionRefused if the realm is unknown. Opening a realm also raises it if the template lacks `role`, or
         if `dynamic_realms_max` is reached.
         """
-        realm = self.by_name.get(name)
+        realm = self._current(name)
         if realm is not None and realm.open:
             return realm
         self.check(name)
-        template = self._template(name)
+        template = self._catalog.template(name)
         assert template is not None, "check() has just found the template"
         if role not in template.rules.roles:
             raise SessionRefused(NO_SUCH_ROLE, f"Realm {name!r} has no role {role!r}.")
@@ -129,18 +129,20 @@ class Realms(Part):
 
         A realm from a template is opened on this node only if the cluster already has sessions or data in it.
         """
-        realm = self.by_name.get(name)
+        realm = self._current(name)
         if realm is not None:
             return realm if realm.open else None
-        template = self._template(name)
+        template = self._catalog.template(name)
         return self._open(template.named(name)) if template is not None and self._exists_in_cluster(name) else None
 
     def rules_of(self, name: str) -> RealmRules | None:
         """Return the rules of the named realm or of its template, without opening the realm. None if it has neither."""
+        if name in self._outdated:
+            return self._catalog.rules_for(name)
         realm = self.by_name.get(name)
         if realm is not None and realm.open:
             return realm.rules
-        template = self._template(name)
+        template = self._catalog.template(name)
         return None if template is None else template.rules
 
     def dynamic(self) -> int:
@@ -155,18 +157,11 @@ class Realms(Part):
         self._host.realm_opened(realm)
         return realm
 
-    def _template(self, name: str) -> RealmTemplate | None:
-        """Return the most specific template that matches a realm name, or None. Invalid names match none.
-
-        If neither of two templates covers the other, the one that is literal at their first difference wins.
-        """
-        if not self._templates or is_reserved(name):
-            return None
-        try:
-            self._names.check_pattern(EXACT, name)
-        except InvalidUri:
-            return None
-        return next(iter(self._templates.narrowest(name)), None)
+    def _current(self, name: str) -> Realm | None:
+        """Return the named realm of this node, and update it first if a reload has not reached it yet."""
+        if name in self._outdated:
+            self._update(name)
+        return self.by_name.get(name)
 
     def _exists_in_cluster(self, name: str) -> bool:
         """Return True if the replicated tables show a session, route, registration or stored event in the realm."""
@@ -202,47 +197,65 @@ class Realms(Part):
         return self._dynamic_names
 
     def _is_dynamic(self, name: str) -> bool:
-        realm = self.by_name.get(name)
-        return self._template(name) is not None if realm is None else realm.open and realm.rules.linger_s is not None
+        return name not in self._catalog.static and self._catalog.template(name) is not None
 
     # ---- reconfiguration
 
     def adapt(
         self, rules: Iterable[RealmRules], templates: Iterable[RealmTemplate] = ()
-    ) -> dict[Realm, frozenset[str]]:
-        """Apply a new configuration: open, update and close realms, and replace the templates.
+    ) -> Iterator[Mapping[Realm, frozenset[str]]]:
+        """Apply a new configuration: open, update and close realms, and replace the templates (protocol rule 212).
 
-        Return each existing realm whose roles changed, with their names. For a closed realm, these are all its roles.
+        Lookups follow it at once, and so do the first `_STEP_REALMS` open realms. Exhaust the result for the rest.
+        It yields batches of realms with the names of their changed roles. For a closed realm, these are all its roles.
         """
         rules, templates = tuple(rules), tuple(templates)
         self.needs_connection_details = any(
             each.sessions_like_crossbar or any(isinstance(role, Authorizer) for role in each.roles.values())
             for each in (*rules, *(template.rules for template in templates))
         )
-        self._templates = PatternIndex()
-        for template in templates:
-            self._templates.add(template.match, template.pattern, template)
-        self._dynamic_names, self._count_at = set(), self._clock.now()
-        wanted = {each.name: each for each in rules}
-        changed = {}
-        for name, realm in list(self.by_name.items()):
-            each = wanted.pop(name, None) or self._by_template(name)
-            if each is not None:
-                changed[realm] = realm.adapt(each)
-            elif realm.open:
-                changed[realm] = frozenset(realm.rules.roles)
-                realm.close()
-            if realm.open and realm.rules.linger_s is None:
-                self._empty.pop(realm, None)
-            elif realm not in self._empty:  # a reload must not restart the wait
-                self.emptied(realm)
-        for each in wanted.values():
-            self._open(each)
-        return {realm: roles for realm, roles in changed.items() if roles}
+        self._use(RealmCatalog(rules, templates, self._limits))
+        # The realms that an earlier reload has not reached come first, so that frequent reloads starve none.
+        self._outdated = self._outdated | self.by_name
+        first = self._update_batch()
+        for each in rules:
+            if each.name not in self.by_name:
+                self._open(each)
+        return chain([first], self._further_batches())
 
-    def _by_template(self, name: str) -> RealmRules | None:
-        template = self._template(name)
-        return None if template is None else template.named(name)
+    def _use(self, catalog: RealmCatalog) -> None:
+        if self._catalog.patterns <= catalog.patterns:
+            self._dynamic_names.difference_update(catalog.static)
+        else:
+            self._dynamic_names = set()
+        self._count_at = self._clock.now()
+        self._catalog = catalog
+
+    def _further_batches(self) -> Iterator[Mapping[Realm, frozenset[str]]]:
+        while self._outdated or self._changed:
+            yield self._update_batch()
+
+    def _update_batch(self) -> Mapping[Realm, frozenset[str]]:
+        for name in list(islice(self._outdated, _STEP_REALMS)):
+            self._current(name)
+        changed = self._changed
+        self._changed = {}
+        return changed
+
+    def _update(self, name: str) -> None:
+        realm = self._outdated.pop(name)
+        rules = self._catalog.rules_for(name)
+        if rules is not None:
+            roles = realm.adapt(rules)
+        else:
+            roles = frozenset(realm.rules.roles if realm.open else ())
+            realm.close()
+        if roles:
+            self._changed[realm] = roles.union(self._changed.get(realm, ()))
+        if realm.open and realm.rules.linger_s is None:
+            self._empty.pop(realm, None)
+        elif realm not in self._empty:  # a reload must not restart the wait
+            self.emptied(realm)
 
     def reset(self) -> None:
         for realm in self.by_name.values():
@@ -269,6 +282,8 @@ class Realms(Part):
             if realm.rules.auth_procedures:
                 realm.offers.reserve_for_components()
         for realm, since in list(self._empty.items()):
+            if realm.name in self._outdated:  # the reload may make it a static realm
+                continue
             linger_s = (realm.rules.linger_s or 0.0) if realm.open else 0.0
             if realm.sessions and realm.open:
                 del self._empty[realm]  # `emptied` adds it again when the sessions have left

@@ -38,7 +38,7 @@ class ReloadPlan(NamedTuple):
 
     settings: Settings  # in effect after the reload
     changed: Sequence[str]
-    restart: Sequence[str]
+    restart: Sequence[Difference]
     ignored: Sequence[str]
     warnings: Sequence[str]
 
@@ -56,13 +56,13 @@ def plan_reload(before: Settings, loaded: Loaded, *, standalone: bool) -> Reload
     unapplied = set(differences(settings, wanted))
     applies_cluster = (before.cluster is None) != (settings.cluster is None)
     changed: list[str] = []
-    restart: list[str] = []
+    restart: list[Difference] = []
     for each in differences(before, wanted):
         can_apply = each.live or (applies_cluster and each.path == ("cluster",))
         if can_apply and each not in unapplied:
             changed.append(str(each))
         else:
-            restart.append(str(each))
+            restart.append(each)
     warnings = (*loaded.warnings, *shared_setting_warnings(before, wanted), *mix_warnings)
     return ReloadPlan(settings, tuple(changed), tuple(restart), tuple(ignored_settings(before, wanted)), warnings)
 

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 from twisted.internet import defer
 
+from wampha.config.difference import Difference
 from wampha.config.load import ConfigFile
 from wampha.config.reload_plan import ReloadPlan, plan_reload
 from wampha.config.rules import rules_of
@@ -29,7 +30,7 @@ from wampha.status import NodeStatus
 from wampha.system.logger import Logger
 from wampha.system.tls import CertificateError
 
-_NAMED_MAX: Final = 50  # setting paths per log line, and in the status
+_NAMED_MAX: Final = 50  # setting paths per log line
 _BUSY: Final = "cannot reload the configuration, because the node is too busy or is stopping; try again"
 NO_FILE: Final = "cannot reload: this node was started without a configuration file"
 
@@ -91,9 +92,13 @@ class Reloader:
     _restart: Sequence[str] = attrs.field(default=(), init=False)  # see `show_pending`
     _ignored: Sequence[str] = attrs.field(default=(), init=False)
 
-    def show_pending(self, restart: Sequence[str], ignored: Sequence[str]) -> None:
-        """Let the status name the file's changes that are not in effect. `ReloadResult` describes the arguments."""
-        self._restart = restart[:_NAMED_MAX]
+    def show_pending(self, restart: Sequence[Difference], ignored: Sequence[str]) -> None:
+        """Let the status name the file's changes that are not in effect. `ReloadResult` describes the arguments.
+
+        The status may be public, so it omits the names of entries, such as a user or a webhook's secret path.
+        """
+        keys = {".".join(step for step in each.path if not step.startswith("[")) for each in restart}
+        self._restart = sorted(keys)
         self._ignored = ignored
 
     def status(self) -> NodeStatus:
@@ -204,7 +209,8 @@ def _result_of(plan: ReloadPlan, before: Mapping[str, bytes], after: Mapping[str
     """Return the result of a valid file. `before` and `after` are the hashes of the TLS files, by setting path."""
     renewed = [path for path, new in after.items() if before.get(path, new) != new]
     changed = (*plan.changed, *(f"{path} (file content)" for path in renewed if path not in plan.changed))
-    return ReloadResult(changed=changed, restart=plan.restart, ignored=plan.ignored, warnings=plan.warnings)
+    restart = tuple(map(str, plan.restart))
+    return ReloadResult(changed=changed, restart=restart, ignored=plan.ignored, warnings=plan.warnings)
 
 
 def _listed(paths: Sequence[str]) -> str:

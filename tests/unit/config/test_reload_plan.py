@@ -41,7 +41,7 @@ def test_acknowledging_on_disk_waits_for_the_data_directory(tmp_path: Path) -> N
     assert not found.settings.limits.acknowledge_on_disk
     assert found.settings.limits.gathers_max == 7
     assert found.changed == ("limits.gathers_max",)
-    assert found.restart == ("node.data_dir (added)", "limits.acknowledge_on_disk")
+    assert tuple(map(str, found.restart)) == ("node.data_dir (added)", "limits.acknowledge_on_disk")
     (warning,) = found.warnings
     assert warning.startswith("limits.acknowledge_on_disk: warning: waits for the restart too")
 
@@ -57,7 +57,10 @@ def test_a_listeners_message_size_waits_for_that_of_the_node(tmp_path: Path) -> 
         return {"limits": {"message_bytes_max": size}, **listener(limits={"message_bytes_max": size})}
 
     found = plan(tmp_path, sized(MIB // 2), sized(MIB))
-    assert found.restart == ("listeners[tcp:8080].limits.message_bytes_max", "limits.message_bytes_max")
+    assert tuple(map(str, found.restart)) == (
+        "listeners[tcp:8080].limits.message_bytes_max",
+        "limits.message_bytes_max",
+    )
 
 
 def test_an_observer_becomes_a_voter_only_with_the_disk_that_it_needs(tmp_path: Path) -> None:

@@ -192,6 +192,13 @@ def anonymous_as(role: str, port: int) -> Settings:
     return Settings.model_validate({"realms": [realm], "listeners": [listener]})
 
 
+def test_the_status_omits_the_names_of_pending_entries() -> None:
+    bench = Bench(anonymous_as("guest", 8080))
+    bench.file = Loaded(anonymous_as("guest", 8081))
+    bench.reload()
+    assert bench.reloader.status()["restart_pending"] == ["listeners"]
+
+
 def test_no_listener_is_left_with_a_role_that_is_gone() -> None:
     """A listener whose port changed keeps its old settings until a restart, so its role must remain too."""
     before = anonymous_as("guest", 8080)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from twisted.internet import defer
 
 from wampha.auth.throttle import Unshared
-from wampha.config.difference import differences, merged
+from wampha.config.difference import Difference, differences, merged
 from wampha.config.load import ConfigFile, Loaded
 from wampha.config.reload_plan import made_whole
 from wampha.config.schema import Settings
@@ -46,7 +46,7 @@ class WorkerProcess:
         self.worker: Final = worker
         self._node: Settings | None = None  # the whole node's settings
         self._read: Fingerprints = {}  # the files' fingerprints when this worker read them
-        self._restart: list[str] = []  # the file's changes that were not in effect when this worker started
+        self._restart: list[Difference] = []  # the file's changes that were not in effect when this worker started
         self._ignored: list[str] = []  # of those, the settings that all nodes share
         self.commands: WorkerCommands  # set by `join`
 
@@ -61,7 +61,7 @@ class WorkerProcess:
         try:
             wanted = file.read().settings
             now, _ = made_whole(before, merged(before, wanted), wanted)
-            self._restart = [str(each) for each in differences(now, wanted)]
+            self._restart = differences(now, wanted)
             self._ignored = ignored_settings(now, wanted)
         except ConfigError as error:
             sys.stderr.write(

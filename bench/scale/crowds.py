@@ -215,6 +215,8 @@ def measure_realms(realms: int, report: Report, stack: ExitStack) -> None:
     requests = [[16, 1, {}, "orders.new"], [32, 2, {}, "orders.new"], [32, 3, {}, "news"]]
     inputs.extend(partial(Client, node, [[1, f"tenant.t{each}", hello], *requests]) for each in range(realms))
     loop.run("join", settled(node, lambda: routes(node) >= 2 * realms), counts=False)
+    for session in node.router.open_sessions():  # as after `wampha.history.resume`, which the client packages call
+        session.resumed_in = frozenset({("prefix", "orders.")})
 
     def reload_both(change: str) -> None:
         line = "reloaded the configuration"

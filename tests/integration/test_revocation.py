@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import socket
@@ -22,6 +23,7 @@ from tests.support.longpoll import LongPollClient
 from tests.support.nodes import START_S, Cluster, eventually, free_ports
 from tests.support.pki import IS_CA, Chain, crl, issue, pem, save
 from tests.support.wampclient import ABORT, GOODBYE, HELLO, ROLES, WELCOME, ConnectionEndedError, WebSocketConnection
+from wampha.cli.operate.admin_client import admin_request
 from wampha.system.tls import ClientTls
 from wampha.tokens.fetch import tls_context
 
@@ -43,6 +45,7 @@ class Site:
         for node, port in zip(self.nodes, self.ports, strict=True):
             own = save(folder, node.name, issue(node.name, by=LAPTOPS))
             node.settings["cluster"]["tls"] = {**own, "ca": "nodes"}
+            node.settings["node"]["run_dir"] = str(folder / f"run-{node.name}")
             node.settings["realms"][0]["resumable_sessions"] = {}
             listener = {
                 "endpoint": f"tcp:{port}:interface=127.0.0.1",
@@ -108,6 +111,17 @@ def site(running: Site) -> Iterator[Site]:
     running.reload()
     with running.opened:
         yield running
+
+
+def test_a_dry_run_counts_the_sessions_of_a_revoked_certificate(site: Site) -> None:
+    stolen = issue("stolen", by=DEVICES)
+    site.join(stolen)
+    site.join(ANN)
+    site.write(list=crl(DEVICES, stolen))
+    found = json.loads(admin_request(site.folder / "run-a" / "admin.sock", "/reload-dry-run"))
+    assert found["sessions_ended"] == 1
+    assert found["changed"][0].endswith(".tls.crl (file content)")
+    assert site.join(stolen)[1][0] == WELCOME
 
 
 def test_an_issuing_ca_is_trusted_without_its_siblings(site: Site) -> None:

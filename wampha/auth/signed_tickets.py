@@ -7,7 +7,7 @@ a principal's ticket, and never reach an authenticator.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 import attrs
 
@@ -30,6 +30,9 @@ class Checker(Protocol):
 
     def roles(self, issuers: Sequence[str], authid: str, realm: str) -> Mapping[bytes, str]:
         """Return the digest and role of each login that a ticket for this authid could get now (`digests.py`)."""
+
+    def preview(self, settings: Any) -> Checker:
+        """Return a checker for other settings of the node. It has no keys, so only its `roles` may be called."""
 
 
 @attrs.define(eq=False, repr=False)

@@ -37,6 +37,8 @@ class Certificate(msgspec.Struct, frozen=True):
     sha256: str
     common_name: str  # of the subject; empty if there is none
     refusal: Callable[[], str] = str  # returns why its listener no longer trusts it, or ""
+    keys: Sequence[bytes] = ()  # of its chain; with `serials`, the input of that decision
+    serials: Sequence[str] = ()
 
 
 def is_untrusted(certificate: Certificate | None) -> bool:

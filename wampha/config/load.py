@@ -257,6 +257,10 @@ class ConfigFile:
         self._path: Final = Path(path)
         self._read: Final = read
 
+    def peek(self) -> Loaded:
+        """Like `read`, but leave `files` and `private` as they are."""
+        return self._read(self._path)
+
     def read(self) -> Loaded:
         """Load the configuration, or raise ConfigError.
 

@@ -120,6 +120,13 @@ class ListenerAccess(NamedTuple):
     proxies: TrustedProxies | None
 
 
+class FutureAccess(NamedTuple):
+    """The logins and client certificates that an access point would accept after a reload."""
+
+    listener_auth: ListenerAuth
+    trust: Trust | None
+
+
 class AccessPoints:
     """The reloadable settings of all of a node's listeners and WAMP paths, including certificates and proxies."""
 
@@ -164,6 +171,18 @@ class AccessPoints:
             if each.certificates
             for key, digest in each.certificates.digests.items()
         }
+
+    def preview(self, settings: Settings) -> dict[ListenerAuth, FutureAccess]:
+        """Return what `prepare` would give each access point, by its present methods. Raises CertificateError."""
+        checker = self.signed_tickets.checker
+        slot = CheckerSlot(checker.preview(settings) if checker else None)
+        future = {}
+        for current, listener in zip(self._listeners, settings.listeners, strict=True):
+            access = access_settings(listener)
+            trust = Trust(listener.tls) if listener.tls else None
+            for path, point in current.points.items():
+                future[point.listener_auth] = FutureAccess(listener_auth(access[path].auth, self._key, slot), trust)
+        return future
 
     def prepare(self, settings: Settings) -> Callable[[], None]:
         """Prepare new authentication, certificates, proxies, origins and limits. Return a function that applies them.

@@ -12,11 +12,12 @@ from typing import Final
 import attrs
 
 from wampha.cluster.encryption import Encryption
+from wampha.config.schema import Settings
 from wampha.node.access_points import AccessPoints
 from wampha.node.compared_settings import LoadedTrust
 from wampha.routing.ports import Cancellable, Clock
 from wampha.system.logger import Logger
-from wampha.system.tls import Expiry
+from wampha.system.tls import Expiry, TlsFiles, digests
 
 CHECK_S: Final = 3600.0
 REPEAT_S: Final = 86400.0
@@ -46,6 +47,15 @@ class NodeCertificates:
         """Return a hash of each certificate or key file by setting path, so that a reload can detect renewals."""
         links = self.encryption.digests if self.encryption else {}
         return {**{f"cluster.tls.{key}": digest for key, digest in links.items()}, **self._access_points.digests()}
+
+
+def file_digests(settings: Settings) -> dict[str, bytes]:
+    """Return what `NodeCertificates.digests` would return after a reload. Raises CertificateError."""
+    sections: dict[str, TlsFiles] = {}
+    if settings.cluster and settings.cluster.tls:
+        sections["cluster"] = settings.cluster.tls
+    sections.update({f"listeners[{each.endpoint}]": each.tls for each in settings.listeners if each.tls})
+    return {f"{path}.tls.{key}": digest for path, tls in sections.items() for key, digest in digests(tls).items()}
 
 
 class ExpiryWatch:

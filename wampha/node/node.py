@@ -36,6 +36,7 @@ from wampha.node.certificates import ExpiryWatch, NodeCertificates
 from wampha.node.cluster import ClusterLayer
 from wampha.node.compared_settings import configuration_of
 from wampha.node.decoy_key import DecoyKey
+from wampha.node.dry_run import DryRun
 from wampha.node.extensions import Extensions
 from wampha.node.growth import ClusterGrowth
 from wampha.node.lifecycle import Lifecycle
@@ -170,7 +171,7 @@ class Node:
         self.extensions: Final = Extensions(self._make_host(config_file, random_source))
         self.extensions.prepare(settings)()
         self.lifecycle: Final = self._make_lifecycle()
-        self.reloader: Final = self._make_reloader(config_file, logs, derive)
+        self.reloader: Final = self._make_reloader(ports, config_file, logs, derive)
 
     def __repr__(self) -> str:
         return f"<Node {self.settings.node.name} {self.lifecycle.stage.value}>"
@@ -474,7 +475,7 @@ class Node:
         )
 
     def _make_reloader(
-        self, config_file: ConfigFile | None, logs: Logs | None, derive: Callable[[Settings], Settings]
+        self, ports: Ports, config_file: ConfigFile | None, logs: Logs | None, derive: Callable[[Settings], Settings]
     ) -> Reloader:
         return Reloader(
             work=self.work,
@@ -492,6 +493,7 @@ class Node:
                 self._prepare_settings,
             ),
             certificates=self._certificates,
+            dry_run=DryRun(ports=ports, access_points=self._access_points, sessions=self.router.open_sessions),
             workers=self._threads,
             counters=self.counters,
             audit=self.audit,

@@ -6,9 +6,9 @@ An invalid file changes nothing. Its problems are logged in the same form as `wa
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 import attrs
 from twisted.internet import defer
@@ -21,6 +21,7 @@ from wampha.config.schema import Settings
 from wampha.errors import ConfigError, StartError
 from wampha.metrics import Counters
 from wampha.node.certificates import NodeCertificates
+from wampha.node.dry_run import DryRun, Losses, Preview
 from wampha.node.growth import ClusterGrowth
 from wampha.observe.logs.logs import Logs
 from wampha.routing.ports import Audit, Workers
@@ -37,6 +38,7 @@ NO_FILE: Final = "cannot reload: this node was started without a configuration f
 # Prepares new settings and returns a function that applies them. It runs in another thread, because the settings may be
 # large, and can raise CertificateError.
 Part = Callable[[Settings], Callable[[], None]]
+_Read = TypeVar("_Read")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,7 @@ class ReloadResult:
     ignored: Sequence[str] = ()  # of those, the shared settings: a restart of only this node breaks its links
     problems: Sequence[str] = ()  # why the file was rejected, each as `file:line:column: path: message`
     warnings: Sequence[str] = ()  # in the same form; they do not prevent the reload
+    losses: Losses | None = None  # set if this is only a dry run of a valid file
 
     @property
     def done(self) -> bool:
@@ -59,7 +62,9 @@ class ReloadResult:
         return _BUSY not in self.problems
 
     def as_dict(self) -> dict[str, Any]:
-        return {"done": self.done, **asdict(self)}
+        fields = asdict(self)
+        losses = fields.pop("losses") or {}
+        return {"done": self.done, **fields, **losses}
 
 
 class _Prepared(NamedTuple):
@@ -71,7 +76,7 @@ class _Prepared(NamedTuple):
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class Reloader:
-    """Runs a node's reloads, one at a time."""
+    """Runs a node's reloads and dry runs, one at a time."""
 
     _log = Logger(namespace="wampha.config")
 
@@ -81,12 +86,14 @@ class Reloader:
     _growth: ClusterGrowth
     _parts: Sequence[Part]  # applied in this order
     _certificates: NodeCertificates
+    _dry_run: DryRun
     _workers: Workers
     _work: Work
     _counters: Counters
     _audit: Audit
     _reports: bool = True  # False if another worker of this node counts reloads and logs their details
     _waiters: list[defer.Deferred[ReloadResult]] = attrs.field(factory=list, init=False)  # wait for the next read
+    _dry_waiters: list[defer.Deferred[ReloadResult]] = attrs.field(factory=list, init=False)
     _reading: bool = attrs.field(default=False, init=False)
     file_rejected: bool = attrs.field(default=False, init=False)  # the last read found the file invalid
     _restart: Sequence[str] = attrs.field(default=(), init=False)  # see `show_pending`
@@ -116,40 +123,70 @@ class Reloader:
         """
         waiter: defer.Deferred[ReloadResult] = defer.Deferred()
         self._waiters.append(waiter)
-        if not self._reading:
-            self._start()
+        self._start_next()
         return waiter
+
+    def dry_run(self) -> defer.Deferred[ReloadResult]:
+        """Like `reload`, but only report what it would do. Nothing is changed, logged or counted."""
+        waiter: defer.Deferred[ReloadResult] = defer.Deferred()
+        self._dry_waiters.append(waiter)
+        self._start_next()
+        return waiter
+
+    def _start_next(self) -> None:
+        if self._waiters and not self._reading:
+            self._start()
+        if self._dry_waiters and not self._reading:
+            self._start_dry_run()
+
+    def _start_dry_run(self) -> None:
+        waiters = self._dry_waiters
+        self._dry_waiters = []
+        self._reading = self._workers.run(partial(_or_error, self._preview), partial(self._finish_dry_run, waiters))
+        if not self._reading:
+            self._notify(waiters, ReloadResult(problems=(_BUSY,)))
+
+    def _preview(self) -> tuple[ReloadPlan, Preview]:
+        """Read the file in a thread. Prepare no part, because that can create files and take locks."""
+        if self._file is None:
+            raise ConfigError([NO_FILE])
+        plan = plan_reload(self.settings, self._file.peek(), standalone=self._growth.standalone)
+        return plan, self._dry_run.prepare(plan.settings)
+
+    def _finish_dry_run(
+        self, waiters: list[defer.Deferred[ReloadResult]], read: tuple[ReloadPlan, Preview] | ConfigError
+    ) -> None:
+        self._reading = False
+        if isinstance(read, ConfigError):
+            self._notify(waiters, ReloadResult(problems=tuple(read.problems)))
+        else:
+            plan, preview = read
+            result = _result_of(plan, self._certificates.digests(), preview.digests)
+            self._dry_run.count(preview, lambda losses: self._notify(waiters, replace(result, losses=losses)))
+        self._start_next()
 
     def _start(self) -> None:
         waiters, self._waiters = self._waiters, []
         if self._file is None:
             self._notify(waiters, self._reject([NO_FILE]))
             return
-        self._reading = self._workers.run(self._prepare, lambda read: self._finish(waiters, read))
+        self._reading = self._workers.run(partial(_or_error, self._prepare), partial(self._finish, waiters))
         if not self._reading:
             self._notify(waiters, self._reject([_BUSY], own=True))
 
-    def _prepare(self) -> _Prepared | ConfigError:
+    def _prepare(self) -> _Prepared:
         """Read the file and prepare each change without applying it. Runs in a thread: thousands of users are slow."""
         assert self._file is not None, "`_start` checked this"
-        try:
-            plan = plan_reload(self.settings, self._file.read(), standalone=self._growth.standalone)
-            own = self._derive(plan.settings)
-            return _Prepared(plan, [part(own) for part in (self._growth.prepare, *self._parts)])
-        except ConfigError as error:
-            return error
-        except (CertificateError, StartError) as error:  # a file has changed since it was checked
-            return ConfigError([str(error)])
-        except Exception as error:  # otherwise this reload and all later ones would never finish
-            return ConfigError([f"the configuration cannot be read: {type(error).__name__}: {error}"])
+        plan = plan_reload(self.settings, self._file.read(), standalone=self._growth.standalone)
+        own = self._derive(plan.settings)
+        return _Prepared(plan, [part(own) for part in (self._growth.prepare, *self._parts)])
 
     def _finish(self, waiters: list[defer.Deferred[ReloadResult]], read: _Prepared | ConfigError) -> None:
         self._reading = False
         result = self._reject(read.problems) if isinstance(read, ConfigError) else self._apply(read)
         self.file_rejected = not result.done
         self._work.after(NEW_RULES, partial(self._notify, waiters, result))
-        if self._waiters and not self._reading:
-            self._start()
+        self._start_next()
 
     @staticmethod
     def _notify(waiters: list[defer.Deferred[ReloadResult]], result: ReloadResult) -> None:
@@ -203,6 +240,17 @@ class Reloader:
         self._log.info("reloaded the configuration; changed: {changed}", changed=changed)
         if result.restart:
             self._log.warn("these changes take effect only after a restart: {restart}", **fields)
+
+
+def _or_error(read: Callable[[], _Read]) -> _Read | ConfigError:
+    try:
+        return read()
+    except ConfigError as error:
+        return error
+    except (CertificateError, StartError) as error:  # a file has changed since it was checked
+        return ConfigError([str(error)])
+    except Exception as error:  # otherwise this reload and all later ones would never finish
+        return ConfigError([f"the configuration cannot be read: {type(error).__name__}: {error}"])
 
 
 def _result_of(plan: ReloadPlan, before: Mapping[str, bytes], after: Mapping[str, bytes]) -> ReloadResult:

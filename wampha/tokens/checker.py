@@ -70,6 +70,9 @@ class TokenChecker:
         self._reserved: Final = frozenset(_configured_names(settings))
         self._prefixes: Final = sorted({each.authid_prefix for each in settings.tokens.values()}, key=len, reverse=True)
 
+    def preview(self, settings: Settings) -> TokenChecker:
+        return TokenChecker(settings, {}, self._wall_ms)
+
     def admits_like(self, other: TokenChecker) -> bool:
         """Return True if every login that `other` granted is valid here too, and the reverse."""
         roles = [{name: issuer.roles for name, issuer in each._issuers.items()} for each in (self, other)]

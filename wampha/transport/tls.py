@@ -81,6 +81,12 @@ class Trust:
             except (ValueError, x509.InvalidVersion):
                 raise CertificateError("crl", f"{path} is not a complete CRL; use DER, or PEM in UTF-8") from None
 
+    def refusal(self, keys: Sequence[bytes], serials: Sequence[str]) -> str:
+        """Return why a verified chain with these keys and serial numbers is not trusted, or ""."""
+        if self.ca_keys.isdisjoint(keys):
+            return "is from a CA that was removed from tls.client_ca"
+        return "" if self.revoked.isdisjoint(serials) else "is revoked by tls.crl"
+
     def _add_lists(self, path: str, file: CrlFile) -> None:
         if file.has_unread_part:
             self.warnings.append(f"{path} has an unreadable part, which revokes nothing; use whole lists in PEM or DER")
@@ -132,16 +138,16 @@ class Certificates:
         if chain := transport.getHandle().get_verified_chain():
             sha1, sha256 = (chain[0].digest(each).decode().replace(":", "").lower() for each in ("sha1", "sha256"))
             name = common_name(chain[0])
-            refusal = partial(self._refusal, [*map(_key_of, chain)], [*map(_serial_of, chain)])
-            transport.client_certificate = Certificate(sha1, sha256, name, refusal)
+            keys = tuple(map(_key_of, chain))
+            serials = tuple(map(_serial_of, chain))
+            refusal = partial(self._refusal, keys, serials)
+            transport.client_certificate = Certificate(sha1, sha256, name, refusal, keys, serials)
             if why := refusal():
                 error = SSL.Error([("", "", f"the certificate of {name!r} {why}")])
                 transport.failVerification(Failure(error))  # type: ignore[no-untyped-call]  # of Twisted
 
-    def _refusal(self, keys: list[bytes], serials: list[str]) -> str:
-        if self.trust.ca_keys.isdisjoint(keys):
-            return "is from a CA that was removed from tls.client_ca"
-        return "" if self.trust.revoked.isdisjoint(serials) else "is revoked by tls.crl"
+    def _refusal(self, keys: Sequence[bytes], serials: Sequence[str]) -> str:
+        return self.trust.refusal(keys, serials)  # a reload replaces `trust`
 
     def serverConnectionForTLS(self, tlsProtocol: Any) -> SSL.Connection:  # noqa: N802, N803 - Twisted's names
         return SSL.Connection(self._context, None)

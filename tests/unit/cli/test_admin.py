@@ -91,6 +91,17 @@ def test_a_reload_advises_no_restart_for_an_ignored_setting() -> None:
     ]
 
 
+def test_a_dry_run_is_formatted_as_a_prediction() -> None:
+    losses = {"sessions_ended": 3, "events_deleted_now": 1, "events_deleted_finally": 7}
+    response = {"done": True, "dry_run": True, "changed": ["log.level"], "restart": ["node.name"], **losses}
+    assert format_reload(json.dumps(response)).splitlines() == [
+        "would change: log.level",
+        "sessions that would end on this node: 3",
+        "events that would be deleted: 1 now, 7 once all nodes have this file",
+        "would need a restart: node.name",
+    ]
+
+
 def test_a_rejected_reload_lists_its_problems() -> None:
     response = {"done": False, "changed": [], "restart": [], "problems": ['a:1:1: x: not "y"'], "warnings": []}
     assert format_reload(json.dumps(response)) == 'nothing was changed:\na:1:1: x: not "y"'

@@ -74,6 +74,7 @@ class Bench:
             growth=SimpleNamespace(standalone=False, prepare=lambda _: lambda: None),
             parts=(self._first, self._second),
             certificates=SimpleNamespace(encryption=None, digests=self.certificates.copy),
+            dry_run=None,
             workers=self.workers,
             counters=self.counters,
             audit=self.audit,

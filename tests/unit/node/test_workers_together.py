@@ -227,6 +227,7 @@ def commands(node: Node, problems: list[str]) -> tuple[WorkerCommands, Logs]:
         ledger=node.ledger,
         cluster_queries=node.router.cluster_queries,
         reload=lambda: defer.succeed(outcome),
+        dry_run=lambda: defer.succeed(outcome),
         logs=logs,
     )
     return made, logs

@@ -10,9 +10,11 @@ import pytest
 from tests.support.core import Cluster, Node, Reconnect
 from tests.unit.routing.resuming import RULES
 from tests.unit.routing.steps import reported, run
-from tests.unit.tokens.site import USERS, Identity, Site, User
+from tests.unit.tokens.site import USERS, Identity, Site, User, settings_of
 from wampha.auth.digests import DYNAMIC_DIGEST, evidence
 from wampha.auth.steps import ProcedureResult
+from wampha.node.access_points import AccessPoints
+from wampha.routing.access.revalidation import is_grant_valid
 
 EXPIRED, REFUSED, GONE = "wampha.error.token_expired", "wamp.error.not_authorized", "wamp.error.no_such_principal"
 COOKIE = "c" * 24
@@ -84,6 +86,18 @@ def test_a_reload_ends_exactly_the_sessions_whose_login_could_now_differ(site: S
     assert [user.outcome for user in users] == ["ann", GONE, GONE]
     site.reload({})
     assert users[0].outcome == GONE
+
+
+def test_a_dry_run_judges_a_login_by_the_new_issuers(site: Site) -> None:
+    grant = site.log_in(site.token()).handler.session.grant
+    auth = {"ticket": {"tokens": ["users"]}}
+    same = settings_of({"users": USERS}, auth)
+    points = AccessPoints(b"k" * 32)
+    points.signed_tickets.checker = site.slot.checker
+    points.add(same.listeners[0], same.limits)
+    for settings, stays in ((same, True), (settings_of({"users": {**USERS, "role": "staff"}}, auth), False)):
+        (future,) = points.preview(settings).values()
+        assert is_grant_valid(grant, "realm1", future.listener_auth) is stays
 
 
 def test_a_cookie_ends_with_the_first_token_and_a_second_login_logs_no_tab_out(site: Site) -> None:

@@ -18,10 +18,15 @@ from wampha.routing.ports import Clock, Ledger, Workers
 from wampha.system.filewatch import Fingerprints, stat_fingerprints
 
 _POLL_S: Final = 0.5  # between checks whether this worker has joined
+_COUNTING_S: Final = 7.0  # extra time for a dry run; the command waits for 10 s in all
 
 
 class ReloadWorker(Question, frozen=True, tag="ReloadWorker"):
     """Asks another worker of this node to reload the configuration. The answer is the result as a dict."""
+
+
+class DryRunOfWorker(Question, frozen=True, tag="DryRunOfWorker"):
+    """Like `ReloadWorker`, for a dry run. A worker of an earlier release would ignore a field there, and reload."""
 
 
 class LogLevelOfWorker(Question, frozen=True, tag="LogLevelOfWorker"):
@@ -35,12 +40,17 @@ class WorkerCommands:
     _ledger: Ledger
     _cluster_queries: ClusterQueries
     _reload: Callable[[], defer.Deferred[dict[str, Any]]]  # reloads this process only, and fires with the result
+    _dry_run: Callable[[], defer.Deferred[dict[str, Any]]]  # the same without any change
     _logs: Logs
 
     def __attrs_post_init__(self) -> None:
         def reload_here(_: ReloadWorker, answer: Callable[[dict[str, Any]], None]) -> None:
             self._reload().addCallback(answer)
 
+        def dry_run_here(_: DryRunOfWorker, answer: Callable[[dict[str, Any]], None]) -> None:
+            self._dry_run().addCallback(answer)
+
+        self._cluster_queries.answer_later(DryRunOfWorker, dry_run_here, answers=dict[str, Any])
         self._cluster_queries.answer_later(ReloadWorker, reload_here, answers=dict[str, Any])
         self._cluster_queries.answer(LogLevelOfWorker, self._set, answers=bool)
 
@@ -65,18 +75,32 @@ class WorkerCommands:
         The Deferred fires with this worker's result, plus the other workers' problems. `done` is false if there are
         any.
         """
+        others = self._ask_others(ReloadWorker(), "reload")
+        result: defer.Deferred[Any] = defer.gatherResults([self._reload(), others])
+        return result.addCallback(lambda found: _combine(*found))
+
+    def dry_run(self) -> defer.Deferred[dict[str, Any]]:
+        """Like `reload`, but only report what it would do. The result counts the sessions of all workers."""
+        others = self._ask_others(DryRunOfWorker(), "dry run", _COUNTING_S)
+        result: defer.Deferred[Any] = defer.gatherResults([self._dry_run(), others])
+        return result.addCallback(lambda found: _combine(*found))
+
+    def _ask_others(
+        self, question: Question, action: str, extra_s: float = 0.0
+    ) -> defer.Deferred[list[dict[str, Any]]]:
         others: defer.Deferred[list[dict[str, Any]]] = defer.Deferred()
 
         def on_answers(result: QueryResult) -> None:
-            late = [{"problems": [f"{name} has not reported the result of its reload yet"]} for name in result.missing]
+            late = [
+                {"problems": [f"{name} has not reported the result of its {action} yet"]} for name in result.missing
+            ]
             others.callback([*result.answers.values(), *late])
 
         try:
-            self._cluster_queries.ask(ReloadWorker(), on_answers, nodes=other_workers(self._ledger))
+            self._cluster_queries.ask(question, on_answers, nodes=other_workers(self._ledger), extra_s=extra_s)
         except Unavailable as error:
             others.callback([{"problems": [str(error)]}])
-        result: defer.Deferred[Any] = defer.gatherResults([self._reload(), others])
-        return result.addCallback(lambda found: _combine(*found))
+        return others
 
 
 def reload_if_missed(
@@ -97,4 +121,7 @@ def reload_if_missed(
 
 def _combine(own: dict[str, Any], others: list[dict[str, Any]]) -> dict[str, Any]:
     problems = dict.fromkeys((*own["problems"], *(each for one in others for each in one.get("problems", ()))))
-    return {**own, "done": not problems, "problems": list(problems)}
+    combined = {**own, "done": not problems, "problems": list(problems)}
+    if "sessions_ended" in own:
+        combined["sessions_ended"] += sum(each.get("sessions_ended", 0) for each in others)
+    return combined

@@ -124,7 +124,13 @@ class WorkerProcess:
         )
         disk = Threads(reactor=reactor, counters=node.counters)
         reload_if_missed(self._read, ledger=node.ledger, reload=reload, clock=clock, disk=disk)
-        self.commands = WorkerCommands(ledger=node.ledger, cluster_queries=queries, reload=reload, logs=logs)
+        self.commands = WorkerCommands(
+            ledger=node.ledger,
+            cluster_queries=queries,
+            reload=reload,
+            dry_run=lambda: node.reloader.dry_run().addCallback(lambda result: result.as_dict()),
+            logs=logs,
+        )
         monitor.drains.follow_other_workers()
         worker = self.worker
         CommonLimits(

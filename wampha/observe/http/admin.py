@@ -2,6 +2,7 @@
 
 POST /drain                      like SIGTERM: responds at once, then drains the connections and exits
 POST /reload                     like SIGHUP; returns JSON with the changes, those that need a restart, and any errors
+POST /reload-dry-run             returns the same without any change; as a path, no earlier release can mistake it
 POST /log-level?level=debug      sets the log level until the process exits or a reload changes `log.level`
 POST /backup                     returns a backup of the stored data (`backups.py`)
 
@@ -24,7 +25,7 @@ from twisted.logger import InvalidLogLevelError
 from wampha.errors import StartError, Unavailable
 from wampha.metrics import Counters
 from wampha.observe.http.actions import Action, wrapped
-from wampha.observe.http.server import Handler, HttpRequest, Respond, Routes, Server, json, text
+from wampha.observe.http.server import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
 from wampha.routing.ports import Audit
 from wampha.system.logger import Logger
 from wampha.system.sockets import cannot_listen
@@ -53,6 +54,9 @@ class NodeControl(Protocol):
     def reload(self) -> defer.Deferred[dict[str, Any]]:
         """Reload the configuration. The Deferred fires with a dict of results, whose `done` is true on success."""
 
+    def dry_run(self) -> defer.Deferred[dict[str, Any]]:
+        """Like `reload`, but only report what it would do."""
+
 
 class Admin:
     _log = Logger(namespace="wampha.admin")
@@ -68,7 +72,7 @@ class Admin:
         counters: Counters,
         reactor: Any,
     ) -> None:
-        """Prepare a socket in `directory` that serves `routes`, and also `/drain`, `/reload` and `/log-level`."""
+        """Prepare a socket in `directory` that serves `routes`, and also the commands of this module."""
         self.path: Final = directory / SOCKET
         self._audit: Final = audit
         self._node: Final = node
@@ -77,6 +81,7 @@ class Admin:
         own: Routes = {
             "/drain": {"POST": Action(self._on_drain)},
             "/reload": {"POST": Action(self._on_reload)},
+            "/reload-dry-run": {"POST": Action(self._on_dry_run)},
             "/log-level": {"POST": Action(self._on_log_level, options=("level",))},
         }
         self._server: Final = Server(wrapped({**routes, **own}, self._act, exempt="GET"), counters, reactor)
@@ -178,9 +183,10 @@ class Admin:
         self._reactor.callLater(0, self._node.drain)
 
     def _on_reload(self, _: HttpRequest, respond: Respond) -> None:
-        self._node.reload().addCallback(
-            lambda result: respond(json(result, 200 if result["done"] else HTTPStatus.CONFLICT))
-        )
+        self._node.reload().addCallback(_reload_response).addCallback(respond)
+
+    def _on_dry_run(self, _: HttpRequest, respond: Respond) -> None:
+        self._node.dry_run().addCallback(lambda result: respond(_reload_response({**result, "dry_run": True})))
 
     def _on_log_level(self, request: HttpRequest, respond: Respond) -> None:
         level = request.query.get("level", "")
@@ -193,3 +199,7 @@ class Admin:
         else:
             self._log.info("log level set to {least}", least=level)
             respond(text(f"Log level set to {level}."))
+
+
+def _reload_response(result: dict[str, Any]) -> HttpResponse:
+    return json(result, 200 if result["done"] else HTTPStatus.CONFLICT)

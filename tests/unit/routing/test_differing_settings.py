@@ -3,8 +3,8 @@
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Reconnect
+from tests.unit.routing.browsers import Browser
 from tests.unit.routing.meta.ordered import DOCS, RESUME, Place, docs
-from tests.unit.routing.test_cookies import Browser
 from wampha.auth.steps import BrowserCookie
 from wampha.errors import NodeBehind
 from wampha.limits import Limits, LiveLimits

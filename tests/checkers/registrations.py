@@ -44,7 +44,13 @@ def _by_procedure(history: History, excuses: Excuses) -> dict[str, Registrations
     calls = {(call.session, call.number): call for call in history.of("call")}
     for invocation in history.invocations:
         call = calls.get((invocation.caller, invocation.number))
-        if call is not None:
+        if call is None:
+            continue
+        is_leaving = found[call.uri].may_lose.get(invocation.session, math.inf) <= invocation.time
+        if is_leaving and invocation.caller == invocation.session:
+            # A draining callee serves its own calls while the procedure has no other owner (protocol rule 122).
+            found[call.uri].steps.append(Step("missed", NOBODY, call.invoke, invocation.time))
+        else:
             found[call.uri].steps.append(Step("invoked", invocation.session, call.invoke, invocation.time))
     for call in calls.values():
         if call.error == _MISSING and call.returned is not None:

@@ -161,6 +161,7 @@ def test_an_outdated_role_does_not_replace_an_anonymous_session(options):
         site.publish("v0", b"1")
         with pytest.raises(EOFError):
             site.device("v1", "device", **KEPT)
+        site.run(0.3)  # the refused session has had the client id
         assert site.device("v0", "device", **KEPT).message().payload == b"1"
 
 

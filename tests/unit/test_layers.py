@@ -49,7 +49,8 @@ CORE_IMPORTS = {
     "mqtt": "guests routing.access.auth_calls routing.cluster_queries routing.inboxes.owned routing.inboxes.inboxes "
     "routing.ports routing.rules.slow_policy routing.runtime.empty state.inbox_requests "
     "routing.runtime.work routing.sessions.end_reasons state.commands state.session_table state.stored_event "
-    "state.tables routing.rules.permissions routing.rules.realm_rules state.inbox_table",
+    "state.tables routing.rules.permissions routing.rules.named_permissions state.inbox_table "
+    "routing.rules.inbox_limits routing.sessions.session",
     "plugins": "routing.access.local_procedures routing.ports",
     "presence": "routing.cluster_queries routing.ports routing.pubsub.subscriptions routing.realms.realm "
     "routing.reconciler routing.rpc.meta_procedures routing.rules.feeds routing.runtime.work routing.sessions.session "
@@ -62,6 +63,7 @@ ROUTER_HOOKS_OF_MQTT = {
     "call_internally",
     "disk_waits",
     "rules_of",
+    "stores",
     "cluster_queries",
     "inboxes",
     "session_keys",

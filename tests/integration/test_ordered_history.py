@@ -150,8 +150,9 @@ def test_reloads_hold_publications_briefly_and_growing_into_a_cluster_causes_no_
         publisher.start()
         try:
             for history in ({"uri": "doc.*"}, ORDERED):
-                configure([a], history)
-                reload(a, section)
+                configure(cluster, history)
+                for node in cluster:
+                    reload(node, node.settings["cluster"])
                 count = publisher.count
                 eventually(lambda count=count: publisher.count > count + 1, START_S, "further publications", a.log)
         finally:

@@ -77,3 +77,19 @@ def calls(worker: Peer) -> list[Invocation]:
 
 def number_of(call: Invocation) -> Any:
     return call.payload.args()[1]
+
+
+def fill(world: World, publisher: Peer, count: int) -> list[int]:
+    return [world.publish(publisher, number).publication for number in range(count)]
+
+
+def finish(world: World, *workers: Peer, seconds: float = 1.0) -> list[Any]:
+    """Let the workers answer all calls for a while, and return the jobs' numbers."""
+    done = []
+    for _ in range(round(seconds / 0.05)):
+        for worker in workers:
+            for call in calls(worker):
+                done.append(number_of(call))
+                worker.result(call.request)
+        world.run(0.05)
+    return done

@@ -45,7 +45,7 @@ CORE_IMPORTS = {
     "dashboard": "routing.access.auth_calls routing.access.login_limits routing.clients.login routing.meta.events "
     "routing.ports routing.replies routing.router routing.sessions.session",
     "jobs": "routing.access.internal_session routing.ports routing.pubsub.retention routing.replies state.apply_jobs "
-    "state.commands state.event_table state.history state.stored_event",
+    "state.commands state.history state.stored_event",
     "mqtt": "guests routing.access.auth_calls routing.cluster_queries routing.inboxes.owned routing.inboxes.inboxes "
     "routing.ports routing.rules.slow_policy routing.runtime.empty state.inbox_requests "
     "routing.runtime.work routing.sessions.end_reasons state.commands state.session_table state.stored_event "

@@ -57,7 +57,7 @@ class _Job:
 
 
 class Dispatcher:
-    """Runs one queue of one realm. Only the node with the cluster-wide lock has dispatchers."""
+    """Runs one queue of one realm. Only a node with a cluster-wide lock has dispatchers."""
 
     def __init__(self, host: Host, realm: str, settings: QueueSettings, wake: Callable[[], None]) -> None:
         """`wake` must lead to a call of `advance` soon."""

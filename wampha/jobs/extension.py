@@ -1,4 +1,4 @@
-"""Run all job queues on the one node that holds their cluster-wide lock (protocol rule 323)."""
+"""Run each job queue on the one node that holds its cluster-wide lock (protocol rules 323, 325)."""
 
 from __future__ import annotations
 
@@ -14,15 +14,16 @@ from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document
 from wampha.extension import Extension, Host
 from wampha.jobs.dispatcher import Dispatcher
+from wampha.jobs.queue_locks import MAIN_LOCK, QueueId, QueueLocks
 from wampha.names.patterns import overlap
 from wampha.problems import Problem
 from wampha.routing.ports import Cancellable
 from wampha.state.apply_jobs import realms_with
 from wampha.state.commands import JOBS, SINCE, MoveJobs
-from wampha.state.event_table import Archive
+from wampha.state.history import History
 
-_LOCK: Final = "job queues"  # no component can have this name
 _TICK_S: Final = 0.2  # between two looks for new workers, due repetitions, and jobs that no publisher has added
+_LOOK_S: Final = 2.0  # between two looks for queues that the holder of the main lock lacks
 _ADVANCED_MAX: Final = 100  # realms per event-loop iteration
 _NO_WORKER_S: Final = 30.0  # until the status reports jobs without a worker; a deployment may take that long
 _DRAIN_SHARE: Final = 0.5  # of `node.drain.deadline_s`, for running jobs
@@ -42,10 +43,11 @@ class JobsExtension(Extension):
         self._queues: dict[str, dict[str, QueueSettings]] = {}  # name of a realm or template -> its queues by name
         self._dispatchers: Final[dict[str, dict[str, Dispatcher]]] = {}  # by realm and queue, while it has work
         self._woken: Final[dict[str, None]] = {}  # the realms to advance, in turn
-        self._timer: Cancellable | None = None  # set while this node holds the lock
+        self._timer: Cancellable | None = None  # set while this node competes for the main lock
+        self._locks: Final = QueueLocks(host, self._forget)
+        self._look_at = 0.0
         self._drain_s = self._drain_until = 0.0
         self._drained: defer.Deferred[None] | None = None
-        self._wants_lock = False
 
     @staticmethod
     def check(document: Document, settings: Settings) -> None:
@@ -65,9 +67,9 @@ class JobsExtension(Extension):
 
         def apply() -> None:
             self._queues, self._drain_s = queues, _DRAIN_SHARE * settings.node.drain.deadline_s
-            if queues and not self._wants_lock:
-                self._wants_lock = True
-                self.host.router.singletons.want(_LOCK, self)
+            if queues and self._timer is None:
+                self.host.router.singletons.want(MAIN_LOCK, self)
+                self._timer = self.host.clock.call_later(_TICK_S, self._tick)
 
         return apply
 
@@ -75,30 +77,69 @@ class JobsExtension(Extension):
         self.host.counters.problems.watch(self._problems)
 
     def won(self) -> None:
+        self._locks.has_main = True
         self.host.router.on_stored = self._wake
-        self._tick()
+        self._wake_all()
 
     def lost(self) -> None:
         """Stop dispatching. The next holder of the lock repeats the jobs whose outcome is not in the log."""
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = self.host.router.on_stored = None
+        self._locks.has_main = False
+        self.host.router.on_stored = None
         self._dispatchers.clear()
-        if self._drained is not None and not self._drained.called:
+        if self._drained is not None:
             self._give_up()
-            self._drained.callback(None)
+
+    def _forget(self, queue: QueueId) -> None:
+        """Stop dispatching one queue. Called when this node has lost that queue's lock."""
+        self._dispatchers.get(queue.realm, {}).pop(queue.name, None)
 
     def _give_up(self) -> None:
-        if self._wants_lock:
-            self._wants_lock = False
-            self.host.router.singletons.give_up(_LOCK)
+        """Release all locks, stop competing for them, and end a drain."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+            self.host.router.singletons.give_up(MAIN_LOCK)
+        for queue in self._locks.wanted():
+            self._locks.give_up(queue)
+        if self._drained is not None and not self._drained.called:
+            self._drained.callback(None)
 
     def _tick(self) -> None:
         self._timer = self.host.clock.call_later(_TICK_S, self._tick)
+        if self._locks.has_main:
+            self._wake_all()
+        elif self.host.clock.now() >= self._look_at:
+            self._look_at = self.host.clock.now() + _LOOK_S
+            self._locks.look(self._waiting())
+        for queue in self._locks.wanted():
+            if not self._needs_lock(queue):
+                self._locks.give_up(queue)
+        self._wake((*self._dispatchers, *(queue.realm for queue in self._locks.wanted())))
+
+    def _waiting(self) -> Iterator[QueueId]:
+        """Yield this node's queues that have jobs."""
+        for realm in sorted(realms_with(self.host.ledger.tables.kept, JOBS)):
+            queues = (QueueId(realm, name) for name in self._queues_of(realm))
+            yield from (queue for queue in queues if self._jobs_of(queue) is not None)
+
+    def _needs_lock(self, queue: QueueId) -> bool:
+        if queue.name in self._dispatchers.get(queue.realm, ()):
+            return self._locks.holds(queue) or queue.name not in self._queues_of(queue.realm)
+        return self._jobs_of(queue) is not None and self._locks.is_left_out(queue)
+
+    def _jobs_of(self, queue: QueueId) -> History | None:
+        """Return a queue's jobs, or None if it has none that this node's settings let start."""
+        archive = self.host.ledger.tables.kept.of(queue.realm)
+        jobs = None if archive is None else archive.histories.get((JOBS, queue.name))
+        if jobs is None or not jobs.events:
+            return None
+        return jobs if queue.name in self._queues_of(queue.realm) else None
+
+    def _wake_all(self) -> None:
         ledger = self.host.ledger
         if ledger.serving() and ledger.tables.newest < SINCE[MoveJobs] <= ledger.tables.readable():  # rule 320
             ledger.propose(MoveJobs(ledger.owner, "", "", "", "", ()), lambda _: None)
-        self._wake((*self._dispatchers, *realms_with(ledger.tables.kept, JOBS)))
+        self._wake(realms_with(ledger.tables.kept, JOBS))
 
     def _wake(self, realms: Iterable[str]) -> None:
         if not self._woken:
@@ -121,12 +162,15 @@ class JobsExtension(Extension):
             self.lost()
 
     def _advance_realm(self, realm: str) -> None:
-        archive, queues = self.host.ledger.tables.kept.of(realm) or Archive(), self._queues_of(realm)
+        queues = self._queues_of(realm)
         dispatchers = self._dispatchers.pop(realm, {})
         for name in dict.fromkeys((*queues, *dispatchers)):
-            jobs = archive.histories.get((JOBS, name)) if name in queues else None
-            if jobs is not None and not jobs.events:
+            queue = QueueId(realm, name)
+            jobs = self._jobs_of(queue)
+            if jobs is not None and not self._locks.may_start(queue):
                 jobs = None
+            if name not in queues and self._drained is None:
+                self._locks.want(queue)  # a node that still has the queue must not repeat the running jobs
             if jobs is not None and name not in dispatchers:
                 dispatchers[name] = Dispatcher(self.host, realm, queues[name], partial(self._wake, (realm,)))
             if (dispatcher := dispatchers.get(name)) is not None:
@@ -150,7 +194,7 @@ class JobsExtension(Extension):
         return self._queues.get(rules.template or rules.name, {}) if rules else {}
 
     def drain(self) -> defer.Deferred[Any]:
-        """Start no more jobs, let the running ones end, and then release the lock."""
+        """Start no more jobs, let the running ones end, and then release the locks."""
         drained = self._drained = defer.Deferred[None]()
         self._drain_until = self.host.clock.now() + self._drain_s
         if self._timer is None or not self._dispatchers:
@@ -158,5 +202,6 @@ class JobsExtension(Extension):
         return drained
 
     def stop(self) -> defer.Deferred[Any]:
+        self._give_up()
         self.lost()
         return defer.succeed(None)

@@ -6,7 +6,7 @@ POST /jobs/repeat /jobs/delete ?realm=NAME&queue=NAME&jobs=ID|failed|all   one p
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from http import HTTPStatus
 from itertools import islice
@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
+from wampha.names.workers import node_of
 from wampha.observe.http.actions import Action
 from wampha.observe.http.server import HttpRequest, Respond, Routes, json, text
 from wampha.problems import Problem
@@ -39,7 +40,7 @@ class Queue(NamedTuple):
     failed: int
     oldest_ms: int | None  # when the oldest waiting job was published
     bytes: int
-    bytes_max: int  # 0 if the queue is not configured
+    bytes_max: int  # the limit in effect; 0 if no node is known to have the queue
     section: str  # the realm, or its template, because clients invent those names
 
 
@@ -53,28 +54,57 @@ class JobQueues:
         kept = self._ledger.tables.kept
         for realm in sorted(realms_with(kept, JOBS, FAILED_JOBS).union(self._router.realms_with_queues())):
             archive, rules = kept.of(realm) or Archive(), self._router.rules_of(realm)
-            limits = {queue.name: queue.bytes_max for queue in rules.queues} if rules else {}
+            limits: dict[str, int] = {}
+            for rule in self._router.stores.of(realm).queues:
+                limits[rule.name] = max(rule.bytes_max, limits.get(rule.name, 0))
             stored = (name for kind, name in archive.histories if kind in (JOBS, FAILED_JOBS))
             for name in dict.fromkeys((*limits, *stored)):
                 waiting, failed = _events(archive, JOBS, name), _events(archive, FAILED_JOBS, name)
                 if waiting or failed or name in limits:
                     oldest_ms, size = waiting[0].event.time_ms if waiting else None, queue_bytes(archive, name)
-                    section = rules.template or realm if rules else "a removed realm"
+                    unknown = "a realm of other nodes" if limits else "a removed realm"
+                    section = rules.template or realm if rules else unknown
                     yield Queue(realm, name, len(waiting), len(failed), oldest_ms, size, limits.get(name, 0), section)
 
     def problems(self) -> Iterator[Problem]:
         """Yield the queues' problems. All nodes have the same tables, so only the leader reports them."""
+        differences: dict[str, dict[str, str]] = {}  # queue of a realm or template -> its procedures by node
         for queue in self.queues() if self._ledger.tables.leader in ("", self._ledger.owner.name) else ():
             name, count = f"the queue {queue.name} of {queue.section}", queue.waiting + queue.failed
-            if not queue.bytes_max:
-                advice = f"configure it again, or run `wampha jobs {queue.name} --delete all`"
-                message = f"has {count} job(s) in {name}, which is not configured; {advice}"
+            calls = self._calls(queue)
+            if len(set(calls.values())) > 1:
+                differences[name] = calls
+            if count and calls.keys().isdisjoint(self._members()):
+                message = f"has {count} job(s) in {name}, {self._why_unknown(queue, calls)}"
                 yield Problem("job_queue_unknown", message, name)
             elif queue.bytes > _NEARLY_FULL * queue.bytes_max:
                 advice = "add workers, delete failed jobs, or raise its bytes_max"
                 yield Problem("job_queue_full", f"has little or no room left in {name}; {advice}", name)
             elif queue.failed:
                 yield Problem("jobs_failed", f"has {queue.failed} failed job(s) in {name}; see `wampha jobs`", name)
+        for name, calls in differences.items():
+            examples = {call: node for node, call in sorted(calls.items(), reverse=True)}
+            shown = ", ".join(f"{call} at {node}" for call, node in sorted(examples.items()))
+            advice = "its jobs go to the procedure of the dispatching node, so give all nodes the same `call`"
+            yield Problem("job_queue_differs", f"sees different procedures for {name} ({shown}); {advice}", name)
+
+    def _members(self) -> set[str]:
+        return {node_of(owner.name) for owner in (self._ledger.owner, *self._ledger.tables.up)}
+
+    def _calls(self, queue: Queue) -> dict[str, str]:
+        """Return the queue's procedure at each node that is known to have the queue."""
+        rules = self._router.rules_of(queue.realm)
+        own = {node_of(self._ledger.owner.name): rules.queues if rules else ()}
+        nodes = {**self._router.stores.other_queues(queue.realm), **own}
+        return {node: rule.call for node, queues in nodes.items() for rule in queues if rule.name == queue.name}
+
+    def _why_unknown(self, queue: Queue, absent: Iterable[str]) -> str:
+        """Explain a queue that no member has declared. Suggest a deletion only if no other node can have it."""
+        stores = self._router.stores
+        undeclared = self._members() - {node_of(self._ledger.owner.name), *stores.other_queues(queue.realm)}
+        if nodes := ", ".join(sorted({*absent, *stores.unknown, *undeclared})):
+            return f"which only absent or older nodes may have ({nodes}); configure it on all nodes"
+        return f"which is not configured; configure it again, or run `wampha jobs {queue.name} --delete all`"
 
     def list_routes(self) -> Routes:
         return {"/jobs": {"GET": self._list}}

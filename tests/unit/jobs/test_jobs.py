@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from pydantic import ValidationError
 
-from tests.support.jobs import QUEUE, World, calls, number_of, realm_with
+from tests.support.jobs import QUEUE, World, calls, fill, finish, number_of, realm_with
 from tests.support.presence import ROLE, settings_of
 from wampha.jobs import dispatcher, extension
 from wampha.messages.model import Error, Event, Published
@@ -21,22 +21,6 @@ from wampha.state import apply_jobs
 from wampha.state.machine import Machine
 
 SMALL = 128 * 1024
-
-
-def fill(world, publisher, count):
-    return [world.publish(publisher, number).publication for number in range(count)]
-
-
-def finish(world, *workers, seconds=1.0):
-    """Let the workers answer all calls for a while, and return the jobs' numbers."""
-    done = []
-    for _ in range(round(seconds / 0.05)):
-        for worker in workers:
-            for call in calls(worker):
-                done.append(number_of(call))
-                worker.result(call.request)
-        world.run(0.05)
-    return done
 
 
 def operate(world, action, jobs, queue="mail"):

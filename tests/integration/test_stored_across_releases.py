@@ -1,17 +1,28 @@
 """A rolling upgrade and a rollback while stored events flow.
 
-The test restarts one node. `make faults ONLY=stored-upgrade` restarts all nodes.
+The first test restarts one node under load. `make faults ONLY=stored-upgrade` does that with all nodes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any, Final
 
 from tests.endurance.traffic import Traffic
 from tests.endurance.watches.stored import BESIDE_UPGRADES
-from tests.support.nodes import START_S, Cluster, eventually
+from tests.integration.mqtt.durable_operation import KEPT, agree, durable_cluster, publish, received, sleeper
+from tests.integration.rolling_restart import use_code
+from tests.support.mqtt import connect
+from tests.support.mqtt_cluster import stop, wait_until_ready
+from tests.support.nodes import ALL_RIGHTS, START_S, Cluster, NodeProcess, eventually
 from tests.support.releases import LAST, unpacked
+
+TEMPLATES: Final = {"shops.*": "shops.one", "teams.*": "teams.one"}  # -> a realm of it
+STORES: Final = {
+    "history": [{"uri": "news", "ordered": True}],
+    "queues": [{"name": "work", "uri": "jobs", "call": "work"}],
+}
 
 
 def test_no_stored_event_is_lost_or_doubled_when_the_last_old_node_goes_and_returns(
@@ -28,3 +39,59 @@ def test_no_stored_event_is_lost_or_doubled_when_the_last_old_node_goes_and_retu
             old.launch().wait_until_serving()
             eventually(lambda: old.status()["ready"], START_S, "readiness", old.log)
         assert traffic.violations == []
+
+
+def resume(node: NodeProcess, realm: str, *cursor: Any) -> Any:
+    with node.session(realm=realm) as session:
+        return session.call("wampha.history.resume", [session.subscribe("news"), *cursor])[0][0]
+
+
+def store(node: NodeProcess, number: int) -> None:
+    """Publish a message for the durable session, and an event and a job in each template's realm."""
+    publish(node, "kept", [number])
+    for realm in TEMPLATES.values():
+        with node.session(realm=realm) as session:
+            session.publish("news", [number])
+            session.publish("jobs", [number])
+
+
+def finish_jobs(node: NodeProcess, realm: str, count: int) -> list[int]:
+    with node.session(realm=realm) as worker:
+        worker.register("work")
+        numbers = [worker.answer_invocation([], timeout_s=START_S)[4][1] for _ in range(count)]
+        worker.leave()
+    return sorted(numbers)
+
+
+def test_jobs_durable_sessions_and_tenants_positions_survive_an_upgrade_and_a_rollback(tmp_path: Path) -> None:
+    release = unpacked(LAST, tmp_path / "release")
+    with durable_cluster(tmp_path, {}, extended_queues=True) as cluster:
+        for node in cluster:
+            node.settings["realm_templates"] = [{"name": name, "roles": [ALL_RIGHTS], **STORES} for name in TEMPLATES]
+        use_code(cluster, release)
+        wait_until_ready(*[node.launch() for node in cluster])
+        sleeper(cluster["a"], "device", "kept")
+        starts = {realm: resume(cluster["a"], realm) for realm in TEMPLATES.values()}
+        steps = [(node, code) for code in (None, release) for node in cluster]
+        for step, (node, code) in enumerate(steps):
+            before, during, after = numbers = list(range(3 * step, 3 * step + 3))
+            other = next(each for each in cluster if each is not node)
+            store(node, before)
+            stop(node)
+            store(other, during)
+            use_code([node], code)
+            wait_until_ready(node.launch())
+            with node.session() as session:
+                assert (session.welcome["agent"] == f"wampha-{LAST}") == (code is release)
+            store(node, after)
+
+            for realm, start in starts.items():
+                assert finish_jobs(node, realm, len(numbers)) == numbers
+                for reader in cluster:
+                    page = resume(reader, realm, start["position"], start["epoch"])
+                    assert not page["missed"]
+                    assert [event["args"][0] for event in page["events"]] == list(range(after + 1))
+            with connect(node.port, "device", **KEPT) as device:
+                assert received(device, after) == numbers
+                device.disconnect()
+            agree(cluster)

@@ -8,16 +8,18 @@ from tests.support.core import ALL, Node, Peer
 from tests.unit.routing.policies import REVOCABLE, allowed, realm1
 from wampha.errors import SessionRefused
 from wampha.messages.model import Goodbye, SubscriptionRevoked
+from wampha.routing.clients import history_upkeep
 from wampha.routing.realms import realms
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
 from wampha.routing.runtime.work import NEW_RULES
+from wampha.state.commands import Ring
 
 LAST = "tenant.t9"
 
 
-def configure(node: Node, permission: Permission) -> None:
-    rules = RealmRules("tenant.*", {"user": Permissions([permission])}, linger_s=0)
+def configure(node: Node, permission: Permission, *histories: Ring) -> None:
+    rules = RealmRules("tenant.*", {"user": Permissions([permission])}, linger_s=0, histories=histories)
     node.router.reconfigure([realm1()], [RealmTemplate("prefix", "tenant.", rules)])
 
 
@@ -26,6 +28,7 @@ def node(monkeypatch: pytest.MonkeyPatch) -> Node:
     made = Node()
     configure(made, ALL)
     monkeypatch.setattr(realms, "_STEP_REALMS", 2)
+    monkeypatch.setattr(history_upkeep, "_STEP_REALMS", 2)
     return made
 
 
@@ -53,6 +56,13 @@ def test_a_revocation_reaches_new_sessions_at_once_and_all_others_in_slices(
         configure(node, allowed("com.plain"))
     node.finish_work()
     assert {type(peer.one()) for peer in tenants} == {SubscriptionRevoked}
+
+
+def test_a_new_history_stores_at_once_in_all_realms(node: Node, tenants: list[Peer]) -> None:
+    configure(node, ALL, Ring("exact", "com.order", 10, 10_000))
+    tenants[-1].publish("com.order")
+    node.finish_work()
+    assert list(node.ledger.tables.kept.archives) == [LAST]
 
 
 def test_a_removed_template_is_unknown_at_once_and_all_its_sessions_end(node: Node, tenants: list[Peer]) -> None:

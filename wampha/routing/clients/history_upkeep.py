@@ -15,10 +15,12 @@ from wampha.routing.realms.expiry import HistoryExpiry, RetainedExpiry
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.work import in_steps
 from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.routing.store_settings import Pattern
 from wampha.routing.stores import RealmStores
 
+_STEP_REALMS: Final = 200  # that look up their histories in one step
 _ORDER_ENDED: Final = Ending(
     EndReason.SENT_AWAY, Unavailable.uri, "A history that this session follows is no longer ordered; connect again."
 )
@@ -32,6 +34,7 @@ class HistoryUpkeep(Part):
     ) -> None:
         self._realms: Final[Mapping[str, Realm]] = realms.by_name
         self._session_manager: Final = session_manager
+        self._work: Final = ports.work
         self._stores: Final = ports.stores
         self.declarations: Final = Declarations(ports, events=self)
         self._expiry: Final = HistoryExpiry(ports, event_store_writer, declarations=self.declarations)
@@ -51,8 +54,11 @@ class HistoryUpkeep(Part):
         self._retained_expiry.reset()
 
     def histories_changed(self) -> None:
-        for realm in self._realms.values():
-            realm.adapt_histories()
+        realms = list(self._realms.values())
+        for realm in realms:
+            realm.invalidate_histories()
+        self._work.drop(self)
+        self._work.begin(self, in_steps(realms, Realm.adapt_histories, _STEP_REALMS))
 
     def is_storing(self) -> bool:
         return not all(realm.broker.idle for realm in self._realms.values())

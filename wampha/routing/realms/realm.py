@@ -211,8 +211,13 @@ class Realm:
 
     def adapt_histories(self) -> None:
         """Apply the configured histories, as far as the state of this node's declaration allows."""
-        self.retention.adapt(self.rules)
+        self.retention.adapt()
         self.broker.has_histories = self.retention.has_histories
+
+    def invalidate_histories(self) -> None:
+        """Like `adapt_histories`, but cheaper now. Until that is called, each publication looks for its histories."""
+        self.retention.adapt()
+        self.broker.has_histories = True
 
     def close(self) -> None:
         """Refuse new sessions from now on. This call does not end the open ones."""

@@ -21,6 +21,7 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.rules.permissions import Authorizer
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
 from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.work import in_steps
 
 NO_SUCH_REALM: Final = "wamp.error.no_such_realm"
 NO_SUCH_ROLE: Final = "wamp.error.no_such_role"
@@ -51,6 +52,7 @@ class Realms(Part):
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
+        self._work: Final = ports.work
         self.by_name: Final[dict[str, Realm]] = {}  # always the same object
         self.needs_connection_details = False  # for authorizers or the session meta API
         self._catalog = RealmCatalog((), (), ports.limits)
@@ -137,11 +139,11 @@ class Realms(Part):
 
     def rules_of(self, name: str) -> RealmRules | None:
         """Return the rules of the named realm or of its template, without opening the realm. None if it has neither."""
-        if name in self._outdated:
-            return self._catalog.rules_for(name)
         realm = self.by_name.get(name)
-        if realm is not None and realm.open:
+        if realm is not None and realm.open and name not in self._outdated:
             return realm.rules
+        if name in self._catalog.static:
+            return self._catalog.static[name]
         template = self._catalog.template(name)
         return None if template is None else template.rules
 
@@ -278,9 +280,8 @@ class Realms(Part):
         if (now := self._clock.now()) < self._check_at:
             return
         self._check_at = now + _CHECK_INTERVAL_S
-        for realm in list(self.by_name.values()):
-            if realm.rules.auth_procedures:
-                realm.offers.reserve_for_components()
+        if self not in self._work:
+            self._work.begin(self, in_steps(list(self.by_name.values()), self._reserve_for_components, _STEP_REALMS))
         for realm, since in list(self._empty.items()):
             if realm.name in self._outdated:  # the reload may make it a static realm
                 continue
@@ -289,6 +290,10 @@ class Realms(Part):
                 del self._empty[realm]  # `emptied` adds it again when the sessions have left
             elif since + linger_s <= now and realm.idle and not self._host.has_internal_calls(realm.name):
                 self._drop(realm)
+
+    def _reserve_for_components(self, realm: Realm) -> None:
+        if realm.rules.auth_procedures and self.by_name.get(realm.name) is realm:
+            realm.offers.reserve_for_components()
 
     def _drop(self, realm: Realm) -> None:
         del self._empty[realm]

@@ -29,13 +29,14 @@ def main() -> int:
     parser.add_argument("--shares", type=int, choices=(0, 1), default=0)
     parser.add_argument("--operated", type=int, choices=(0, 1), default=0)
     parser.add_argument("--sliced", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--outdated", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there, its history beside it")
     given = vars(parser.parse_args())
     first, count, trace = given.pop("seed"), given.pop("count"), given.pop("trace")
     small, flags = (
         given.pop("small"),
-        {name: bool(given.pop(name)) for name in ("keeps", "shares", "operated", "sliced")},
+        {name: bool(given.pop(name)) for name in ("keeps", "shares", "operated", "sliced", "outdated")},
     )
     setting = Setting(
         **{**given, "kinds": tuple(given["kinds"])},
@@ -51,7 +52,8 @@ def _one(seed: int, setting: Setting, trace: Path | None) -> int:
     try:
         world = run(seed, setting)
         history = world.history
-        told = f"{len(history.operations)} operations, {len(history.events)} events, {len(history.faults)} faults"
+        counts = world.counts or {"operations": len(history.operations), "events": len(history.events)}
+        told = ", ".join(f"{count} {name}" for name, count in {**counts, "faults": len(history.faults)}.items())
         print(f"seed {seed}: {told}, {time.process_time() - began:.2f} s of CPU, {world.digest()[:12]}", flush=True)
     except FoundViolationsError as found:
         print(f"seed {seed}: {found}\n", flush=True)

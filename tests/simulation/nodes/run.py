@@ -16,6 +16,7 @@ from tests.simulation.nodes.faults import EVERYTHING, Faults
 from tests.simulation.nodes.load import Load, Watchers
 from tests.simulation.nodes.operators import Operators
 from tests.simulation.nodes.world import World
+from tests.simulation.outdated.run import run_outdated
 from wampha.routing.runtime.work import SLICE_S
 
 CALM_S = 18.0  # longer than founding a cluster twice, and than any checker's recovery time
@@ -39,6 +40,7 @@ class Setting:
     shares: bool = False  # most procedures have several callees
     operated: bool = False  # permissions change, tenants come and go, clients send too fast (`operators.py`)
     sliced: bool = False  # each step of a job uses up a slice
+    outdated: bool = False  # the nodes' files differ in the settings for stored data (`simulation/outdated/`)
     small: bool | None = None  # use small limits for snapshots and queues; None lets the seed decide
 
     def command(self, seed: int) -> str:
@@ -63,6 +65,10 @@ class FoundViolationsError(AssertionError):
 def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> World:
     """Run a seed and return its closed world for inspection. Raises `FoundViolationsError`."""
     setting = setting or Setting()
+    if setting.outdated:
+        mixed = run_outdated(seed, setting)
+        _report(mixed, setting.command(seed))
+        return mixed
     draw = random.Random(f"setting {seed}")  # a string seed does not depend on PYTHONHASHSEED
     small = draw.random() < 0.4 if setting.small is None else setting.small
     options = {"log_entries_max": 60, "batch_bytes_max": 4000} if small else {}

@@ -49,6 +49,7 @@ class WatchedMachine(Machine):
                 watch.check_end(host, place, change.owner)
             elif isinstance(change, EventsStored):
                 watch.on_stored(self._cluster, change)
+        watch.on_applied(self._cluster, index, data, self.tables)
         if index % DIGEST_EVERY == 0:
             watch.check_digest(host, place, self.digest())
         return outcome
@@ -81,6 +82,7 @@ class Watch:
         self._looks = 0
         self.before_snapshot: dict[str, int] = {}  # node -> the last entry that it applied before its last snapshot
         self.on_stored: Callable[[int | None, EventsStored], None] = lambda *_: None  # gets the cluster's id
+        self.on_applied: Callable[[int | None, int, bytes, Tables], None] = lambda *_: None  # follows `on_stored`
 
     # ---- the log
 

@@ -12,6 +12,7 @@ import math
 import random
 import tempfile
 import traceback
+from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
@@ -161,6 +162,7 @@ class World:
         self.clients: dict[str, Client] = {}
         self.violations: list[h.Violation] = []
         self.trace: list[str] = []
+        self.counts = Counter[str]()  # for the summary of a run that records no operations in `history`
         self.watch = Watch(self)
         self._folder = tempfile.TemporaryDirectory(prefix="wampha-simulation-")
         self._looking = True

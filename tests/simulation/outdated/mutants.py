@@ -1,0 +1,65 @@
+"""Wrong variants of how nodes combine their settings. The simulation must notice each."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from wampha.routing import stores
+from wampha.routing.pubsub import settings_exchange
+from wampha.routing.stores import Stores
+
+_wider = stores._wider
+_widest_queues = stores._widest_queues
+_set_others = Stores.set_others
+
+
+class Mutant(NamedTuple):
+    """A replacement for an attribute of a class or module."""
+
+    owner: object
+    name: str
+    value: Any
+    rules: tuple[str, ...]  # one of them must be violated
+
+
+def _own(field: str, *rules: str) -> Mutant:
+    """Return a mutant in which a node takes this setting of a history from its own file."""
+
+    def wider(own: Any, other: Any) -> Any:
+        return replace(_wider(own, other), **{field: getattr(own, field)})
+
+    return Mutant(stores, "_wider", wider, rules)
+
+
+def _own_queues(sections: Any) -> Any:
+    return _widest_queues(list(sections)[:1])
+
+
+def _own_limit(self: Stores, name: str) -> int:
+    return self.own.limits.get(name, 0)
+
+
+def _forgets_nothing(self: Stores, others: Any, unknown: Any) -> None:
+    _set_others(self, list(dict.fromkeys((*self.others, *others))), unknown)
+
+
+def _ignores_unknown(self: Stores, others: Any, _: Any) -> None:
+    _set_others(self, others, ())
+
+
+_LOSSES = ("lost", "unstored", "refused", "unordered")
+MUTANTS = {
+    "own-limit": _own("events_max", "lost"),
+    "own-bytes": _own("bytes_max", "lost"),
+    "own-topic-limit": _own("topic_events_max", "lost"),
+    "own-age": _own("age_ms", "lost"),
+    "own-order": _own("ordered", "unordered"),
+    "own-queues": Mutant(stores, "_widest_queues", _own_queues, _LOSSES),
+    "own-limits": Mutant(Stores, "highest", _own_limit, _LOSSES),
+    "own-roles": Mutant(Stores, "other_readers", lambda _: {}, _LOSSES),
+    "absent-voter-is-ignored": Mutant(settings_exchange, "ABSENT_S", 0.0, _LOSSES),
+    "unknown-voter-is-ignored": Mutant(Stores, "set_others", _ignores_unknown, ("cut",)),
+    "former-file-counts": Mutant(Stores, "set_others", _forgets_nothing, ("followed",)),
+}

@@ -12,6 +12,7 @@ import signal
 import socket
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from copy import deepcopy
 from typing import Any, Final
 
 from tests.chaos.nodes import HostNode
@@ -20,7 +21,7 @@ from tests.checkers import history
 from tests.endurance.cluster import MONITORING_PORT, WAMPHA
 from tests.endurance.copies import Copies
 from tests.endurance.distance import delayed
-from tests.endurance.features import queues
+from tests.endurance.features import former_files, queues
 from tests.endurance.infrastructure import Round
 from tests.endurance.mixture import Mixture
 from tests.endurance.records import ALL
@@ -115,6 +116,20 @@ class Injector:
         for node in self._cluster:
             joined = lambda node=node: is_joined(lambda: node.session(realm=realm))  # noqa: E731 - binds the node
             eventually(joined, START_S, f"{node.name} has the reloaded realm", poll_s=0.2)
+
+    def former_file(self) -> None:
+        """Let a node return with an outdated file. Later restart it with the current one."""
+        node = self._hit(self._node, planned=True)
+        current = deepcopy(node.settings)
+        self._nemesis.leave(node)
+        self._await_exit(node)
+        former_files.outdate(node.settings)
+        try:
+            self._start()
+            self._last(15.0, 25.0)
+        finally:
+            node.settings.update(current)
+            self.restart()
 
     def clock(self) -> None:
         """Set one voter's wall clock back for a while. A clock that is ahead would refuse all tokens."""
@@ -367,7 +382,10 @@ class Injector:
         self._trial.began = min(map(self._nemesis.leave, self._trial.nodes))
         self._trial.reach(Phase.BROKEN)
         for node in self._trial.nodes:
-            assert (status := node.exit_status()) in (0, -signal.SIGTERM), f"{node.name} exited with {status}"
+            self._await_exit(node)
+
+    def _await_exit(self, node: HostNode) -> None:
+        assert (status := node.exit_status()) in (0, -signal.SIGTERM), f"{node.name} exited with {status}"
 
     def _start(self) -> None:
         for node in self._trial.nodes:
@@ -441,7 +459,7 @@ def _by_name(*functions: Callable[..., None]) -> dict[str, Callable[..., None]]:
 KINDS: Final = _by_name(
     *(Injector.kill, Injector.kill_worker, Injector.pause, Injector.pause_worker),
     *(Injector.restart, Injector.drain, Injector.reload, Injector.isolate, Injector.isolate_one_way),
-    *(Injector.cut, Injector.cut_one_way, Injector.reset, Injector.far, Injector.clock),
+    *(Injector.cut, Injector.cut_one_way, Injector.reset, Injector.far, Injector.clock, Injector.former_file),
     *(Injector.change_password, Injector.change_role, Injector.revoke, Injector.change_limit, Injector.flood),
     *(Injector.freeze_copy, Injector.flap_copy, Injector.crash_copy, Injector.kill_copy, Injector.deploy_copy),
 )

@@ -13,6 +13,7 @@ from tests.endurance.features import (
     components,
     durable,
     events,
+    former_files,
     jobs,
     mqtt,
     ordered,
@@ -50,6 +51,7 @@ FEATURES: Final[tuple[Feature, ...]] = (
     bridge.HttpBridge(),
     mqtt.Mqtt(),
     durable.Durable(),
+    former_files.FormerFiles(),
     queues.Queues(),
     wills.Wills(),
 )

@@ -48,5 +48,6 @@ def _feed(run: Run, who: str) -> list[list[Any]]:
     return [
         ["event", each.uri, each.sender, each.number, *each.detail]
         for each in run.since("got", who, run.begin)
+        if each.detail is not None  # an event without a cursor counts as lost
         if (message := run.message(each)) is None or run.judges(message.sent)
     ]

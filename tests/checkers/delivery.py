@@ -118,6 +118,8 @@ def _may_be_late(late: Invocation, history: History) -> bool:
 
     Either the call was repeated, or it waited for a procedure that the callee registered only after those calls.
     """
+    if late.procedure.startswith(REPEATABLE) and _has_lost_callee(late, history):
+        return True
     if not any(fault.begin <= late.time for fault in history.faults):
         return False
     if late.procedure.startswith(REPEATABLE):
@@ -140,6 +142,13 @@ def _may_be_late(late: Invocation, history: History) -> bool:
     had = {each.uri for each in registers if each.returned <= call.invoke or _was_given_up(each, history)}
     had.discard(late.procedure)
     return all(each.procedure in had or each.time - call.invoke >= _ORDER_WAIT_S for each in passing)
+
+
+def _has_lost_callee(late: Invocation, history: History) -> bool:
+    """Return True if the same call had reached another callee, whose session then ended."""
+    ended = {each.session for each in history.endings if each.time <= late.time} - {late.session}
+    attempts = (each for each in history.invocations if (each.caller, each.number) == (late.caller, late.number))
+    return any(each.session in ended for each in attempts)
 
 
 def _was_given_up(register: Operation, history: History) -> bool:

@@ -288,6 +288,17 @@ def test_p3_invocations_of_one_caller_out_of_order() -> None:
     assert story.found() == ["P3"]
 
 
+@pytest.mark.parametrize(("procedure", "left_at", "found"), [("r.a", 2.5, 0), ("r.a", 3.0, 1), ("p.a", 2.5, 1)])
+def test_p3_a_repeatable_call_may_be_late_after_its_callee_left(procedure: str, left_at: float, found: int) -> None:
+    story = Story()
+    repeated = story.call(BOB, 2.0, CAROL)
+    story.call(BOB, 2.3, ALICE)
+    story.ended(CAROL, left_at, LEFT)
+    story.invoked(ALICE, 2.6, repeated)
+    story.history.invocations[-1].procedure = procedure
+    assert len(list(check_invocation_order(story.history))) == found
+
+
 @pytest.mark.parametrize(("former_callee", "found"), [("leave", 0), ("unregister", 0), ("dies", 1)])
 def test_p3_only_a_call_whose_procedure_did_not_fail_over_passes_a_waiting_call(former_callee: str, found: int) -> None:
     story = Story()

@@ -21,8 +21,9 @@ from tests.support.wampclient import CALL, PUBLISH, REGISTER, SUBSCRIBE
 
 FOLLOWED = "a."  # the prefix to which all residents subscribe
 TOPICS = {"a.x": 5, "a.y": 2, "b.x": 3, "b.y": 1, "quick.x": 1, "quick.y": 1, "slow.x": 2, "slow.y": 1, "retained.": 3}
-_MAIN_TOPICS = {**TOPICS, PROBE: 2, **dict.fromkeys(LETTERS, 3)}  # topic -> its weight
+_MAIN_TOPICS = {**TOPICS, **dict.fromkeys(LETTERS, 3)}  # topic -> its weight
 _VISITS_PER_S = 1.5
+_PROBES_PER_S = 20.0
 _MQTT_VERSION = 4
 Answer = Callable[[list[Any]], None]
 
@@ -163,12 +164,13 @@ class Load:
     def __init__(self, world: MixedCluster, oracle: Oracle, rate: float) -> None:
         self._world = world
         self._chance = world.chance
-        self._large_share = world.chance.choice((0.0, 0.2, 0.4))
+        self._large_share = world.chance.choice((0.0, 0.2, 0.7))
         self.is_active = True
         self.residents = [Resident(world, oracle, node, realm) for node in world.names for realm in REALMS]
         self.device = Device(world, DEVICE, world.names[0])
         self.browser = Browser(world, "browser", world.names[0])
         self._repeat(rate, self._publish)
+        self._repeat(_PROBES_PER_S, self._probe)
         self._repeat(_VISITS_PER_S, lambda: self.move(self._chance.choice((self.device, self.browser))))
 
     def admitted(self) -> list[Resident]:
@@ -185,6 +187,16 @@ class Load:
         if self.is_active:
             act()
         self._world.timeline.after(self._chance.expovariate(rate), self._repeat, rate, act)
+
+    def _probe(self) -> None:
+        """Publish at each node that keeps a changed file from binding, so that the oracle soon enforces that file."""
+        nodes = set()
+        for name, tenure in self._world.tenures.items():
+            nodes.update([name] if tenure.owner is None else [owner.name for owner in tenure.awaited])
+        for resident in self.residents:
+            is_idle = resident.is_ready and not resident.pending
+            if is_idle and resident.realm == REALM and resident.node in nodes:
+                resident.publish(PROBE)
 
     def _publish(self) -> None:
         resident = self._chance.choice(self.residents)

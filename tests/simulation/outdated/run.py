@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 RECOVERY_S = 40.0
 LIVE_S = 0.25  # without faults, an event reaches all subscribers within this time
 FOLLOW_S = 1.5  # after the last node's change, the lower settings apply within this time
-_CHANGE_S = (0.1, 1.2)  # between two changes of a file
+_CHANGE_S = (0.1, 1.6)  # between two changes of a file
 _STEP_S = 0.25
 _SHARE = 0.4  # of a plain run's seconds and rate, because nearly every operation takes the log
 
@@ -52,7 +52,7 @@ class Changes(faults.Faults):
         if not world.can_reload(name):  # it stays outdated until its next start
             return
         are_ready = all(host.running and host.node.lifecycle.ready for host in world.hosts.values())
-        if are_ready and self._chance.random() < 0.3:
+        if are_ready and self._chance.random() < 0.25:
             self._restart(name)
         else:
             world.reload_file(name)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import partial
 from http import HTTPStatus
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
 import attrs
@@ -55,7 +55,7 @@ class JobQueues:
         for realm in sorted(realms_with(kept, JOBS, FAILED_JOBS).union(self._router.realms_with_queues())):
             archive, rules = kept.of(realm) or Archive(), self._router.rules_of(realm)
             limits: dict[str, int] = {}
-            for rule in self._router.stores.of(realm).queues:
+            for rule in chain(rules.queues if rules else (), *self._router.stores.other_queues(realm).values()):
                 limits[rule.name] = max(rule.bytes_max, limits.get(rule.name, 0))
             stored = (name for kind, name in archive.histories if kind in (JOBS, FAILED_JOBS))
             for name in dict.fromkeys((*limits, *stored)):

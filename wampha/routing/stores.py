@@ -206,11 +206,17 @@ def _simplest(ring: ExtendedRing) -> Ring:
 
 
 def _widest_queues(sections: Iterable[Section]) -> tuple[QueueRule, ...]:
-    """Return each queue with its highest limit, once for each pattern that some section gives it."""
+    """Return each queue with its highest limit, once for each pattern that some section gives it.
+
+    A renamed queue keeps the name in the first section, or its jobs would run twice.
+    """
     queues: dict[tuple[str, str, str], QueueRule] = {}
     sizes: dict[str, int] = {}
     for section in sections:
+        names = {queue.name for queue in section.queues}
+        renamed = {(each.match, each.uri, each.call) for each in queues.values() if each.name not in names}
         for queue in section.queues:
-            queues.setdefault((queue.name, queue.match, queue.uri), queue)
+            if (queue.match, queue.uri, queue.call) not in renamed:
+                queues.setdefault((queue.name, queue.match, queue.uri), queue)
             sizes[queue.name] = max(queue.bytes_max, sizes.get(queue.name, 0))
     return tuple(replace(queue, bytes_max=sizes[queue.name]) for queue in queues.values())

@@ -168,6 +168,15 @@ def test_every_node_stores_a_job_once_and_up_to_the_highest_limit():
     assert "realms[realm1].queues[mail]" in site.notes("c")
 
 
+def test_a_queue_that_is_renamed_node_by_node_gets_each_job_once():
+    site = Site()
+    site.reload("ab", [realm(queues=(QueueRule("prefix", "job.", "old", 10**6, "send"),))])
+    site.reload("c", [realm(queues=(QueueRule("prefix", "job.", "new", 10**6, "send"),))])
+    for name in "abc":
+        site.send(name, 1, "job.mail")
+    assert (site.stored((JOBS, "old")), site.stored((JOBS, "new"))) == (2, 1)
+
+
 def test_the_highest_limits_of_retained_events_apply():
     site = Site()
     site.reload("ab", [realm()], retained_topics_max=1, kept_event_bytes_max=1024)

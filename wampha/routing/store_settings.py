@@ -83,12 +83,18 @@ class StoreSettings:
         """Return the section that applies to a realm, by the rule of `Realms`."""
         if (section := self._realms.get(realm)) is not None:
             return section
-        templates = self._templates.narrowest(realm)
-        return templates[0] if templates else None
+        return self._template_of(realm)
 
     def counterpart(self, other: Section) -> Section | None:
         """Return the section that takes the place of another file's section."""
-        return self.section_of(other.name) if other.pattern is None else self._templates.get(*other.pattern)
+        if other.pattern is None:
+            return self.section_of(other.name)
+        match, uri = other.pattern
+        return self._templates.get(match, uri) or self._template_of(uri)
+
+    def _template_of(self, realm: str) -> Section | None:
+        templates = self._templates.narrowest(realm)
+        return templates[0] if templates else None
 
     @cached_property
     def ordered(self) -> Mapping[tuple[Section, Pattern], frozenset[bytes]]:

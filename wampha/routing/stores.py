@@ -213,8 +213,8 @@ def _widest_queues(sections: Iterable[Section]) -> tuple[QueueRule, ...]:
     queues: dict[tuple[str, str, str], QueueRule] = {}
     sizes: dict[str, int] = {}
     for section in sections:
-        names = {queue.name for queue in section.queues}
-        renamed = {(each.match, each.uri, each.call) for each in queues.values() if each.name not in names}
+        keys = {(queue.name, queue.match, queue.uri) for queue in section.queues}
+        renamed = {(each.match, each.uri, each.call) for key, each in queues.items() if key not in keys}
         for queue in section.queues:
             if (queue.match, queue.uri, queue.call) not in renamed:
                 queues.setdefault((queue.name, queue.match, queue.uri), queue)

@@ -4,17 +4,18 @@ import pytest
 
 from tests.support.core import ALL, Cluster, Node, Reconnect
 from tests.unit.routing.browsers import Browser
+from tests.unit.routing.meta.keyed import Devices
 from tests.unit.routing.meta.ordered import DOCS, RESUME, Place, docs
 from wampha.auth.steps import BrowserCookie
 from wampha.errors import NodeBehind
-from wampha.limits import Limits, LiveLimits
+from wampha.limits import KIB, Limits, LiveLimits
 from wampha.messages.model import Error
 from wampha.routing.pubsub import settings_exchange
 from wampha.routing.pubsub.settings_exchange import ABSENT_S
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, sections_of
 from wampha.routing.store_settings import QueueRule, StoreSettings
-from wampha.state.commands import JOBS, VERSION, DeclareOrdered, Owner, Ring, Up, decode
+from wampha.state.commands import JOBS, VERSION, DeclareOrdered, Keep, Owner, Ring, Up, decode
 
 SHORT = Ring("prefix", "doc.", 2, 10**6)
 LONG = Ring("prefix", "doc.", 100, 10**6)
@@ -40,10 +41,20 @@ class Site(Place):
         self.client = self.cluster["b"].join()
 
     def start(self, name, *rings, voters="abc"):
-        log = self.cluster.log
-        node = Node(name, log=log, histories=rings, limits=LiveLimits.of(Limits()), up=False)
-        node.owner = node.ledger.owner = Owner(name, len(log.entries))
+        node = Node(name, log=self.cluster.log, histories=rings, limits=LiveLimits.of(Limits()), up=False)
         node.ledger.voters = list(voters)
+        self._admit(node)
+
+    def rejoin(self, node):
+        """Let a stopped node return with its memory, as after a partition."""
+        node.router.fenced("cut off")
+        node.ledger.apply()
+        self._admit(node)
+
+    def _admit(self, node):
+        log = self.cluster.log
+        name = node.owner.name
+        node.owner = node.ledger.owner = Owner(name, len(log.entries))
         self.cluster.nodes[name] = node
         self.cluster._connect(node)
         for each in self.cluster.nodes.values():
@@ -71,6 +82,11 @@ class Site(Place):
         archives = [node.ledger.tables.kept.archives[realm] for node in self.cluster.nodes.values()]
         (count,) = {len(archive.histories[key].events) for archive in archives}
         return count
+
+    def fill_memory(self, name):
+        room = self.cluster[name].router.store_room
+        room.refusal = "no room"
+        room.ticked = lambda: None
 
     def notes(self, name):
         return " ".join(each.message for each in self.cluster[name].counters.problems.current())
@@ -303,13 +319,126 @@ def test_settings_that_are_too_large_to_declare_cut_nothing_while_they_differ(mo
     assert site.stored() == 2
 
 
-def test_a_full_store_accepts_the_event_that_cuts_a_history_to_its_corrected_limit():
-    site = Site(SHORT)
-    site.reload("c", [realm(LONG)])
+@pytest.mark.parametrize("lower", LOWER.values(), ids=LOWER)
+def test_a_full_store_accepts_the_event_that_cuts_a_history_to_its_corrected_limit(lower):
+    site = Site(lower)
+    site.reload("c", [realm(DOCS)])
     site.send("a", 5)
-    site.cluster["a"].router.store_room.refusal = "no room"
-    site.cluster["a"].router.store_room.ticked = lambda: None
+    site.fill_memory("a")
     assert isinstance(site.send("a"), Error)
-    site.reload("c", [realm(SHORT)])
+    site.reload("c", [realm(lower)])
     site.send("a")
     assert site.stored() == 2
+
+
+@pytest.mark.parametrize(
+    ("former_uri", "call", "counts"),
+    [("unused", "send", [2, 1]), ("unused", "print", [3, 3]), ("job.", "send", [3, 3])],
+    ids=["renamed", "other procedure", "added"],
+)
+def test_a_job_enters_a_renamed_queue_under_one_name(former_uri, call, counts):
+    site = Site()
+    site.reload("bc", [realm(queues=(QueueRule("prefix", "job.", "old", 10**6, "send"),))])
+    queues = (QueueRule("prefix", former_uri, "old", 10**6, "send"), QueueRule("prefix", "job.", "new", 10**6, call))
+    site.reload("a", [realm(queues=queues)])
+    for name in "abc":
+        site.send(name, topic="job.mail")
+    assert [site.stored((JOBS, name)) for name in ("old", "new")] == counts
+
+
+def test_large_events_do_not_shrink_while_a_voter_is_unknown():
+    site = Site()
+    site.reload("abc", [realm(LONG)], kept_event_bytes_max=128 * KIB)
+    for _ in range(5):
+        site.publish("x" * 100_000, "doc.1", site.client)
+    site.stop("abc")
+    for name in "ab":
+        site.start(name)
+    site.reload("ab", [realm(docs(bytes_max=250_000))], kept_event_bytes_max=128 * KIB)
+    site.send("a")
+    assert site.stored() == 6
+
+
+def test_the_note_compares_a_further_template_with_the_one_that_covers_it():
+    site = Site()
+    site.reload("bc", [], [template("tenant.", LONG)])
+    site.reload("a", [], [template("tenant.", LONG), template("tenant.small.", SHORT)])
+    assert "nodes b, c have other values for realm_templates[tenant.*].history[doc.]" in site.notes("a")
+    assert not site.notes("b")
+
+
+def test_a_node_that_was_cut_off_learns_the_settings_anew_before_it_stores():
+    site = Site(SHORT)
+    outdated = site.cluster["c"]
+    site.stop("c")
+    site.reload("ab", [realm(LONG)])
+    site.send("a", 5)
+    site.stop("ab")
+    site.rejoin(outdated)
+    with pytest.raises(NodeBehind):
+        site.send("c")
+    site.start("a", LONG)
+    site.send("c")
+    assert site.stored() == 6
+
+
+def test_a_node_with_a_plain_history_numbers_its_events_if_another_has_it_ordered():
+    site = Site(DOCS)
+    subscription = site.subscribed()
+    start = site.ask(RESUME, subscription)
+    site.reload("a", [realm(LONG)])
+    site.send("a", 2)
+    assert site.resume(subscription, start) == [0, 1]
+
+
+def test_a_node_declares_an_ordered_history_only_after_its_unnumbered_events():
+    site = Site(LONG)
+    publisher = site.cluster["a"].join()
+    for _ in range(3):
+        publisher.publish("doc.1")
+    before = len(site.cluster.log.entries)
+    site.reload("a", [realm(DOCS)])
+    kinds = [type(decode(entry)) for entry in site.cluster.log.entries[before:]]
+    assert site.stored() == 3
+    assert Keep not in kinds[kinds.index(DeclareOrdered) :]
+
+
+def test_a_new_node_publishes_nothing_past_an_ordered_history_that_it_cannot_learn(monkeypatch):
+    monkeypatch.setattr(settings_exchange, "SETTINGS_BYTES_MAX", 10)
+    site = Site(DOCS)
+    monkeypatch.setattr(site.cluster, "settle", lambda: None)  # so its declaration stays pending
+    site.start("observer")
+    with pytest.raises(NodeBehind):
+        site.cluster["observer"].join().publish("doc.1")
+
+
+def test_a_full_store_does_not_grow_while_a_voter_is_unknown():
+    site = Site(LONG)
+    site.send("a", 5)
+    site.stop("abc")
+    for name in "ab":
+        site.start(name, SHORT)
+    site.fill_memory("a")
+    assert isinstance(site.send("a"), Error)
+
+
+def test_a_snapshot_restarts_the_time_of_an_absent_voter():
+    site = Site(LONG)
+    site.stop("c")
+    site.reload("ab", [realm(SHORT)])
+    site.run(1, ABSENT_S - 10)
+    site.cluster["a"].router.installed()
+    site.run(1, 20)
+    site.send("a", 5)
+    assert site.stored() == 5
+
+
+def test_the_highest_limit_applies_to_retained_testaments():
+    devices = Devices(limits=LiveLimits.of(Limits(retained_topics_max=1)))
+    stores = devices["c"].router.stores
+    stores.configure(stores.own.sections, Limits())
+    devices.run()
+    for topic in ("dev.one", "dev.two"):
+        devices.device("a", topic=topic).client_leaves()
+        devices.run()
+        assert devices.retained(topic) == ["offline"]

@@ -92,7 +92,7 @@ class Declarations:
     def reset(self) -> None:
         """Forget the pending proposal. Called when the cluster has declared this node dead."""
         self._proposed, self._since = None, {}
-        self._exchange.restart_absences()
+        self._exchange.reset()
 
     @property
     def _is_starting(self) -> bool:

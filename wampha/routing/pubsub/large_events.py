@@ -69,6 +69,11 @@ def with_room(limits: Limits, archive: Archive | None, request: Entrusted) -> tu
     return (*deletions, replace(request, rings=tuple(rings)))
 
 
+def limited_bytes(limits: Limits, history: History) -> int:
+    """Return the bytes of a history that its `bytes_max` limits when it gets a small event."""
+    return history.bytes - history.large_bytes if _has_own_budgets(limits) else history.bytes
+
+
 def _has_own_budgets(limits: Limits) -> bool:
     """Return False if the operator has raised `kept_event_bytes_max`, and so made large events ordinary ones."""
     return limits.kept_event_bytes_max <= LARGE_BYTES

@@ -119,7 +119,7 @@ class LatePublications:
 
     def _frees_room(self, publication: Publication, rings: tuple[Ring, ...]) -> bool:
         is_deletion = publication.retained and publication.publish.options.get(CLEAR) is True
-        return is_deletion or self._retention.frees_room(rings)
+        return is_deletion or self._retention.frees_room(publication.publish.topic, rings)
 
     def _start_early(self, publication: Publication, step: Step) -> None:
         """Store a publication now, although earlier messages wait in its session's pipeline. Queue it in its turn."""

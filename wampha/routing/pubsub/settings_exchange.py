@@ -88,6 +88,13 @@ class SettingsExchange:
         self._counts_until = {}
         self._seen = None
 
+    def reset(self) -> None:
+        """Begin as after a start, because the voters may have changed their files while this node was cut off."""
+        self.restart_absences()
+        self._voters = {}
+        self._starts_until = None
+        self.is_starting = True
+
     def declared(self) -> bytes:
         """Return the settings for this node's declaration."""
         name = self._ledger.owner.name
@@ -112,7 +119,7 @@ class SettingsExchange:
             for voter, digests in declared.voters.items():
                 passed_on.setdefault(voter, set()).update(digests)
         members.pop(self._ledger.owner.name, None)
-        voters = sorted(set(self._ledger.voters) - {self._ledger.owner.name})
+        voters = self._other_voters()
         self._follow_voters(voters, members, passed_on)
         if self.is_starting:
             self._check_start(voters)
@@ -123,6 +130,9 @@ class SettingsExchange:
         unknown += [node for node, digest in counted if digest not in self._settings]
         self._stores.set_others(others, tuple(nodes_in(unknown)))
         self._keys = {}
+
+    def _other_voters(self) -> list[str]:
+        return sorted(set(self._ledger.voters) - {self._ledger.owner.name})
 
     def _follow_voters(
         self, voters: Sequence[str], members: Mapping[str, set[bytes]], passed_on: Mapping[str, set[bytes]]
@@ -183,7 +193,7 @@ class SettingsExchange:
         return self._keys[settings]
 
     def _is_known(self, node: str) -> bool:
-        return all(voter in self._voters for voter in self._counts_until if node_of(voter) == node)
+        return all(voter in self._voters for voter in self._other_voters() if node_of(voter) == node)
 
     def _remedy(self, *nodes: str) -> str:
         absent = {node_of(voter): until for voter, until in self._counts_until.items()}

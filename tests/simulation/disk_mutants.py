@@ -166,7 +166,7 @@ def _a_loading_voter_does_not_answer(original: Any, self: Storage, now: float, *
     self.stalled = self.loading
 
 
-@_wrapped("76-by-position", Journal, "_passed_over_topics", SLIP_MUTANTS)
+@_wrapped("76-by-position", Journal, "_passed_over_content", SLIP_MUTANTS)
 def _only_a_greater_position_is_kept(original: Any, self: Journal, successor: Version) -> Any:
     origin = successor.lineage.ancestors[:1]
     return None if origin and origin[0][1:] >= self.version[1:] else original(self, successor)

@@ -105,6 +105,7 @@ def test_the_counts_and_the_last_time_are_logged_at_the_start(tmp_path: Path) ->
     with capturedLogs() as logs:
         Process(tmp_path).end()
     [line] = logs
+    assert (line["topics"], line["events"]) == (1, 2)
     assert (line["content"], line["time"]) == ("1 retained topic(s), 2 history event(s)", "2023-11-14 22:13:20 UTC")
 
 

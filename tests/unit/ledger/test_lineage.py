@@ -107,10 +107,10 @@ def test_the_records_of_earlier_foundings_are_limited() -> None:
     version, record = Version(OURS, 1, 1), LineageRecord()
     for generation in range(2, 100):
         version = Version(version.successor(9, alone=False), generation, generation)
-        record = record.with_lineage(generation, version.lineage).with_unused(generation, "1 job(s)")
+        record = record.with_lineage(generation, version.lineage)
     assert (version.lineage.id, len(version.lineage.ancestors)) == (OURS.id, ANCESTORS_MAX)
     assert version.contains(Point(1, 99 - ANCESTORS_MAX, 1)) and not version.contains(Point(1, 1, 1))
-    assert list(record.lineages) == list(record.unused_contents) == list(range(92, 100))
+    assert list(record.lineages) == list(range(92, 100))
 
 
 # ---- the files
@@ -123,7 +123,7 @@ def test_the_first_format_of_the_lineage_file_is_read(tmp_path: Path) -> None:
     node = Voter(tmp_path)
     node.end()
     assert node.storage.lineage == Lineage(5, (Point(5, 1600000000, 40), Point(0, 0, 12)), False, 1500000000000)
-    assert read_lineages(DataDirectory(tmp_path)).unused_contents == {}  # its count of retained topics would mislead
+    assert read_lineages(DataDirectory(tmp_path)).unused_topics == {1600000000: 3}
 
 
 @pytest.mark.parametrize("name", ["lineage.json", "restored"])
@@ -215,7 +215,7 @@ def test_a_journal_is_not_replaced_if_it_cannot_be_kept(tmp_path: Path, monkeypa
     later = Voter(tmp_path)
     later.end()
     [problem] = later.journal.problems()
-    assert problem.kind == "journal_unused" and "(2 retained topic(s), " in problem.message
+    assert problem.kind == "journal_unused" and ", last written 20" in problem.message
 
 
 @pytest.mark.parametrize(
@@ -235,8 +235,8 @@ def test_an_unused_journal_is_described_with_all_its_data(tmp_path: Path, sample
     later = Voter(tmp_path)
     later.end()
     [problem] = later.journal.problems()
-    assert f"({content}, last written 20" in problem.message
-    assert any(f"which has {content} and" in formatEvent(line) for line in logs)
+    assert "retained" not in problem.message  # that count alone would mislead
+    assert any(f"which has {content} and" in formatEvent(line) and "topics" in line for line in logs)
 
 
 @pytest.mark.parametrize("snapshot", [True, False], ids=["a leader's snapshot", "a founder's data"])
@@ -309,7 +309,7 @@ def test_a_disk_without_room_for_a_rewrite_is_reported(
 ) -> None:
     (tmp_path / "journal").write_bytes(bytes(5 * MIB))
     monkeypatch.setattr(DataDirectory, "space", lambda _: (free * MIB, total * MIB))
-    kinds = [problem.kind for problem in survey(DataDirectory(tmp_path)).problems(tmp_path, {})]
+    kinds = [problem.kind for problem in survey(DataDirectory(tmp_path)).problems(tmp_path)]
     assert kinds == ["disk_nearly_full"] * is_reported
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -16,12 +16,12 @@ from wampha.problems import Problem
 
 _RESERVE_BYTES: Final = 32 * MIB  # for the commands between two rewrites; at most a tenth of the disk
 _UNUSED: Final = (
-    "{path} may have stored data that the cluster lacks ({content}, last written {time}). `wampha stored --file` shows "
+    "{path} may have stored data that the cluster lacks ({size}, last written {time}). `wampha stored --file` shows "
     "it. To use it instead, stop all voters, run `wampha restore` with this file on one of them, and start all "
     "voters. Otherwise delete the file"
 )
 _DAMAGED: Final = (
-    "{path} is a damaged journal ({content}, last written {time}), so stored data may have been lost. Check the disk. "
+    "{path} is a damaged journal ({size}, last written {time}), so stored data may have been lost. Check the disk. "
     "`wampha stored --file` shows what is readable. Delete the file to clear this report"
 )
 _NEARLY_FULL: Final = (
@@ -47,21 +47,15 @@ class DiskSurvey(NamedTuple):
     def is_nearly_full(self) -> bool:
         return self.free_bytes is not None and self.free_bytes < self.needed_bytes
 
-    def problems(self, directory: Path, unused_contents: Mapping[int, str]) -> Iterator[Problem]:
-        """Yield a problem if the disk is nearly full, and one for each journal that only the operator removes.
-
-        `unused_contents` describes the data in an unused journal, by its generation, where that is known.
-        """
+    def problems(self, directory: Path) -> Iterator[Problem]:
+        """Yield a problem if the disk is nearly full, and one for each journal that only the operator removes."""
         if self.is_nearly_full():
             free, needed = _size(self.free_bytes or 0), _size(self.needed_bytes)
             yield Problem("disk_nearly_full", _NEARLY_FULL.format(path=directory, free=free, needed=needed))
-        contents = {f"{UNUSED}-{generation}": content for generation, content in unused_contents.items()}
-        if any(file.name.count("-") > 1 and file.name.startswith(UNUSED) for file in self.kept):
-            contents = {}  # several files may share a generation, so a count could belong to another file
         for name, size_bytes, written_s in self.kept:
             facts = {
                 "path": directory / name,
-                "content": contents.get(name) or _size(size_bytes),
+                "size": _size(size_bytes),
                 "time": time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(written_s)),
             }
             if name.startswith(UNUSED):

@@ -31,6 +31,7 @@ from wampha.ledger.disk.stored_data import (
     has_events,
     next_generation,
     persistent_part,
+    retained_topics,
 )
 from wampha.ledger.disk.voter_files import LINEAGE_FILE, RESTORED, VOTER_FILE, LineageRecord, VoterRecord, read_voter
 from wampha.limits import MIB
@@ -92,6 +93,7 @@ class _Content(NamedTuple):
     """A summary of the data in the journal file."""
 
     changed: int = 0  # the log index of the last change to the events
+    topics: int = 0  # retained topics
     description: str = ""
     is_worth_keeping: bool = False  # it has events, and is not kept already as a damaged journal
 
@@ -218,7 +220,9 @@ class Journal:
         self.restored_ms, self._is_marked, self.emptied = loaded.restored_ms, loaded.marked, loaded.emptied
         self.stopped_ms = data.time_ms if loaded.marked else max(data.time_ms, self._directory.stopped_ms)
         is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
-        self._content = _Content(loaded.changed, describe_content(data.tables), is_worth_keeping)
+        self._content = _Content(
+            loaded.changed, retained_topics(data.tables), describe_content(data.tables), is_worth_keeping
+        )
         self.damage = loaded.report(self.path, is_voter=self.voter is not None)
         return data
 
@@ -263,32 +267,32 @@ class Journal:
 
         Keep the old file as unused if it has events, and the new data does not descend from it (protocol rule 76).
         """
-        if not is_own and (content := self._passed_over_topics(version)) is not None:
+        if not is_own and (content := self._passed_over_content(version)) is not None:
             self._log.warn(
                 "the cluster's stored data does not descend from that in {path}, which has {content} "
                 "and may be newer; the file is kept as {path}.unused-{generation}, and `wampha status` says what to do",
                 path=self.path,
-                content=content,
+                content=content.description,
+                topics=content.topics,
                 generation=self.generation or 0,
             )
-            self._lineages = self._lineages.with_unused(self.generation or 0, content)
             self._writer.keep_as_unused()
         self.lineage, self._switched_at, self.load = version.lineage, version.log_index, None
         self._writer.marks_failure, self.seal = True, None
         self.restart(tables, version.generation, version.log_index)
 
-    def _passed_over_topics(self, successor: Version) -> str | None:
-        """Describe the journal's content if it has events that `successor` may lack. Otherwise return None."""
+    def _passed_over_content(self, successor: Version) -> _Content | None:
+        """Summarize the journal's content if it has events that `successor` may lack. Otherwise return None."""
         own, tables, content = self.version, self.tables, self._content
         is_comparable = self.generation is not None  # all standalone nodes have generation 0
         if is_comparable and successor.contains(own.point):
             return None
         if tables is not None:
             changed = self.index if self.index != self._switched_at else newest_event_index(tables)
-            content = _Content(changed, describe_content(tables), has_events(tables))
+            content = _Content(changed, retained_topics(tables), describe_content(tables), has_events(tables))
         if is_comparable and any(map(successor.contains, own.points_since(content.changed))):
             return None
-        return content.description if content.is_worth_keeping else None
+        return content if content.is_worth_keeping else None
 
     def set_lineage(self, lineage: Lineage) -> None:
         """Record what this voter has learned about the lineage of the journal's generation."""
@@ -458,7 +462,7 @@ class Journal:
         """Yield the problems for `wampha status`: a failing or nearly full disk, and unused or damaged journals."""
         if self.failure:
             yield Problem("journal_unwritable", _UNWRITABLE.format(path=self.path, failure=self.failure))
-        for problem in self._writer.survey.problems(self.path.parent, self._lineages.unused_contents):
+        for problem in self._writer.survey.problems(self.path.parent):
             if self.damage and self.damage.endswith(f"/{problem.subject}"):
                 yield problem._replace(message=f"{self.damage}. Delete that file to clear this report")
             elif not (self.failure and problem.kind == "disk_nearly_full"):

@@ -20,8 +20,11 @@ from wampha.ledger.disk.stored_data import (
     StoredData,
     describe_content,
     drop_cookies,
+    durable_sessions,
     format_time,
     has_events,
+    history_events,
+    retained_topics,
 )
 from wampha.ledger.disk.voter_files import (
     INCOMPLETE,
@@ -75,6 +78,10 @@ class LoadedJournal(NamedTuple):
             _log.info(
                 "loaded {content} from {path}, last written {time}",
                 content=describe_content(data.tables),
+                # Only the JSON log shows these three.
+                topics=retained_topics(data.tables),
+                events=history_events(data.tables),
+                etc=f" and {count} durable session(s)" if (count := durable_sessions(data.tables)) else "",
                 path=path,
                 time=format_time(data.time_ms),
             )

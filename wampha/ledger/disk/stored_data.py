@@ -76,14 +76,20 @@ def has_events(tables: Tables) -> bool:
     return bool(tables.kept.inboxes) or any(True for _ in tables.kept.realms())
 
 
+def retained_topics(tables: Tables) -> int:
+    return sum(len(archive.retained) for archive in tables.kept.archives.values())
+
+
+def history_events(tables: Tables) -> int:
+    archives = tables.kept.archives.values()
+    return sum(len(each.events) for archive in archives for each in archive.event_histories().values())
+
+
 def describe_content(tables: Tables) -> str:
     """Count each kind of stored data that a restore would bring back, for a message."""
-    archives = tables.kept.archives.values()
     counts = {
-        "retained topic(s)": sum(len(archive.retained) for archive in archives),
-        "history event(s)": sum(
-            len(each.events) for archive in archives for each in archive.event_histories().values()
-        ),
+        "retained topic(s)": retained_topics(tables),
+        "history event(s)": history_events(tables),
         "job(s)": stored_jobs(tables),
         "durable session(s)": durable_sessions(tables),
         "queued message(s)": queued_events(tables),

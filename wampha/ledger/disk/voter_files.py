@@ -54,13 +54,10 @@ class LineageRecord(msgspec.Struct, frozen=True):
 
     format: Literal[1] = 1
     lineages: dict[int, Lineage] = {}  # by generation
-    unused_contents: dict[int, str] = {}  # generation of a journal that was kept as unused -> `describe_content`
+    unused_topics: dict[int, int] = {}  # only releases up to 0.10 fill and show it
 
     def with_lineage(self, generation: int, lineage: Lineage) -> LineageRecord:
         return msgspec.structs.replace(self, lineages=_with(self.lineages, generation, lineage))
-
-    def with_unused(self, generation: int, content: str) -> LineageRecord:
-        return msgspec.structs.replace(self, unused_contents=_with(self.unused_contents, generation, content))
 
 
 class _RestoreMark(msgspec.Struct, frozen=True):

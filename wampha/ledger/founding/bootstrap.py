@@ -31,6 +31,7 @@ from wampha.ledger.disk.stored_data import (
     drop_cookies,
     generation_of,
     next_generation,
+    retained_topics,
 )
 from wampha.ledger.founding import data_reports
 from wampha.ledger.founding.data_choice import DataChoice, States, is_majority, position_of
@@ -438,6 +439,7 @@ class Bootstrap:
                 "the new cluster starts with the stored data of {founder}: {content}",
                 founder=self.origin[0],
                 content=describe_content(data.tables),
+                topics=retained_topics(data.tables),
             )
         self._host.on_founded(self.pledge, grants_from, data)
 

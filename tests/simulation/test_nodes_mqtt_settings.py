@@ -7,18 +7,21 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from tests.simulation.mqtt_site import KEPT, Site
+from tests.support.mqtt import Message
 from wampha.config.schema import Settings
 from wampha.limits import KIB, MIB
 
 GROUP = "$share/g/new/#"
+_ALLOWED = {"subscribe": True, "publish": True, "register": True}
 BACKLOG = 40 * [3000 * b"x"]
 
 
 @dataclass(frozen=True)
 class File:
-    """A node's configuration. The user `reader` has the role `role`, and a `backend` may do everything."""
+    """A node's configuration. `user` has the role `role`, and a `backend` may do everything."""
 
     readable: tuple = ("old.*", "new.*")
+    user: str = "reader"
     role: str = "reader"
     anonymous_role: str = "backend"
     patterns: str = "whole"
@@ -29,10 +32,10 @@ class File:
     def sections(self):
         readable = {"reader": self.readable, "former": ["old.*"], "backend": ["*"]}
         roles = [
-            {"name": name, "permissions": [{"uri": uri, "allow": {"subscribe": True, "publish": True}} for uri in uris]}
+            {"name": name, "permissions": [{"uri": uri, "allow": _ALLOWED} for uri in uris]}
             for name, uris in readable.items()
         ]
-        principals = {"reader": {"ticket": "a long ticket", "role": self.role}}
+        principals = {self.user: {"ticket": "a long ticket", "role": self.role}}
         auth = {"anonymous": {"role": self.anonymous_role, "authid": "guest"}, "ticket": {"principals": principals}}
         listener = {"endpoint": "tcp:8080", "protocols": self.protocols, "auth": auth}
         if "mqtt" in self.protocols:
@@ -77,8 +80,8 @@ class MixedSite(Site):
         self.until_serving(seconds=30)
         self.run(2)
 
-    def reader(self, node, name="device"):
-        return self.device(node, name, username="reader", password="a long ticket", **KEPT)
+    def reader(self, node, name="device", **options):
+        return self.device(node, name, username="reader", password="a long ticket", **KEPT | options)
 
     def leave(self, *filters, node="v0", name="device"):
         device = self.reader(node, name)
@@ -186,6 +189,50 @@ def test_the_permitted_messages_before_a_forbidden_one_arrive_once():
         assert site.taken("v1", 1) == [b"new"]
 
 
+def test_a_client_whose_next_message_is_forbidden_is_refused_without_its_will():
+    with MixedSite(File(patterns="any"), **_OLD) as site:
+        site.leave("#")
+        site.send("v0", "new/a", b"1")
+        watcher = site.device("v0")
+        watcher.subscribe("old/will")
+        with pytest.raises(EOFError):
+            site.reader("v1", will=Message("old/will", b"gone"))
+        site.run(2)
+        assert not watcher.pending() and site.taken("v0", 1) == [b"1"]
+
+
+def test_a_user_that_other_nodes_lack_does_not_wait_for_their_anonymous_role():
+    with MixedSite(File(patterns="any", **_OLD), user="other") as site:
+        site.leave("#")
+        site.send("v1", "new/a", b"forbidden")
+        site.send("v1", "old/a", b"1")
+        assert site.taken("v0", 1) == [b"1"]
+
+
+def test_an_anonymous_session_keeps_nothing_for_a_role_that_cannot_continue_it():
+    with MixedSite(File(patterns="any"), anonymous_role="former") as site:
+        device = site.device("v1", "device", **KEPT)
+        device.subscribe("#", options=1)
+        publisher, _ = site.session("v0", roles={"publisher": {}})
+        publisher.send([16, 1, {"acknowledge": True, "eligible_authrole": ["backend"]}, "old.a", ["excluded"]])
+        site.send("v0", "new/a", b"forbidden")
+        site.send("v0", "old/a", b"1")
+        assert device.message().payload == b"1"
+
+
+def test_a_message_that_the_encoder_rejects_does_not_block_the_queue():
+    with MixedSite(File(), options={"payloads": [_ABSENT_CODEC]}) as site:
+        encoder, _ = site.session("v0", roles={"callee": {}})
+        encoder.send([64, 1, {}, "codec.encode"])
+        site.leave("old/#", "new/#")
+        site.send("v0", "new/a", b"rejected")
+        site.send("v0", "old/a", b"1")
+        device = site.reader("v1")
+        site.run(0.3)
+        encoder.send([8, 68, 1, {}, "codec.invalid"])
+        assert device.message().payload == b"1" and site.logged("codec.invalid")
+
+
 def test_a_revocation_stops_the_delivery_at_once_and_deletes_with_the_last_reload():
     with MixedSite(File()) as site:
         site.leave("old/#", "new/#", GROUP)
@@ -239,7 +286,7 @@ def test_a_lower_limit_applies_once_all_nodes_have_it(outdated):
 
 def test_an_outdated_node_keeps_sessions_as_the_current_one_does():
     current = File(options={"extended_queues": True}, limits={"client_queue_bytes_max": 100 * MIB})
-    options = {"durable_sessions": False, "session_expiry_max_s": 1, "kept_sessions_max": 1}
+    options = {"kept_sessions_max": 1}
     with MixedSite(current, options=options, limits={}) as site:
         site.leave("old/#", node="v1", name="other")
         site.leave("new/#", node="v1")
@@ -248,6 +295,22 @@ def test_an_outdated_node_keeps_sessions_as_the_current_one_does():
         site.kill("v1")
         site.run(8)
         assert site.taken("v2", 1) == [b"1"]
+
+
+def test_a_listener_that_keeps_no_sessions_creates_none_and_shortens_none():
+    with MixedSite(File(), options={**_IN_MEMORY, "session_expiry_max_s": 0}) as site:
+        stranger = site.reader("v1", "stranger")
+        assert stranger.connack.properties["session_expiry"] == stranger.connack.properties["shared_available"] == 0
+        site.leave("new/#")
+        for wanted_s, granted_s in ((50, 50), (90, 50)):
+            device = site.reader("v1", session_expiry=wanted_s)
+            assert device.connack.properties.get("session_expiry", wanted_s) == granted_s
+            device.disconnect(session_expiry=wanted_s)
+            site.run(1)
+            assert site.table().inboxes["device"].expiry_s == granted_s
+        site.stop("v0")
+        site.start_with("v0", site.outdated)
+        assert site.reader("v1").connack.properties["session_expiry"] == 0
 
 
 def test_a_leader_without_mqtt_applies_a_raised_limit():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from itertools import count
@@ -61,8 +62,8 @@ class Acceptor:
         session = MqttSession(gateway, client_id, auth)
         session.attach(connection)
         session.is_bridge = connect.is_bridge
-        limit_s = gateway.expiry_max_s
-        wanted_s = connect.properties.get("session_expiry", 0 if connect.clean or connect.version == V5 else limit_s)
+        limit_s = settings.session_expiry_max_s
+        wanted_s = connect.properties.get("session_expiry", 0 if connect.clean or connect.version == V5 else math.inf)
         session.expiry_s = min(wanted_s, limit_s)
         session.will_delay_s = 0 if connect.will is None else connect.will.properties.get("will_delay", 0)
         session.window = connect.properties.get("receive_maximum", settings.in_flight_max)
@@ -70,7 +71,6 @@ class Acceptor:
         properties: dict[str, Any] = {
             "topic_alias_maximum": settings.topic_aliases_max,
             **({} if connect.client_id else {"assigned_client_id": client_id}),
-            **({"session_expiry": limit_s} if wanted_s > limit_s else {}),
             "maximum_packet_size": connection.packet_bytes_max,
             "receive_maximum": settings.in_flight_max,
             **({} if gateway.obstacle() is None else {"shared_available": 0}),
@@ -83,7 +83,7 @@ class Acceptor:
             has_certificate=connection.certificate() is not None,
             token_chooses=settings.realm is None,
         )
-        opening = Opening(session, self._moves)
+        opening = Opening(session, self._moves, wanted_expiry_s=wanted_s)
         password = connect.password or b""
         run(opening.run(greeting, password=password, will=connect.will, clean=connect.clean, properties=properties))
 

@@ -19,7 +19,7 @@ from wampha.config.mqtt import DURABLE_WINDOW_MAX
 from wampha.mqtt.connection import Receiver
 from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.outgoing import WINDOW_MAX, Outgoing
-from wampha.mqtt.readers import Readers
+from wampha.mqtt.readers import Readers, outlives_role
 from wampha.mqtt.subscriber import Stored, Subscriber
 from wampha.mqtt.topics import split_group
 from wampha.mqtt.wamp_side import WampSide
@@ -121,6 +121,8 @@ class Durable:
                 copies.append(copy)
             elif qos == EXACTLY_ONCE and packet_id:  # or the client would ignore the next message with this identifier
                 released.append(packet_id)
+        if not copies and any(self._is_in_doubt(event) for _, event in self.owned.read(self._after, 1)):
+            return  # after CONNACK, each attempt would publish the will, and reset the client's backoff
         self._outgoing.prepend(copies, released)
         self._is_open = True
         self.listen([*self._filters], done, keeps_refused=True)  # also for another value of `mqtt.dots`
@@ -259,7 +261,7 @@ class Durable:
         if self._wamp.may_receive(event.topic):
             if not event.lists or self._wamp.guest.may_receive(event):
                 return False
-            nodes = self._readers.with_other_role(session)
+            nodes = self._readers.with_other_role(session) if outlives_role(session) else []
         elif session.permissions is self._permissions:
             nodes = self._readers.permitting(session, self.owned.name, event.topic)
         else:
@@ -270,11 +272,11 @@ class Durable:
         return bool(nodes)
 
     def keeps_unencoded(self, message: Message) -> bool:
-        """Return True, and close the connection, if a message's encoder has failed, and another node needs none."""
+        """Return True, and close the connection, if a message's encoder is absent, and another node needs none."""
         encoder = self._wamp.translator.encoder_of(message.uri)
         nodes = self._readers.without_encoder(encoder) if encoder else []
         if nodes:
-            self._leave_to(nodes, f"the encoder {encoder!r} fails for a message of the session")
+            self._leave_to(nodes, f"the encoder {encoder!r} is unavailable for a message of the session")
         return bool(nodes)
 
     def _leave_to(self, nodes: Collection[str], cause: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -48,7 +49,6 @@ class Gateway:
         self.hand_over: Final = hand_over
         self.readers: Final = readers
         self._stores: Final = host.router.stores
-        self._durable_key: Final = f"mqtt.durable_sessions of MQTT listener {number}"
         self._expiry_key: Final = f"mqtt.session_expiry_max_s of MQTT listener {number}"
         count, size = max(each.kept_sessions_max for each in whole), max(each.queues_bytes_max for each in whole)
         is_extended = any(each.extended_queues for each in whole)
@@ -60,20 +60,11 @@ class Gateway:
 
     def own_limits(self) -> dict[str, int]:
         """Return the settings for durable sessions that this node declares to the others."""
-        return {
-            **named_limits(self.inbox_limits),
-            self._durable_key: int(self.settings.durable_sessions),
-            self._expiry_key: self.settings.session_expiry_max_s,
-        }
+        return {**named_limits(self.inbox_limits), self._expiry_key: self.settings.session_expiry_max_s}
 
-    @property
-    def is_durable(self) -> bool:
-        """True if this listener has `durable_sessions` on any node."""
-        return bool(self._stores.highest(self._durable_key))
-
-    @property
-    def expiry_max_s(self) -> int:
-        return self._stores.highest(self._expiry_key) if self.is_durable else self.settings.session_expiry_max_s
+    def highest_expiry_s(self) -> float:
+        """Return the highest `session_expiry_max_s` that this listener may have on any node."""
+        return math.inf if self._stores.unknown else self._stores.highest(self._expiry_key)
 
     def translator(self, realm: GuestRealm) -> Translator:
         found = self._translators.get(realm)
@@ -83,7 +74,7 @@ class Gateway:
 
     def obstacle(self) -> str | None:
         """Return why a session cannot get a new inbox, or None if it can."""
-        return self.host.router.inboxes.obstacle() if self.is_durable else "mqtt.durable_sessions is off"
+        return self.host.router.inboxes.obstacle() if self.settings.durable_sessions else "mqtt.durable_sessions is off"
 
     def count_offline(self, realm: str, change: int) -> None:
         self.offline[realm] += change

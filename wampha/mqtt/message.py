@@ -66,6 +66,7 @@ class Message(msgspec.Struct, eq=False, gc=False):
     routes: tuple[Route, ...] = ()  # all subscriptions that match it
     size: int = 0  # of the payload, or of the arguments that it is made from
     waiting: list[Callable[[], None]] | None = None  # set while an encoder works on it; called afterwards
+    lacks_encoder: bool = False  # its encoder was unavailable, so a later attempt may succeed
     holders: int = 0  # the queues that hold it, so that its size counts once
     frames: dict[int, bytes] = {}  # `Channel.format` -> the packet for QoS 0 without any options
 

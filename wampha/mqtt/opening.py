@@ -37,9 +37,10 @@ class _Ended(Exception):
 class Opening:
     """The steps from CONNECT to CONNACK. For a session that another node hands over, they have no connection."""
 
-    def __init__(self, session: MqttSession, moves: Moves) -> None:
+    def __init__(self, session: MqttSession, moves: Moves, *, wanted_expiry_s: float = 0) -> None:
         self._session: Final = session
         self._moves: Final = moves
+        self._wanted_expiry_s: Final = wanted_expiry_s
         self._host: Final = session.gateway.host
         self._keys: Final = self._host.router.session_keys
         self._inboxes: Final = self._host.router.inboxes
@@ -62,7 +63,7 @@ class Opening:
 
         With `only`, it must continue the session with that id. `properties` are for CONNACK.
         """
-        session, is_kept = self._session, self._session.expiry_s > 0
+        session = self._session
         try:
             await self._log_in(hello, password)
             await self._wait(self._waiting.until(self._may_take, _LEAVING_S))
@@ -72,8 +73,8 @@ class Opening:
                 present = await self._take_in_time(will, clean=clean, only=only)
             if not present and session.connection is None:
                 session.expiry_s = 0  # the client has left, and would take this empty session for its former one
-            if is_kept and not session.expiry_s:  # the realm has no room for its inbox
-                properties = {**properties, "session_expiry": 0}
+            if session.expiry_s < self._wanted_expiry_s:  # by the limit, or because the realm has no room for its inbox
+                properties = {**properties, "session_expiry": int(session.expiry_s)}
             session.limit_rate(is_limited=True)
             session.opened(present=present, properties=properties)
         except Refused as refused:
@@ -341,8 +342,9 @@ class Opening:
         session = self._session
         if not self._inboxes.is_own(session.session, inbox):
             self._check_role()
-        elif self._host.router.stores.unknown and session.expiry_s == session.gateway.expiry_max_s:
-            session.expiry_s = max(session.expiry_s, inbox.expiry_s)
+        else:
+            kept_s = min(inbox.expiry_s, self._wanted_expiry_s, session.gateway.highest_expiry_s())
+            session.expiry_s = max(session.expiry_s, kept_s)
 
     async def _reset(self) -> None:
         session = self._session

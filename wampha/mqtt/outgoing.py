@@ -312,7 +312,7 @@ class Outgoing:
             ):
                 return
             else:
-                if entry.message.payload is None and self._stays_in_inbox(entry):
+                if entry.message.lacks_encoder and self._stays_in_inbox(entry):
                     return
                 room -= max(_STEP_BYTES, entry.message.size)
                 queue.popleft()

@@ -47,7 +47,7 @@ class ReadRules(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     realms: dict[str, _Roles] = {}  # by name
     templates: tuple[tuple[str, str, _Roles], ...] = ()  # (match, pattern, roles)
-    logins: dict[str, frozenset[str]] = {}  # authid -> the roles that its logins can get
+    logins: dict[str, dict[str, set[str]]] = {}  # method -> authid -> the roles that its logins can get
     dots: frozenset[str] = frozenset()  # of all listeners
     encoders: frozenset[str] = frozenset()
     omitted: bytes = b""  # a digest of the fields that were too large
@@ -56,10 +56,10 @@ class ReadRules(msgspec.Struct, frozen=True, array_like=True, dict=True):
     def of(settings: Settings) -> ReadRules:
         """Return a node's rules. If they are too large, they omit the logins, and then everything else."""
         sections = [each.mqtt for each in settings.listeners if MQTT in each.protocols]
-        logins = defaultdict[str, frozenset[str]](frozenset)
-        for authid, role in _logins(settings):
+        logins = defaultdict[str, dict[str, set[str]]](dict)
+        for method, authid, role in _logins(settings):
             if role is not None:
-                logins[authid] |= {role}
+                logins[method].setdefault(authid, set()).add(role)
         rules = ReadRules(
             realms={each.name: _roles(each, settings) for each in settings.realms},
             templates=tuple((*each.pattern, _roles(each, settings)) for each in settings.realm_templates),
@@ -89,8 +89,9 @@ class ReadRules(msgspec.Struct, frozen=True, array_like=True, dict=True):
             return self.realms[realm]
         return next(iter(self._by_pattern.narrowest(realm)), {})
 
-    def roles_of(self, authid: str) -> frozenset[str]:
-        return self.logins.get(authid) or self.logins.get(_UNLISTED, frozenset())
+    def roles_of(self, method: str, authid: str) -> frozenset[str]:
+        users = self.logins.get(method, {})
+        return frozenset(users.get(authid) or users.get(_UNLISTED, ()))
 
     @cached_property
     def _by_pattern(self) -> PatternIndex[_Roles]:
@@ -120,14 +121,15 @@ def _role(role: Role, realm: Realm, settings: Settings) -> ReadingRole:
     )
 
 
-def _logins(settings: Settings) -> Iterator[tuple[str, str | None]]:
-    """Yield (authid, role) for the roles that the file gives to MQTT's kinds of logins."""
+def _logins(settings: Settings) -> Iterator[tuple[str, str, str | None]]:
+    """Yield (method, authid, role) for the roles that the file gives to MQTT's kinds of logins."""
     for _, auth in settings.auth_sections():
-        for method in (getattr(auth, name) for name in METHODS):
-            yield _UNLISTED, getattr(method, "role", None)
-            yield from ((authid, each.role) for authid, each in getattr(method, "principals", {}).items())
+        for name in METHODS:
+            method = getattr(auth, name)
+            yield name, _UNLISTED, getattr(method, "role", None)
+            yield from ((name, authid, each.role) for authid, each in getattr(method, "principals", {}).items())
     for issuer in settings.tokens.values():
-        yield from ((_UNLISTED, role) for role in (issuer.role, *issuer.roles.values()))
+        yield from (("ticket", _UNLISTED, role) for role in (issuer.role, *issuer.roles.values()))
 
 
 def _digest(value: object) -> bytes:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 from urllib.parse import unquote
 
-from wampha.auth.users import Name
+from wampha.auth.users import Name, User
 from wampha.extension import Host
 from wampha.mqtt.read_rules import ReadingRole, ReadRules
 from wampha.mqtt.topics import name_in_uris
@@ -90,13 +90,14 @@ class Readers:
 
     def _other_roles(self, other: ReadRules, session: Session) -> frozenset[str]:
         """Return the roles that another node gives the session's user in place of its role here."""
-        here = self._own.roles_of(session.authid)
-        there = other.roles_of(session.authid)
+        here = self._own.roles_of(session.grant.authmethod, session.authid)
+        there = other.roles_of(session.grant.authmethod, session.authid)
         return there - here if session.authrole in here - there else frozenset()
 
     def _roles_at(self, other: ReadRules, session: Session) -> list[ReadingRole]:
         roles = other.roles_in(session.realm)
-        names = self._other_roles(other, session) or (session.authrole,)
+        replacing = self._other_roles(other, session) if outlives_role(session) else ()
+        names = replacing or (session.authrole,)
         return [roles[name] for name in names if name in roles]
 
     def refusal(self, session: Session, cause: str, nodes: Collection[str]) -> Refused:
@@ -110,6 +111,11 @@ class Readers:
         subject = f"{session.realm} {session.authrole}"
         self._problems.report("mqtt_settings_differ", f"disconnects {clients}: {message}", subject, for_s=_NOTE_S)
         return Refused(message, Reason.SERVER_UNAVAILABLE)
+
+
+def outlives_role(session: Session) -> bool:
+    """Return True if the session's user could continue it with another role."""
+    return User.of(session.grant).kind is Name.VERIFIED
 
 
 def _denied(

@@ -363,7 +363,8 @@ class MqttSession(RouterClient):
         if expiry_s and not self.expiry_s and self.gateway.settings.session_expiry_max_s:
             raise Violation("DISCONNECT sets a session expiry, but CONNECT had none", Reason.PROTOCOL_ERROR)
         if expiry_s is not None:
-            self.expiry_s = min(expiry_s, self.gateway.expiry_max_s)
+            limit_s = max(self.expiry_s, self.gateway.settings.session_expiry_max_s)  # another node's may be higher
+            self.expiry_s = min(expiry_s, limit_s)
         if packet.reason == Reason.SUCCESS:
             self.discard_will()
         self._disconnect(None)

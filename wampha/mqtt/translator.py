@@ -20,7 +20,7 @@ from wampha.mqtt.conventions import check_publishing
 from wampha.mqtt.message import DETAIL, FORWARDED, Message, extras_of
 from wampha.mqtt.payloads import Decoded, Dynamic, Native, Passthrough, Value, parsers_of
 from wampha.mqtt.topics import Naming
-from wampha.mqtt.wire.packets import EXACTLY_ONCE, Publish, Reason, Refused
+from wampha.mqtt.wire.packets import EXACTLY_ONCE, TEMPORARY, Publish, Reason, Refused
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX, binary, topic_name
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import check_not_reserved, is_reserved, make_room
@@ -215,6 +215,7 @@ class Translator:
     def _encoded(self, message: Message, outcome: bytes | Refused) -> None:
         waiting, message.waiting = message.waiting or (), None
         if isinstance(outcome, Refused):
+            message.lacks_encoder = outcome.reason in TEMPORARY
             self._report_lost(message.uri, str(outcome))
         else:
             message.payload = outcome

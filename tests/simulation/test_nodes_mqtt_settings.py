@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from hashlib import sha256
 
 import pytest
 
@@ -128,6 +129,7 @@ class MixedSite(Site):
 
 _ABSENT_CODEC = {"uri": "new.*", "type": "dynamic", "encoder": "codec.encode", "decoder": "codec.decode"}
 _OLD = {"readable": ("old.*",)}
+_TOO_MANY = [sha256(b"%d" % number).hexdigest() for number in range(600)]  # to be declared
 _IN_MEMORY = {"durable_sessions": False}
 
 
@@ -136,6 +138,7 @@ _IN_MEMORY = {"durable_sessions": False}
     [
         (File(), _OLD, "new/#", "filter 'new/#'"),
         (File(), _OLD, GROUP, GROUP),
+        (File(("old.*", "new.*", *_TOO_MANY)), _OLD, "new/#", "filter 'new/#'"),
         (File(), {"role": "former"}, GROUP, GROUP),
         (File(), {"limits": {"session_subscriptions_max": 1}}, "new/#", "filter 'new/#'"),
         (File(), {"options": {"dots": "separator"}}, "new/a.b", "mqtt.dots"),
@@ -168,10 +171,10 @@ def test_an_outdated_role_does_not_replace_an_anonymous_session(options):
         assert site.device("v0", "device", **KEPT).message().payload == b"1"
 
 
-@pytest.mark.parametrize("options", [{}, _IN_MEMORY])
-def test_an_outdated_role_drops_no_message_for_the_current_one(options):
+@pytest.mark.parametrize(("options", "wanted"), [({}, "old/#"), ({}, "$share/g/old/#"), (_IN_MEMORY, "old/#")])
+def test_an_outdated_role_drops_no_message_for_the_current_one(options, wanted):
     with MixedSite(File(options=options), role="former") as site:
-        site.leave("old/#")
+        site.leave(wanted)
         publisher, _ = site.session("v0", roles={"publisher": {}})
         publisher.send([16, 1, {"acknowledge": True, "eligible_authrole": ["reader"]}, "old.a", ["1"]])
         site.run(0.3)

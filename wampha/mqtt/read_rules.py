@@ -91,7 +91,7 @@ class ReadRules(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     def roles_of(self, method: str, authid: str) -> frozenset[str]:
         users = self.logins.get(method, {})
-        return frozenset(users.get(authid) or users.get(_UNLISTED, ()))
+        return frozenset(users.get(authid) or users.get(_UNLISTED) or ())
 
     @cached_property
     def _by_pattern(self) -> PatternIndex[_Roles]:

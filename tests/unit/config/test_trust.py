@@ -85,6 +85,13 @@ def test_an_unreadable_part_beside_a_list_is_a_warning(tmp_path: Path) -> None:
         assert "list has an unreadable part" in str(checked(tmp_path, revoked=LIST + part).warnings), part
 
 
+def test_a_second_list_in_one_pem_block_is_a_warning(tmp_path: Path) -> None:
+    lists = (crl(issue("c" * length, IS_CA), GOOD) for length in range(1, 60))
+    begin, *lines, end = next(each for each in lists if b"=" in each).splitlines(True)
+    joined = b"".join([begin, *lines, *lines, end])
+    assert "list has an unreadable part" in str(trust(tmp_path, revoked=joined).warnings)
+
+
 def test_an_indirect_list_is_a_warning(tmp_path: Path) -> None:
     day = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
     scope = x509.IssuingDistributionPoint(None, None, False, False, None, True, False)

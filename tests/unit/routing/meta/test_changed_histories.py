@@ -98,6 +98,28 @@ def test_overdue_events_behind_an_uncovered_one_are_hidden_and_noted() -> None:
     assert not place.notes()
 
 
+def test_a_deletion_cannot_reach_an_uncovered_event_of_the_same_time() -> None:
+    place = Filled(["doc.eu.1"])
+    place.publish(0, "doc.eu.1")
+    place.publish(0, "doc.us.1")
+    place.run(7, 10)
+    _, overdue, uncovered = place.history.events
+    assert overdue.event.time_ms == uncovered.event.time_ms
+    ages = Ages([docs(topic="doc.eu.", **MINUTE)], place.leader.ledger.time)
+    assert uncovered not in place.history.expired(ages.deletion_cutoff_ms(place.history), 3)
+
+
+def test_a_former_history_hides_nothing_while_a_voter_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+    place = Filled(["doc.eu.1"])
+    place.change(docs(topic="doc.eu.", **MINUTE))
+    for node in place.cluster.nodes.values():
+        stores = node.router.stores
+        stores.set_others(stores.others, ("c",))
+        monkeypatch.setattr(stores, "set_others", Mock())
+    place.run(7, 10)
+    assert place.ask("wamp.subscription.get_events", place.subscribed("doc.eu.1"))["args"] == [0]
+
+
 @pytest.mark.parametrize("setting", ["limit", "bytes_max", "topic_limit"])
 def test_a_lowered_limit_is_predicted_and_reported_but_turnover_is_not(setting: str) -> None:
     place = Filled(["doc.1"] * 12, events_max=10)

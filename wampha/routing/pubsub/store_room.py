@@ -125,8 +125,8 @@ class StoreRoom(Part):
             return
         message = (
             f"the stored events ({stored // MIB} MiB) fill the memory of node {node_of(lowest.name)}, so further ones "
-            "are refused; delete some, lower the limits on all nodes, or give it more memory. "
-            "`limits.memory_reserved_percent: 0` turns this off"
+            "are refused; delete some, give it more memory, or lower a history's limits on all nodes and publish to "
+            "it. `limits.memory_reserved_percent: 0` turns this off"
         )
         if not self.refusal:
             self._ports.audit.record("store_full", {"message": message})

@@ -45,11 +45,11 @@ _log = Logger(namespace="wampha.mqtt")
 class Acceptor:
     """Accepts the CONNECT packets of one listener."""
 
-    def __init__(self, gateway: Gateway, moves: Moves, realm: str | None) -> None:
+    def __init__(self, gateway: Gateway, moves: Moves) -> None:
         self.packet_bytes_max: Final = gateway.settings.packet_bytes_max
         self._gateway: Final = gateway
         self._moves: Final = moves
-        self._realm: Final = realm
+        self.default_realm: str | None = None  # used without `mqtt.realm`
 
     def accept(self, connection: MqttConnection, connect: Connect) -> None:
         if "authentication_method" in connect.properties:
@@ -78,7 +78,7 @@ class Acceptor:
         greeting = hello_of(
             connect,
             client_id,
-            self._realm,
+            settings.realm or self.default_realm,
             auth,
             has_certificate=connection.certificate() is not None,
             token_chooses=settings.realm is None,

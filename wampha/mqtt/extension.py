@@ -53,6 +53,9 @@ class MqttExtension(Extension):
     def _apply(self, settings: Settings, rules: ReadRules) -> None:
         if not self._gateways:
             self._build(settings)
+        if len(settings.realms) == 1:  # after a reload that adds a realm, clients keep the former default
+            for acceptor in self._acceptors:
+                acceptor.default_realm = settings.realms[0].name
         self._readers.adapt(rules)
         limits = {name: value for each in self._gateways for name, value in each.own_limits().items()}
         self.host.router.stores.declare(limits, rules.packed)
@@ -70,7 +73,7 @@ class MqttExtension(Extension):
         self._hand_overs = HandOvers(host, self._moves, gateways)
         self._readers = Readers(host)
         whole = [each.mqtt for each in host.node_settings(settings).listeners if MQTT in each.protocols]
-        only_realm = settings.realms[0].name if len(settings.realms) == 1 else None
+        self._acceptors = list[Acceptor]()
         for section, listener in zip(settings.listeners, host.listeners.configured, strict=True):
             if MQTT not in section.protocols:
                 continue
@@ -86,7 +89,8 @@ class MqttExtension(Extension):
                 hand_over=self._hand_overs.start,
             )
             gateways.append(gateway)
-            acceptor = Acceptor(gateway, self._moves, section.mqtt.realm or only_realm)
+            acceptor = Acceptor(gateway, self._moves)
+            self._acceptors.append(acceptor)
             take_over = partial(MqttWebSocketConnection.take_over, acceptor)
             listener.serve_other(TcpFactory(service, acceptor), dict.fromkeys(_SUBPROTOCOLS, take_over))
         host.router.inboxes.posting.forbidden = self._readers.forbidden

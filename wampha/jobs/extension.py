@@ -99,8 +99,7 @@ class JobsExtension(Extension):
             self._timer.cancel()
             self._timer = None
             self.host.router.singletons.give_up(MAIN_LOCK)
-        for queue in self._locks.wanted():
-            self._locks.give_up(queue)
+        self._locks.give_up_all()
         if self._drained is not None and not self._drained.called:
             self._drained.callback(None)
 
@@ -169,7 +168,7 @@ class JobsExtension(Extension):
             jobs = self._jobs_of(queue)
             if jobs is not None and not self._locks.may_start(queue):
                 jobs = None
-            if name not in queues and self._drained is None:
+            if name not in queues and self._drained is None and not dispatchers[name].is_idle:
                 self._locks.want(queue)  # a node that still has the queue must not repeat the running jobs
             if jobs is not None and name not in dispatchers:
                 dispatchers[name] = Dispatcher(self.host, realm, queues[name], partial(self._wake, (realm,)))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -76,11 +76,21 @@ class QueueLocks:
         return theirs is not None and all(each.name != queue.name for each in theirs)
 
     def look(self, waiting: Iterable[QueueId]) -> None:
-        """Compete for those of this node's queues with jobs that were also left out at the last look.
+        """Compete for those of this node's queues with jobs that were also left out at the last look, in slices.
 
         The delay lets a holder that has just removed a queue take its lock first, for the jobs that still run.
         """
-        left_out = [queue for queue in waiting if queue not in self._wanted and self.is_left_out(queue)]
+        if len(self._router.stores.files) == 1:  # all nodes have the same queues
+            self._left_out = set()
+        elif self not in self._router.work:
+            self._router.work.begin(self, self._looking(waiting))
+
+    def _looking(self, waiting: Iterable[QueueId]) -> Iterator[None]:
+        left_out = []
+        for queue in waiting:
+            if queue not in self._wanted and self.is_left_out(queue):
+                left_out.append(queue)
+            yield None
         for queue in islice((each for each in left_out if each in self._left_out), _TAKEN_MAX):
             self.want(queue)
         self._left_out = set(left_out)
@@ -89,6 +99,11 @@ class QueueLocks:
         if queue not in self._wanted:
             self._wanted[queue] = _Candidate(self, queue)
             self._router.singletons.want(queue.lock, self._wanted[queue])
+
+    def give_up_all(self) -> None:
+        self._router.work.drop(self)
+        for queue in self.wanted():
+            self.give_up(queue)
 
     def give_up(self, queue: QueueId) -> None:
         if self._wanted.pop(queue, None) is not None:

@@ -21,6 +21,7 @@ from wampha.problems import Problem
 from wampha.routing.ports import Ledger
 from wampha.routing.pubsub.retention import details_of
 from wampha.routing.router import Router
+from wampha.routing.store_settings import QueueRule
 from wampha.state.apply_jobs import ERROR, queue_bytes, realms_with
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, MoveJobs, Outcome
 from wampha.state.event_table import Archive
@@ -55,7 +56,7 @@ class JobQueues:
         for realm in sorted(realms_with(kept, JOBS, FAILED_JOBS).union(self._router.realms_with_queues())):
             archive, rules = kept.of(realm) or Archive(), self._router.rules_of(realm)
             limits: dict[str, int] = {}
-            for rule in chain(rules.queues if rules else (), *self._router.stores.other_queues(realm).values()):
+            for rule in chain(rules.queues if rules else (), *self._differing(realm).values()):
                 limits[rule.name] = max(rule.bytes_max, limits.get(rule.name, 0))
             stored = (name for kind, name in archive.histories if kind in (JOBS, FAILED_JOBS))
             for name in dict.fromkeys((*limits, *stored)):
@@ -91,11 +92,16 @@ class JobQueues:
     def _members(self) -> set[str]:
         return {node_of(owner.name) for owner in (self._ledger.owner, *self._ledger.tables.up)}
 
+    def _differing(self, realm: str) -> dict[str, tuple[QueueRule, ...]]:
+        """Return the realm's queues at each other node, or nothing if all nodes have the same settings."""
+        stores = self._router.stores
+        return stores.other_queues(realm) if len(stores.files) > 1 else {}
+
     def _calls(self, queue: Queue) -> dict[str, str]:
-        """Return the queue's procedure at each node that is known to have the queue."""
+        """Return the queue's procedure at this node and at those of `_differing`, if they have the queue."""
         rules = self._router.rules_of(queue.realm)
         own = {node_of(self._ledger.owner.name): rules.queues if rules else ()}
-        nodes = {**self._router.stores.other_queues(queue.realm), **own}
+        nodes = {**self._differing(queue.realm), **own}
         return {node: rule.call for node, queues in nodes.items() for rule in queues if rule.name == queue.name}
 
     def _why_unknown(self, queue: Queue, absent: Iterable[str]) -> str:

@@ -147,3 +147,44 @@ def test_the_status_uses_the_highest_limit():
         world.publish(world.client("a"), "x" * 50_000)
     (queue,) = JobQueues(world["a"].ledger, world["a"].router).queues()
     assert (queue.waiting, queue.bytes_max, world.problems()) == (4, 4 * SMALL, {})
+
+
+def test_nodes_with_the_same_queues_look_for_none_to_take_over(monkeypatch):
+    world = world_of(WITH, WITH)
+    fill(world, world.client("b"), 1)
+    asked = []
+    monkeypatch.setattr(queue_locks.QueueLocks, "is_left_out", asked.append)
+    world.run(5)
+    assert not asked
+
+
+@pytest.mark.parametrize("stops", [False, True])
+def test_a_look_runs_in_slices_and_ends_with_its_node(stops):
+    world = world_of(WITHOUT, WITH)
+    locks = world.extensions["b"]._locks
+    waiting = [QueueId("app", "mail")]
+    locks.look(waiting)
+    world["b"].use_up_slices()
+    locks.look(waiting)
+    assert not locks.wanted()
+    if stops:
+        world.extensions["b"].stop()
+    world["b"].finish_work()
+    assert locks.wanted() == ([] if stops else waiting)
+
+
+def test_a_removed_queue_without_running_jobs_needs_no_lock():
+    world = world_of(WITH)
+    fill(world, world.client("a"), 1)
+    world.run(0.5)
+    world.reload("a", WITHOUT)
+    for _ in range(20):
+        world.run(0.05)
+        assert holder(world) is None
+
+
+def test_a_node_that_loses_a_queues_lock_forgets_which_jobs_it_has_started():
+    world = world_of(WITHOUT, WITH)
+    start_one_of_three(world)
+    world["b"].router.singletons.reset()
+    assert not world.extensions["b"]._dispatchers["app"]

@@ -93,6 +93,14 @@ def test_it_counts_the_sessions_that_lose_their_login(cluster: Cluster) -> None:
         assert predict(node, changed)["sessions_ended"] == 1
 
 
+def test_it_counts_the_sessions_that_lose_their_role(cluster: Cluster) -> None:
+    node = cluster["b"]
+    changed = deepcopy(node.settings)
+    changed["realms"][1]["roles"] = []
+    with node.session(), node.session(realm="other"):
+        assert predict(node, changed)["sessions_ended"] == 1
+
+
 def test_an_invalid_file_fails_but_is_no_problem_of_the_node(cluster: Cluster) -> None:
     node = cluster["b"]
     assert run(node, {**node.settings, "log": {"level": "loud"}}, "--dry-run").exit_code == 1

@@ -68,7 +68,7 @@ class Bench:
         self.work = Work(self.clock, None)  # type: ignore[arg-type]  # a reload needs no lease
         self.reloader = Reloader(
             work=self.work,
-            file=SimpleNamespace(read=self._read) if file else None,
+            file=SimpleNamespace(read=self._read, peek=self._read) if file else None,
             settings=self.settings,
             derive=lambda settings: settings,
             growth=SimpleNamespace(standalone=False, prepare=lambda _: lambda: None),
@@ -340,3 +340,14 @@ def test_a_reload_reports_its_result_once_all_sessions_have_the_new_rules() -> N
     assert not results
     bench.clock.advance(1)
     assert results[0].done
+
+
+@pytest.mark.parametrize("requests", [("dry_run", "reload"), ("reload", "dry_run")])
+def test_a_reload_and_a_dry_run_read_the_file_in_turn(requests: tuple[str, str]) -> None:
+    bench = Bench()
+    bench.file = ConfigError(["invalid"])
+    results = [getattr(bench.reloader, name)() for name in requests]
+    for result in results:
+        assert len(bench.workers.waiting) == 1
+        bench.workers.work()
+        assert result.called

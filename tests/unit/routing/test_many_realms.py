@@ -73,3 +73,35 @@ def test_a_removed_template_is_unknown_at_once_and_all_its_sessions_end(node: No
         node.router._clients.realms.check(LAST)
     node.finish_work()
     assert {type(peer.take()[-1]) for peer in tenants} == {Goodbye}
+
+
+def test_a_revocation_reaches_the_sessions_of_realms_that_logins_have_updated(node: Node, tenants: list[Peer]) -> None:
+    configure(node, allowed("com.plain"))
+    for name in list(node.router._realms):
+        node.join(realm=name)
+    node.finish_work()
+    assert {type(peer.one()) for peer in tenants} == {SubscriptionRevoked}
+
+
+def test_a_second_reload_of_another_role_keeps_a_pending_revocation(
+    node: Node, tenants: list[Peer], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    configure(node, allowed("com.plain"))
+    node.join(realm=LAST)
+    monkeypatch.setattr(realms, "_STEP_REALMS", 20)
+    roles = {"user": Permissions([allowed("com.plain")]), "added": Permissions([ALL])}
+    rules = RealmRules("tenant.*", roles, linger_s=0)
+    node.router.reconfigure([realm1()], [RealmTemplate("prefix", "tenant.", rules)])
+    node.finish_work()
+    assert type(tenants[-1].one()) is SubscriptionRevoked
+
+
+def test_an_empty_realm_that_becomes_static_is_not_dropped_before_its_slice(node: Node) -> None:
+    for number in range(10):
+        node.join(realm=f"tenant.t{number}").goodbye()
+    node.clock.advance(2)
+    node.use_up_slices()
+    node.router.reconfigure([realm1(), RealmRules(LAST, {"user": Permissions([ALL])})])
+    node.router.ticked()
+    node.finish_work()
+    assert node.router._clients.realms.has(LAST)

@@ -43,7 +43,7 @@ _Roles = dict[str, ReadingRole]  # by name
 
 
 class ReadRules(msgspec.Struct, frozen=True, array_like=True, dict=True):
-    """One node's rules. Other releases read them, so a new field comes last and has a default."""
+    """The rules that a node declares. Other releases read them, so add new fields last, with defaults."""
 
     realms: dict[str, _Roles] = {}  # by name
     templates: tuple[tuple[str, str, _Roles], ...] = ()  # (match, pattern, roles)

@@ -56,7 +56,8 @@ class JobQueues:
         for realm in sorted(realms_with(kept, JOBS, FAILED_JOBS).union(self._router.realms_with_queues())):
             archive, rules = kept.of(realm) or Archive(), self._router.rules_of(realm)
             limits: dict[str, int] = {}
-            for rule in chain(rules.queues if rules else (), *self._differing(realm).values()):
+            own = rules.queues if rules else ()
+            for rule in chain(own, *self._differing(realm).values()):
                 limits[rule.name] = max(rule.bytes_max, limits.get(rule.name, 0))
             stored = (name for kind, name in archive.histories if kind in (JOBS, FAILED_JOBS))
             for name in dict.fromkeys((*limits, *stored)):

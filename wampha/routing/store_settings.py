@@ -46,7 +46,7 @@ class _Content(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StoreSettings:
-    """One file's histories, queues and limits of stored data. It never changes."""
+    """Holds the histories, queues and storage limits of a configuration file. Instances are immutable."""
 
     def __init__(self, sections: tuple[Section, ...], limits: Mapping[str, int], readers: bytes) -> None:
         self.sections: Final = sections

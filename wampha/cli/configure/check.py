@@ -84,7 +84,8 @@ def check(path: Path | None, cbdir: str | None) -> None:
 
 def _persistence_advice(settings: Settings) -> list[str]:
     """Return a note if the file configures stored data, and this node could write it to disk but does not."""
-    node, cluster = settings.node, settings.cluster
+    node = settings.node
+    cluster = settings.cluster
     is_observer = cluster is not None and node.name not in (voter.name for voter in cluster.voters)
     realms = (*settings.realms, *settings.realm_templates)
     configured = {
@@ -143,7 +144,8 @@ def _growth_advice(settings: Settings) -> list[str]:
 
     Return [] unless `settings` has a cluster, and a standalone node runs in `run_dir` or has left data in `data_dir`.
     """
-    node, cluster = settings.node, settings.cluster
+    node = settings.node
+    cluster = settings.cluster
     if cluster is None:
         return []
     voters = [voter.name for voter in cluster.voters]

@@ -295,7 +295,9 @@ class EventStoreWriter(LogWriter[Write]):
 
     def _with_conditions(self, batch: list[Write]) -> list[Write]:
         """Return the batch with the requests that its conditions call for now."""
-        tables, limits, conditions = self._ledger.tables, self._store_limits, list(map(_condition_of, batch))
+        tables = self._ledger.tables
+        limits = self._store_limits
+        conditions = list(map(_condition_of, batch))
         if Condition.NEW_KEY in conditions:
             skip_repeated_deletions(batch, tables.kept)
         if StoredEvent in map(type, conditions):
@@ -320,7 +322,8 @@ class EventStoreWriter(LogWriter[Write]):
 
     def _command_of(self, batch: Sequence[Write]) -> Command:
         self._waiting_bytes -= sum(map(_size_of, batch))
-        limits, requests = self._store_limits, tuple(map(_request_of, batch))
+        limits = self._store_limits
+        requests = tuple(map(_request_of, batch))
         if _is_fitted(batch):  # the log must refuse nothing, even if another node has just taken the room
             topics_max = bytes_max = _NO_LIMIT
         else:

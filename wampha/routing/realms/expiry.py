@@ -138,13 +138,15 @@ class HistoryExpiry(_Expiry):
         return self._ports.stores.has_ages and is_ready and super()._may_write()
 
     def _searching(self) -> _Search:
-        began_at, version = self._ports.clock.now(), self._ports.stores.version
+        began_at = self._ports.clock.now()
+        version = self._ports.stores.version
         self._writes_notes = began_at >= self._notes_at
         if self._writes_notes:
             self._notes_at = began_at + _NOTES_S
         realms = list(self._ports.ledger.tables.kept.archives)
         while realms:
-            deletions, events_left = list[_Deletion](), DROPS_MAX
+            deletions = list[_Deletion]()
+            events_left = DROPS_MAX
             while realms and events_left > 0 and len(deletions) < _HISTORIES_MAX:
                 realm = realms.pop()
                 for deletion in self._due(realm, events_left):
@@ -160,7 +162,8 @@ class HistoryExpiry(_Expiry):
         self._enforced_version = version
 
     def _due(self, realm: str, events_left: int) -> Iterator[_Deletion]:
-        archive, stores = self._ports.ledger.tables.kept.of(realm), self._ports.stores.of(realm)
+        archive = self._ports.ledger.tables.kept.of(realm)
+        stores = self._ports.stores.of(realm)
         if archive is None or not stores.has_extended:
             return
         for pattern, history in archive.event_histories().items():

@@ -64,10 +64,31 @@ class Watched(Load):
             watcher.reconnects = True
             watcher.connect(watcher.nodes[0])
 
+    def ping_stuck(self) -> None:
+        """Include the watchers, which send nothing, and so would never notice their node's power failure."""
+        super().ping_stuck()
+        for client in self.world.clients.values():
+            if isinstance(client, Watcher):
+                client.ping()
+
+
+def test_a_snapshot_is_announced_as_a_gap_and_later_events_are_in_order() -> None:
+    with World(0, log_entries_max=16) as world:
+        world.start_all()
+        world.until_serving()
+        watcher = watchers_on(world)["w0"]
+        Load(world, clients=8, rate=100.0)
+        world.network.cut("lag", [pair for voter in world.voters for pair in (("w0", voter), (voter, "w0"))])
+        world.network.reset_between("w0", world.leader.name)
+        world.run(2.0)
+        world.network.heal("lag")
+        world.run(2.0)
+    assert watcher.gaps and watcher.heard
+    check_lives(watcher.heard)
+
 
 @pytest.mark.parametrize("seed", [1006, 1029, 1046, 1055])
 def test_meta_events_stay_in_order_under_faults_and_gaps_are_announced(seed: int) -> None:
-    """With seed 1006, a watcher's node installs a snapshot."""
     world = run(seed, load=Watched)
     heard = [client.heard for client in world.clients.values() if isinstance(client, Watcher)]
     assert any(heard)

@@ -27,6 +27,7 @@ class Watcher(Client):
         self.reconnects = False
         self.joined = Watcher.watch
         self.heard: list[Told] = []
+        self.gaps = 0
         self._due: set[int] = set()  # request ids of meta calls
         self._answers: dict[int, Any] = {}  # request id -> answer
 
@@ -57,6 +58,7 @@ class Watcher(Client):
             if code == EVENT:
                 topic = next(topic for (_, topic), each in self.subscriptions.items() if each == message[1])
                 if topic == GAP:  # the earlier events are incomplete now
+                    self.gaps += 1
                     self.heard.clear()
                 else:
                     self.heard.append((topic.removeprefix("wamp."), message[4]))

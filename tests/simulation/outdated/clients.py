@@ -54,6 +54,10 @@ class Resident(WampVisitor):
         self.ask(CALL, {}, "wampha.history.resume", list(self._topics))
         self._answers[self._request] = then
 
+    def ping(self) -> None:
+        """Send a message, to notice a connection that the node has lost in a power failure."""
+        self.ask(PUBLISH, {}, "ping")
+
     def work_on(self, queue: str) -> None:
         self._queues.append(queue)
         self._register(queue)

@@ -87,7 +87,11 @@ class Trial:
             if is_served and all(each.is_ready and world.tenures[each.node].binds for each in residents):
                 return all(host.serves() for host in world.running)
             probes.clear()
-            probes.update({each: each.publish(PROBE) for each in residents if each.is_ready})
+            for resident in residents:
+                if resident.is_ready:
+                    probes[resident] = resident.publish(PROBE)
+                else:
+                    resident.ping()
             return False
 
         self.wait("all nodes to store events", is_settled)

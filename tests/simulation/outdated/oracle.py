@@ -13,6 +13,7 @@ from functools import partial
 from tests.simulation.outdated.cluster import MixedCluster, Tenure
 from tests.simulation.outdated.files import KIB, File
 from tests.simulation.outdated.stores import (
+    INBOX,
     LARGE_BYTES,
     Contents,
     Store,
@@ -49,6 +50,7 @@ class Sent:
     stores: list[Store] = field(default_factory=list)  # that it has entered
     receivers: list[str] = field(default_factory=list)
     has_run: bool = False  # as a job
+    has_lost_filter: bool = False  # the device may have skipped it, although its queue frees it only later
 
     def __str__(self) -> str:
         return f"event {self.number} on {self.realm}/{self.topic} (sent to {self.node} at {self.time:.3f})"
@@ -203,7 +205,7 @@ class Oracle:
             if stored.order in orders:
                 continue
             sent = self.sent_of(stored)
-            if not sent.has_run:
+            if not (sent.has_run or sent.has_lost_filter):
                 keeps = partial(self._keeps, store=store, events=events, place=place, now_s=now_s)
                 self._check_loss(f"{sent} in the {store}", keeps, has_shrunk=has_shrunk)
 
@@ -220,6 +222,9 @@ class Oracle:
             if topic not in self.contents.filters:
                 keeps = partial(File.lets_devices_read, topic=topic)
                 self._check_loss(f"the device's filter {topic}", keeps, has_shrunk=True)
+        for stored in self.contents.events[INBOX]:
+            if stored.event.topic not in self.contents.filters:
+                self.sent_of(stored).has_lost_filter = True
 
     def _check_cookies(self, before: Contents) -> None:
         left = self.contents.cookies

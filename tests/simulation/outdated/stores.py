@@ -44,7 +44,7 @@ class Contents:
         table = tables.kept.inboxes.get(REALM)
         if table and (inbox := table.inboxes.get(DEVICE)):
             self.events[INBOX] = [table.events[serial] for serial in inbox.queue[inbox.head :]]
-            self.filters = [each.pattern for each in inbox.filters]
+            self.filters = [each.pattern for each in inbox.filters if each.queues]
 
 
 def size_of(events: Sequence[StoredEvent]) -> int:

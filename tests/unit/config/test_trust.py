@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
+import random
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from tests.support.pki import IS_CA, Chain, crl, issue, pem, save
 from wampha.cli.configure.check import check
 from wampha.config.load import Loaded, examine
 from wampha.errors import ConfigError
+from wampha.transport.crl_file import CrlFile
 from wampha.transport.tls import Trust
 
 ROOT: Final = issue("root", IS_CA)
@@ -90,6 +92,20 @@ def test_a_second_list_in_one_pem_block_is_a_warning(tmp_path: Path) -> None:
     begin, *lines, end = next(each for each in lists if b"=" in each).splitlines(True)
     joined = b"".join([begin, *lines, *lines, end])
     assert "list has an unreadable part" in str(trust(tmp_path, revoked=joined).warnings)
+
+
+def test_random_damage_never_hides_a_list_in_silence() -> None:
+    chance = random.Random(0)
+    for _ in range(2000):
+        parts = chance.choices([LIST, DER, UTF_16], k=2)
+        data = bytearray(b"".join(parts))
+        at = chance.randrange(len(data))
+        data[at : at + chance.randint(1, 3)] = chance.randbytes(chance.randint(0, 3))
+        try:
+            found = CrlFile(bytes(data))
+        except (ValueError, x509.InvalidVersion):
+            continue
+        assert len(found.lists) == 2 or found.has_unread_part, data
 
 
 def test_an_indirect_list_is_a_warning(tmp_path: Path) -> None:

@@ -13,22 +13,22 @@ TEXT = b"0123456789abcdef" * 4
 JSON = b'{"id":"0123456789abcdef","value":21.5,"on":true,"name":"Kitchen"}'
 IN_FLIGHT = 20  # the default of `mqtt.in_flight_max`
 CROWD = 30  # subscribers; the node reads up to 32 new connections per event-loop iteration
-PATIENCE_S = 10.0
+TURNS = 5000  # of a wait; a time limit would fail on a busy machine, where one traced turn can take seconds
 
 _names = count()
 
 
 def _await(node: TurnedNode, clients: list[Client], wanted: bytes = b"", times: int = 1) -> None:
     """Run the node until each client has received `wanted` so many times; by default, until it has any data."""
-    waiting, until = dict.fromkeys(clients, b""), time.monotonic() + PATIENCE_S
-    while waiting:
+    waiting = dict.fromkeys(clients, b"")
+    for _ in range(TURNS):
         node.turn()
         received = {client: data + client.received() for client, data in waiting.items()}
         waiting = {client: data for client, data in received.items() if not data or data.count(wanted) < times}
-        if time.monotonic() > until:
-            raise BenchError("An MQTT client has not got its answer or its messages.")
-        if waiting:
-            time.sleep(0.002)
+        if not waiting:
+            return
+        time.sleep(0.002)
+    raise BenchError("An MQTT client has not got its answer or its messages.")
 
 
 def _say(node: TurnedNode, clients: list[Client], packets: list[bytes]) -> None:

@@ -43,6 +43,15 @@ def test_ended_sessions_and_renewals_do_not_pile_up(site: Site) -> None:
     assert user.outcome == "retry"
 
 
+def test_a_node_whose_clock_is_behind_announces_the_true_time_left(site: Site) -> None:
+    user, token = site.log_in(site.token(lifetime_s=10)), site.token(lifetime_s=30)
+    site.node.ledger.time.agree(site.node.clock.now())
+    site.node.clock.epoch_ms -= 20_000
+    assert user.renew(token) == {"expires_in_s": 30}
+    site.node.clock.advance(40)
+    assert user.renew(token) == {"expires_in_s": 10}, "0 would make the client renew without a pause"
+
+
 def test_a_renewal_extends_the_session_and_never_shortens_it(site: Site) -> None:
     user = site.log_in(site.token(lifetime_s=10))
     site.provider.rotate()

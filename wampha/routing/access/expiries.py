@@ -12,7 +12,7 @@ from typing import Final
 import attrs
 
 from wampha.metrics import Counters
-from wampha.routing.ports import Clock
+from wampha.routing.ports import Clock, Time
 from wampha.routing.runtime.work import Steps, Work
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED
 from wampha.routing.sessions.kill import SessionKiller
@@ -28,6 +28,7 @@ class Expiries:
     _sessions: Mapping[int, Session]  # by id
     _session_killer: SessionKiller
     _clock: Clock
+    _time: Time
     _work: Work
     _counters: Counters
     _heap: list[tuple[int, int]] = attrs.field(factory=list, init=False)  # (expiry, session id), earliest first
@@ -38,7 +39,11 @@ class Expiries:
         heapq.heappush(self._heap, (expires_ms, session.id))
         if len(self._heap) > 2 * len(self._sessions) + _OUTDATED_MAX:
             self._heap = sorted(set(filter(self._is_current, self._heap)))
-        return {"expires_in_s": max(0, expires_ms - self._clock.wall_ms()) // 1000}
+        left_s = max(0, expires_ms - self._clock.wall_ms()) // 1000
+        cluster_left_s = (expires_ms - self._time.now_ms()) // 1000
+        if 0 < cluster_left_s < left_s:  # this node's clock is behind, and its correction would precede the renewal
+            left_s = cluster_left_s
+        return {"expires_in_s": left_s}
 
     def ticked(self) -> None:
         if self._is_due() and self not in self._work:

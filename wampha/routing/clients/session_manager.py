@@ -125,7 +125,9 @@ class SessionManager(Part):
         self._component_drain: SessionDrain | None = None
         self._session_killer: Final = SessionKiller(ports.work, self)
         self.session_registry: Final = SessionRegistry(ports, session_killer=self._session_killer)
-        self.expiries: Final = Expiries(self.sessions, self._session_killer, ports.clock, ports.work, ports.counters)
+        self.expiries: Final = Expiries(
+            self.sessions, self._session_killer, ports.clock, ports.ledger.time, ports.work, ports.counters
+        )
         self._cookies: Final = KnownCookies(ports, setup.listener_auths)
         self.authentication: Final = Authentication(
             ports, setup, internal=internal_sessions, cookies=self._cookies, realms=realms

@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_sta
 from tests.unit.routing.meta.ordered import POSITION, RESUME, Place, docs
 from wampha.limits import Limits
 from wampha.names.patterns import matcher
+from wampha.state.commands import VERSION, DeclareOrdered, Leave, Owner, Up
 
 TOPICS = ("doc.a.1", "doc.a.2", "doc.b.1", "doc.b.2")
 PATTERNS = (*(("exact", topic) for topic in TOPICS), ("prefix", "doc."), ("prefix", "doc.a"), ("wildcard", "doc..1"))
@@ -64,10 +65,19 @@ class OrderedHistory(RuleBasedStateMachine):
         self.kept = [each for each in self.kept if each.day > self.day - 2]
         self.positions.append(self.place.ask(POSITION)["position"])
 
-    @rule()
-    def one_node_lacks_the_history_for_a_while(self) -> None:
+    @rule(topics=st.lists(st.sampled_from(TOPICS), max_size=2))
+    def the_publishers_node_lacks_the_history_for_a_while(self, topics: list[str]) -> None:
+        """That changes nothing, because the other node still has it (G23)."""
         self.place.configure("a")
+        self.publish(topics, key="", visible=True)
         self.place.configure("a", self.ring)
+
+    @rule()
+    def a_node_of_an_earlier_release_lacks_the_history_for_a_while(self) -> None:
+        old = Owner("old", len(self.positions))
+        for command in (Up(old, (), "", "0.10.0", VERSION), DeclareOrdered(old, 1, (), "epoch"), Leave(old)):
+            self.place.cluster.log.append(command)
+            self.place.cluster.settle()
         self.place.client = self.place.cluster["b"].join()
         self.gap = self.place.ask(POSITION)["position"]
         self.positions.append(self.gap)

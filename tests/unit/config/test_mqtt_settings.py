@@ -169,14 +169,14 @@ def test_an_mqtt_filter_is_refused_with_its_wamp_pattern(tmp_path: Path, uri: st
 
 
 @pytest.mark.parametrize(
-    ("options", "node", "advice"),
+    ("options", "advice"),
     [
-        ({}, {}, ["mqtt.durable_sessions: true"]),
-        ({"durable_sessions": True}, {}, ["node.data_dir"]),
-        ({"durable_sessions": True}, {"data_dir": "data"}, []),
-        ({"session_expiry_max_s": 0}, {}, []),
+        ({}, ["mqtt.durable_sessions: true"]),
+        ({"durable_sessions": True}, ["mqtt.extended_queues: true"]),
+        ({"durable_sessions": True, "extended_queues": True}, []),
+        ({"session_expiry_max_s": 0}, []),
     ],
 )
-def test_check_says_how_kept_sessions_survive(tmp_path: Path, options: Any, node: Any, advice: list[str]) -> None:
-    settings = load(write(tmp_path, {"auth": OPEN, "mqtt": options}, node=node))
+def test_check_says_how_kept_sessions_survive(tmp_path: Path, options: Any, advice: list[str]) -> None:
+    settings = load(write(tmp_path, {"auth": OPEN, "mqtt": options}))
     assert [line.rpartition(" set ")[2] for line in _mqtt_advice(settings)] == advice

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.chaos.proxy import End, Line, Send, connect
-from tests.support.rawclients import CLOSE, raw_frame, ws_frame
+from tests.support.rawclients import CLOSE, RAW_MESSAGE, TEXT, raw_frame, ws_frame
 from tests.support.wampclient import NO_MASK
 
 CHALLENGE: Final = 4
@@ -60,16 +60,21 @@ class Meddler(Line):
         frame = raw_frame if is_raw else partial(ws_frame, mask=None if source.is_server else NO_MASK)
         message: list[Any] | None = [CHALLENGE]
         while message and message[0] == CHALLENGE:
-            said = json.loads(await _payload(source.reader, is_raw))
+            kind, payload = await _read_frame(source.reader, is_raw)
+            if kind != (RAW_MESSAGE if is_raw else TEXT):  # a ping or its answer
+                await send(frame(payload, kind))
+                continue
+            said = json.loads(payload)
             if message := self._deeds.get(said[0], list)(said):
                 await send(frame(json.dumps(message).encode()))
         await super().forward(source, send)
 
 
-async def _payload(reader: asyncio.StreamReader, is_raw: bool) -> bytes:
-    """Return the next frame's payload. Raises EOFError for a WebSocket close. Pings are not supported."""
+async def _read_frame(reader: asyncio.StreamReader, is_raw: bool) -> tuple[int, bytes]:
+    """Return the next frame's type and payload. Raises EOFError for a WebSocket close."""
     if is_raw:
-        return await reader.readexactly(int.from_bytes((await reader.readexactly(4))[1:], "big"))
+        head = await reader.readexactly(4)
+        return head[0], await reader.readexactly(int.from_bytes(head[1:], "big"))
     kind, size = await reader.readexactly(2)
     if kind & 0x0F == CLOSE:
         raise EOFError
@@ -77,4 +82,5 @@ async def _payload(reader: asyncio.StreamReader, is_raw: bool) -> bytes:
     if size == 126:
         size = int.from_bytes(await reader.readexactly(2), "big")
     mask = await reader.readexactly(4) if masked else NO_MASK
-    return bytes(octet ^ key for octet, key in zip(await reader.readexactly(size), cycle(mask), strict=False))
+    payload = await reader.readexactly(size)
+    return kind & 0x0F, bytes(octet ^ key for octet, key in zip(payload, cycle(mask), strict=False))

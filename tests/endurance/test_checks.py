@@ -234,6 +234,7 @@ def crashes(count: int) -> Records:
 
 
 LOST, TWICE = pool_call(PLAIN, 29.5, 30.1, "one", error=CANCELED), pool_call(REPEATABLE, 30, 35, "one", "two")
+SHARED_OUT = [pool_call(PLAIN, 34.5, 35.5, "two"), pool_call(PLAIN, 35, 41, "one")]
 SILENCED = [
     *(R(0, f"one{CAUTIOUS}", *each) for each in (["ends-by-itself"], ["wants", REPEATABLE], ["up", "a"])),
     R(40, f"one{CAUTIOUS}", "down"),
@@ -241,6 +242,7 @@ SILENCED = [
 
 CASES: list[tuple[str, Records, Records]] = [  # the violation, records without it, and records with it
     ("frozen copy used", *(hit("freeze", pool_call(PLAIN, sent, 41, "one")) for sent in (32, 35))),
+    ("frozen copy used", hit("freeze", *SHARED_OUT), hit("freeze", pool_call(PLAIN, 31, 41, "one"), *SHARED_OUT)),
     ("copy still avoided", hit("freeze"), hit("freeze", back=46)),
     ("copy still avoided", hit("flap"), hit("flap", back=46)),
     ("not repeated", hit("freeze", TWICE), hit("freeze", pool_call(REPEATABLE, 30, 41, "one"))),

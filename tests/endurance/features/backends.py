@@ -89,17 +89,29 @@ def _check_fault(run: Run, verdict: Verdict, fault: Fault) -> None:
 
 
 def _check_freeze(run: Run, verdict: Verdict, fault: Fault) -> None:
-    """Look at the calls that waited until the copy woke. Only early ones may, and only one with `concurrency: 1`."""
+    """Look at the calls that waited until the copy woke. Few may, and only one with `concurrency: 1`."""
     calls = run.messages("pool.", ever=True)
     waited = [call for call in calls if call.sent + WORK_S[call.uri] + IN_FLIGHT_S < fault.lifted < call.answered]
     for call in waited:
-        if call.sent > fault.begin + _AVOID_S:
+        if call.sent > fault.begin + _AVOID_S and not _was_its_share(run, fault, call, calls):
             text = f"{call} began {call.sent - fault.begin:.1f} s after the freeze, and waited for its end"
             verdict.broken(call.sent, "frozen copy used", text)
         elif call.uri == REPEATABLE:
             verdict.broken(call.sent, "not repeated", f"{call} waited for {fault.copy} despite `silence_s`")
     for call in [call for call in waited if call.uri == QUEUED][1:]:
         verdict.broken(call.sent, "queued at a frozen copy", f"{call} waited for {fault.copy}")
+
+
+def _was_its_share(run: Run, fault: Fault, call: Message, calls: list[Message]) -> bool:
+    """Return True if the other copies had more open calls than the frozen one, which then gets its turn (rule 240)."""
+    open_calls = [each for each in calls if fault.begin < each.sent < call.sent < each.answered]
+    frozen = [each for each in open_calls if each.who == call.who and each.answered > fault.lifted]
+    running = [each for each in open_calls if _node(run, each) == _node(run, call) and each.answered < fault.lifted]
+    return len(frozen) < len(running)
+
+
+def _node(run: Run, call: Message) -> str | None:
+    return next((each.node for each in run.connections[call.who] if each.begin <= call.sent <= each.end), None)
 
 
 def _check_disconnection(run: Run, verdict: Verdict, who: str, at: float) -> None:

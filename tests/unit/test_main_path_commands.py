@@ -6,6 +6,8 @@ commands that need no container, systemd or cluster.
 
 from __future__ import annotations
 
+import importlib
+import inspect
 import re
 import shlex
 from collections.abc import Callable, Iterator
@@ -266,7 +268,8 @@ def test_the_pytest_settings_name_the_real_plugin_and_valid_arguments() -> None:
     for page in ("docs/start/quickstart.md", "docs/start/develop.md"):
         (code,) = (code for language, code in BLOCK.findall(PAGES[page]) if language == "ini")
         (settings := ConfigParser()).read_string(code)
-        assert '"wampha_dev"' in read(f"{settings['pytest']['addopts'].split()[1].replace('.', '/')}.py")
+        plugin = importlib.import_module(settings["pytest"]["addopts"].split()[1])
+        assert '"wampha_dev"' in inspect.getsource(plugin)
         check(f"wampha dev {settings['pytest']['wampha_dev']}", page)
 
 

@@ -1,14 +1,16 @@
-"""A local cluster for an application's tests. It runs `wampha dev`, and imports only the standard library."""
+"""A local cluster for an application's tests. It runs `wampha dev`, and imports only the standard library.
+
+The router and the Python client each ship this directory, because neither needs the other. A test keeps them equal.
+"""
 
 from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from typing import Any, Final, Self
-
-_WAMPHA: Final = (sys.executable, "-P", "-m", "wampha")
 
 
 class ClusterError(Exception):
@@ -23,8 +25,9 @@ class Cluster:
         self.urls: list[str] = []  # a WebSocket URL of each node
         self.nodes: dict[str, dict[str, Any]] = {}  # name -> its `state`, `pid`, `urls`, `ports`, `dashboard` and files
         path = os.pathsep.join((os.path.dirname(sys.executable), *os.get_exec_path()))  # for --run "python ..."
+        self._wampha: Final = _find_router(path)
         self._process: Final = subprocess.Popen(
-            [*_WAMPHA, "dev", "--json", *arguments],
+            [*self._wampha, "dev", "--json", *arguments],
             cwd=directory,
             env={**os.environ, "PATH": path},
             stdin=subprocess.PIPE,
@@ -71,7 +74,7 @@ class Cluster:
 
     def token(self, name: str, *options: str) -> str:
         """Return a login token from `wampha token --sign NAME`, with its further options."""
-        command = [*_WAMPHA, "token", "-c", self.nodes["node1"]["config"], "--sign", name, *options]
+        command = [*self._wampha, "token", "-c", self.nodes["node1"]["config"], "--sign", name, *options]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode:
             raise ClusterError(done.stderr.strip())
@@ -93,3 +96,16 @@ class Cluster:
         self.urls, self.nodes = answer.get("urls", self.urls), answer.get("nodes", self.nodes)
         if "error" in answer:
             raise ClusterError(answer["error"])
+
+
+def _find_router(path: str) -> list[str]:
+    """Return the command for the router that contains this module, or else for the first one on the search path."""
+    if __name__ == "wampha.testing":
+        return [sys.executable, "-P", "-m", "wampha"]
+    program = shutil.which("wampha", path=path)
+    if program is None:
+        raise ClusterError(
+            "Cannot find the command `wampha`. Install the router in any environment, and add its `bin` directory to "
+            "PATH. On Windows, run the tests in WSL 2."
+        )
+    return [os.path.abspath(program)]  # the cluster runs in another directory

@@ -1,4 +1,7 @@
-"""Fixtures for pytest. To use them, add `-p wampha.testing.fixtures` to `addopts` in pytest.ini."""
+"""Fixtures for pytest. To use them, add `-p` and this module's name to `addopts` in pytest.ini.
+
+No entry point loads them, so that installing the package changes no project's tests.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from wampha.testing import Cluster
+from . import Cluster, ClusterError
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -17,7 +20,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def wampha_session(pytestconfig: pytest.Config) -> Iterator[Cluster]:
     """Yield the cluster that all tests share, with free ports and temporary data. Set WAMPHA_URLS to its URLs."""
     arguments = ("--isolated", *pytestconfig.getini("wampha_dev"))
-    with Cluster(*arguments, directory=pytestconfig.rootpath) as cluster, pytest.MonkeyPatch.context() as patch:
+    try:
+        cluster = Cluster(*arguments, directory=pytestconfig.rootpath)
+    except ClusterError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+    with cluster, pytest.MonkeyPatch.context() as patch:
         patch.setenv("WAMPHA_URLS", ",".join(cluster.urls))
         yield cluster
 

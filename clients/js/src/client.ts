@@ -8,6 +8,7 @@ import { Roster } from "./presence.js";
 import { Procedure } from "./procedure.js";
 import { Requests } from "./requests.js";
 import { Flag, ignore, Scope } from "./scope.js";
+import { onStopSignal } from "./signals.js";
 import type * as types from "./types.js";
 import { webSocketUrl, withoutSecrets } from "./urls.js";
 import { CANCELED, failure, TIMEOUT, type Result, type WampError } from "./values.js";
@@ -192,12 +193,25 @@ export class Client<A extends types.Api = types.Untyped> {
    * still answers short calls, and the others wait for its successor.
    */
   async drain(options: { timeoutS?: number } = {}): Promise<void> {
-    const { timeoutS = 20 } = readOptions(options, { timeoutS: "number" }, this.#host);
-    if (!(timeoutS > 0)) throw new TypeError("`timeoutS` must be a positive number.");
+    const timeoutS = this.#drainTimeoutS(options);
     await this.#scope.guard((this.#draining ??= this.#finishCalls(timeoutS)), timeoutS, ignore).catch(ignore);
     const count = this.#scope.error ? 0 : this.#host.running.size;
     if (count) this.#host.report(failure(TIMEOUT, `Closing with ${count} unfinished call(s). Give \`drain\` more time.`));
     return this.close();
+  }
+
+  /** Run until Ctrl-C, SIGTERM or Ctrl-Break, and then `drain`. This ends like `closed`. A page gets no signals. */
+  async serve(options: { timeoutS?: number } = {}): Promise<void> {
+    const timeoutS = this.#drainTimeoutS(options);
+    this.#start();
+    const stopListening = onStopSignal(() => this.drain({ timeoutS }));
+    await this.closed().finally(stopListening);
+  }
+
+  #drainTimeoutS(options: { timeoutS?: number }): number {
+    const { timeoutS = 20 } = readOptions(options, { timeoutS: "number" }, this.#host);
+    if (!(timeoutS > 0)) throw new TypeError("`timeoutS` must be a positive number.");
+    return timeoutS;
   }
 
   async #finishCalls(timeoutS: number): Promise<void> {

@@ -96,6 +96,7 @@ class BaseClient:
         secrets = {"ticket": ticket, "secret": secret, "password": password, "private_key": private_key}
         self._credentials: Final = Credentials(self._host, authid, authmethods, token=token, **secrets)
         self._has_warned_of_star = False
+        self._is_entered = False  # inside `async with`
         self._reset()
 
     def _reset(self) -> None:
@@ -181,9 +182,11 @@ class BaseClient:
 
     async def __aenter__(self) -> Self:
         self.start()
+        self._is_entered = True
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        self._is_entered = False
         await self.close()
 
     def ready(self) -> Awaitable[Session]:
@@ -304,6 +307,18 @@ class BaseClient:
         options |= {"force_reregister": bool(replace), "disclose_caller": bool(disclose_caller)}
         self._add(registered := Procedure(self._host, procedure, handler, options, is_cancelable=cancelable))
         return registered
+
+    async def _serve_until_stopped(self, timeout_s: float) -> None:
+        if not timeout_s > 0:
+            raise ValueError("`timeout_s` must be a positive number.")
+        with self._loop.on_stop(lambda: self.drain(timeout_s)):
+            if not self._is_entered:  # if that block's run has ended, another would lack the block's registrations
+                self.start()
+            try:
+                await self.closed()
+            finally:
+                if self._is_running:
+                    await self.close()
 
     def drain(self, timeout_s: float = 20) -> Awaitable[None]:
         """Let the running handlers finish within `timeout_s`, and then close.

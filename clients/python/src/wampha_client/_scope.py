@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Generator
+from contextlib import AbstractContextManager
 from typing import Any, Final, Generic, TypeVar
 
 T = TypeVar("T")
@@ -101,6 +102,10 @@ class Loop:
 
     def connect(self, socket: Any, tls: Any, tunnel: Any) -> Awaitable[object]:
         """Open the TCP connection of a `Socket`, through a proxy's `Tunnel` if there is one."""
+        raise NotImplementedError
+
+    def on_stop(self, action: Callable[[], Awaitable[None]]) -> AbstractContextManager[None]:
+        """Return a context in which a request to stop the program starts the action."""
         raise NotImplementedError
 
     def attempt(self, function: Callable[..., Any], *args: Any) -> Outcome[Any]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from wampha_client._addresses import connect_any
@@ -12,6 +12,7 @@ from wampha_client._client import BaseClient
 from wampha_client._coroutines import RequestFuture, RequestMethod, typed_as_coroutine
 from wampha_client._route import Tunnel
 from wampha_client._scope import Interrupted, Loop, Outcome, T, Undo
+from wampha_client._signals import on_stop_signal
 from wampha_client._socket import Socket, Transport
 
 _REQUESTS: Final = {"call": BaseClient.call, "publish": BaseClient.publish}
@@ -89,6 +90,10 @@ class _Loop(Loop):
         task.add_done_callback(finished)
         return task.cancel
 
+    def on_stop(self, action: Callable[[], Awaitable[None]]) -> AbstractContextManager[None]:
+        loop = asyncio.get_running_loop()
+        return on_stop_signal(lambda: loop.call_soon_threadsafe(action))
+
     async def connect(self, socket: Socket, tls: Any, tunnel: Tunnel | None) -> None:
         uri, loop = socket.uri, self._loop
         secure: dict[str, Any] = {"ssl": tls or True, "server_hostname": uri.host} if uri.secure else {}
@@ -120,6 +125,13 @@ class Client(BaseClient):
             if name in _REQUESTS and getattr(value, "__func__", None) is _REQUESTS[name]:
                 return RequestMethod(value.__func__, value.__self__)
             return value
+
+    async def serve(self, timeout_s: float = 20) -> None:
+        """Run the client until Ctrl-C, SIGTERM or Ctrl-Break, and then `drain` it within `timeout_s`.
+
+        This ends like `closed`, and works only in the main thread.
+        """
+        await self._serve_until_stopped(timeout_s)
 
     @asynccontextmanager
     async def lifespan(self, _app: object = None) -> AsyncIterator[None]:

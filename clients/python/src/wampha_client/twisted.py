@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from importlib import import_module
 from typing import Any, Final
 
@@ -102,6 +103,22 @@ class _Loop(Loop):
 
         return Deferred.fromCoroutine(wait()).addCallbacks(outcome.settle, failed).cancel
 
+    @contextmanager
+    def on_stop(self, action: Callable[[], Awaitable[None]]) -> Iterator[None]:
+        has_fired = False
+
+        def fire() -> Awaitable[None]:
+            nonlocal has_fired
+            has_fired = True
+            return action()
+
+        trigger = self._reactor.addSystemEventTrigger("before", "shutdown", fire)
+        try:
+            yield
+        finally:
+            if not has_fired:  # Twisted objects to the removal of a trigger that has run
+                self._reactor.removeSystemEventTrigger(trigger)
+
     def connect(self, socket: Socket, tls: Any, tunnel: Tunnel | None) -> Awaitable[object]:
         uri, options = socket.uri, None
         endpoint: Any = HostnameEndpoint(self._reactor, (tunnel or uri).host, (tunnel or uri).port)
@@ -124,3 +141,10 @@ class Client(BaseClient):
     """A connection to a Wampha cluster that outlasts its nodes."""
 
     _create_loop = _Loop
+
+    def serve(self, timeout_s: float = 20) -> Deferred[None]:
+        """Run the client until the reactor stops, as on Ctrl-C or SIGTERM, and then `drain` it within `timeout_s`.
+
+        The reactor waits for the drain. The Deferred ends like that of `closed`.
+        """
+        return Deferred.fromCoroutine(self._serve_until_stopped(timeout_s))

@@ -35,7 +35,7 @@ def imported(path: Path) -> set[str]:
     """Return the packages that a file imports, except the standard library."""
     nodes = imports_of(path)
     names = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
-    names += [node.module or "" for node in nodes if isinstance(node, ast.ImportFrom)]
+    names += [node.module or "" for node in nodes if isinstance(node, ast.ImportFrom) and not node.level]
     return {name.split(".")[0] for name in names} - sys.stdlib_module_names
 
 

@@ -62,7 +62,7 @@ observers:
 
 # wampha's own configuration (see `wampha schema`). The chart sets names, addresses, listeners and TLS itself. Any
 # scalar can be `{env: NAME}` or `{file: path}`; see `secrets`. Changes to realms, roles, principals, some limits,
-# drain and log need no restart (docs/guide/reload.md)
+# drain and log need no restart (docs/reference/reload.md)
 config:
   # `drain`: shutdown timing; `workers`: processes per node, to use several cores
   node:
@@ -89,9 +89,9 @@ configCheck:
   enabled: true
 
 # Client ports by name, each for WebSocket and RawSocket, unless `protocols` says otherwise, as in `[mqtt]`.
-# Required: `port`, `auth` (docs/guide/authentication.md).
+# Required: `port`, `auth` (docs/build/logins.md).
 # Optional: `enabled`, `protocols`, `mqtt`, `compression`, `tls` (default: `tls.enabled`), `nodePort`, `servicePort`,
-# `appProtocol` (some gateways need `kubernetes.io/ws`), `trusted_proxies` (docs/guide/proxies.md). The default allows
+# `appProtocol` (some gateways need `kubernetes.io/ws`), `trusted_proxies` (docs/reference/proxies.md). The default allows
 # anonymous clients; disable that with `auth.anonymous.enabled: false`
 listeners:
   wamp:

@@ -49,7 +49,7 @@ VARIABLES: Final = {
     **dict.fromkeys(("WAMPHA_SECRET", "BACKEND_TICKET", "WEB_TICKET"), "0123456789abcdef"),
     **dict.fromkeys(("ALICE_HASH", "BOB_HASH"), HASH),
 }
-ADDRESS: Final = r'docs/guide/([\w-]+\.md)(?:#([\w-]+)|, "([^"\n]+)")?'
+ADDRESS: Final = r'\bdocs/([\w/-]+\.md)(?:#([\w-]+)|, "(\w[^"]*)")?'
 
 
 def in_language(language: str, but: tuple[str, ...] = ()) -> list[Any]:
@@ -122,39 +122,48 @@ def test_a_configuration_loads(directory: Path, code: str) -> None:
     assert problems == []
 
 
+def anchor_of(heading: str) -> str:
+    return "-".join(re.sub(r"[^\w\s-]", "", heading).lower().split())
+
+
 def missing(text: str) -> list[str]:
-    """Return the old addresses in `text` that lead to no page or no heading."""
+    """Return the addresses in `text` that lead to no page or no heading."""
     found = []
     for page, anchor, title in re.findall(ADDRESS, text):
-        path = DOCS / "guide" / page
+        path = DOCS / page
         headings = re.findall(r"(?m)^#+ (.*)", path.read_text()) if path.exists() else []
-        wanted = anchor.replace("-", " ") or title.lower()
-        if not any(wanted in ("", heading.lower()) for heading in headings):
+        wanted = anchor or anchor_of(title)
+        if not any(wanted in ("", anchor_of(heading)) for heading in headings):
             found.append(f"{page} {wanted}")
     return found
 
 
 def test_the_search_finds_a_missing_page_and_a_missing_heading() -> None:
-    text = 'docs/guide/none.md, docs/guide/tls.md#none, docs/guide/tls.md, "None", docs/guide/tls.md, "Replace a CA"'
-    assert missing(text) == ["none.md ", "tls.md none", "tls.md none"]
+    text = 'docs/none.md, docs/guide/tls.md#none, docs/guide/tls.md, "None", docs/guide/tls.md, "Replace\na CA"'
+    assert missing(text) == ["none.md ", "guide/tls.md none", "guide/tls.md none"]
 
 
-def test_the_addresses_in_the_product_and_the_chart_exist() -> None:
-    files = [*ROOT.glob("wampha/**/*.py"), *(path for path in ROOT.glob("helm/wampha/**/*.*") if path.is_file())]
-    assert missing("\n".join(path.read_text() for path in files)) == []
+@pytest.mark.parametrize("pattern", ["wampha/**/*.py", "helm/**/*", "packaging/**/*", "config/*", "examples/*.*"])
+def test_the_product_names_real_pages_and_headings(pattern: str) -> None:
+    text = "\n".join(path.read_text(errors="replace") for path in ROOT.glob(pattern) if path.is_file())
+    assert text
+    assert missing(text) == []
+    assert re.findall(r"docs/guide/\S*", text) == [], "these pages only forward old addresses"
 
 
-@pytest.mark.parametrize("file", ["README.md", "values.yaml", "templates/NOTES.txt", "files/alerts.yaml"])
-def test_the_addresses_in_released_charts_exist(file: str) -> None:
-    texts = [text.decode() for commit in COMMITS.values() if (text := file_at(commit, f"helm/wampha/{file}"))]
-    if not texts:
+def test_the_addresses_in_released_messages_and_charts_exist() -> None:
+    if not all(file_at(commit, "README.md") for commit in COMMITS.values()):
         pytest.skip("this clone lacks the releases")
-    assert missing("\n".join(texts)) == []
+    command = ["git", "grep", "-h", "-A1", "docs/guide/", *COMMITS.values(), "--", "wampha/*.py", "helm"]
+    found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    assert [each for each in missing(found.stdout) if each.startswith("guide/")] == []
 
 
-def test_the_page_that_the_alerts_name_leads_to_each_alert() -> None:
+def test_the_page_that_released_alerts_name_leads_to_their_sections() -> None:
     alerts = re.findall(r"(?m)^## (Wampha\w+)$", (DOCS / "reference/alerts.md").read_text())
-    assert re.findall(r"(?m)^### (Wampha\w+)$", (DOCS / "guide/operations.md").read_text()) == alerts != []
+    forwarded = re.findall(r"(?m)^### (Wampha\w+)$", (DOCS / "guide/operations.md").read_text())
+    assert forwarded
+    assert set(forwarded) <= set(alerts)
 
 
 def test_the_guarantees_and_their_exceptions_have_unique_numbers() -> None:

@@ -186,7 +186,7 @@ def dashboard() -> dict[str, Any]:
     return {
         "uid": "wampha",
         "title": "wampha",
-        "description": "A cluster of WAMP routers. The alerts are explained in docs/guide/operations.md.",
+        "description": "A cluster of WAMP routers. The alerts are explained in docs/reference/alerts.md.",
         "tags": ["wamp"],
         "schemaVersion": 39,
         "editable": True,

@@ -1,4 +1,4 @@
-"""Decide whether two logins are the same user (docs/guide/permissions.md, "The same user")."""
+"""Decide whether two logins are the same user (docs/reference/permissions.md, "The same user")."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from wampha.system.tls import files_of, read_certificates
 _STEPS: Final = (
     "Make node certificates with: wampha certs --node DIRECTORY NAMES. Then restart the nodes one by one after each of "
     "these steps: add node-ca.pem to cluster.tls.ca; use the new certificate and key; remove the other CAs. "
-    'See docs/guide/tls.md, "Replace node certificates"'
+    'See docs/reference/tls.md, "Replace node certificates"'
 )
 
 

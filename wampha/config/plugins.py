@@ -1,4 +1,4 @@
-"""The settings of a plug-in: a WebAssembly module whose functions the node calls (docs/guide/plugins.md)."""
+"""The settings of a plug-in: a WebAssembly module whose functions the node calls (docs/reference/plugins.md)."""
 
 from __future__ import annotations
 

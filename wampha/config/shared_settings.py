@@ -7,8 +7,7 @@ from typing import Final
 from wampha.config.schema import ClusterSettings, Settings
 from wampha.names.voters import share_majority
 
-_PAGE: Final = "docs/guide/operations.md"
-_GUIDE: Final = f'See {_PAGE}, "Change settings that all nodes share"'
+_GUIDE: Final = 'See docs/reference/cluster.md, "Change settings that all nodes share"'
 _IGNORED: Final = "the reload ignores the new value and keeps the old one, because "
 _TLS_STEPS: Final = (None, "allow", "prefer", "require")  # links work both ways only up to one step apart
 
@@ -52,7 +51,7 @@ def _founding_obstacle(running: Settings, cluster: ClusterSettings) -> str | Non
     return (
         f'cluster.voters: warning: this node runs as "{name}", and only a voter can create a cluster without a '
         f"restart. Keep that node.name, use it as the name of one entry in cluster.voters, and reload again. "
-        f'See {_PAGE}, "From one node to three"'
+        'See docs/operate/changes.md, "From one node to three"'
     )
 
 

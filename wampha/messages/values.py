@@ -2,7 +2,7 @@
 
 All formats support null, booleans, 64-bit integers, finite floats, strings, binary, lists and maps with string keys.
 JSON writes binary as a string: NUL, then base64 (advanced profile, "Binary support in JSON"). Between clients with the
-same format, a payload is unchanged. Otherwise it is converted as follows (see also docs/guide/payloads.md):
+same format, a payload is unchanged. Otherwise it is converted as follows (see also docs/reference/payloads.md):
 
 | value                                           | in JSON                | in MessagePack | in CBOR        |
 |-------------------------------------------------|------------------------|----------------|----------------|

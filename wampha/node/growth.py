@@ -1,7 +1,7 @@
 """Turn a running standalone node into the first member of a new cluster when a reload adds `cluster`.
 
 The node serves alone until all other voters run. Then it hands its state over to the cluster
-(`ledger/founding/growth.py`). This module also applies reloads to existing links. See docs/guide/operations.md, "From
+(`ledger/founding/growth.py`). This module also applies reloads to existing links. See docs/operate/changes.md, "From
 one node to three".
 """
 

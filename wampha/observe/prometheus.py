@@ -1,6 +1,6 @@
 """Exports the metrics at `/metrics`. They are plain numbers until a scrape converts them.
 
-`make reference` generates the tables in docs/guide/metrics.md from this module. Labels have few values, which come
+`make reference` generates the tables in docs/reference/metrics.md from this module. Labels have few values, which come
 only from the configuration, the protocol or the names of cluster members. `call_counts.py` limits the procedures.
 """
 

@@ -1,1 +1,1 @@
-"""Plug-ins: WebAssembly modules that decide logins and permissions, and check payloads (docs/guide/plugins.md)."""
+"""Plug-ins: WebAssembly modules that decide logins and permissions, and check payloads (docs/reference/plugins.md)."""

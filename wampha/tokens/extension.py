@@ -1,4 +1,4 @@
-"""Logins with JSON Web Tokens, as from an OpenID Connect provider (docs/guide/tokens.md)."""
+"""Logins with JSON Web Tokens, as from an OpenID Connect provider (docs/reference/tokens.md)."""
 
 from __future__ import annotations
 

@@ -108,7 +108,7 @@ def test_a_reload_keeps_the_secret_until_a_restart_turns_tls_on() -> None:
 )
 def test_a_reload_names_the_safe_way_to_change_a_shared_setting(change: dict[str, Any], advice: str | None) -> None:
     warnings = shared_setting_warnings(settings(), settings(**change))
-    assert [advice in each and "docs/guide/operations.md" in each for each in warnings] == ([True] if advice else [])
+    assert [advice in each and "docs/reference/cluster.md" in each for each in warnings] == ([True] if advice else [])
 
 
 @pytest.mark.parametrize(

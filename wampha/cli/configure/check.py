@@ -164,7 +164,7 @@ def _growth_advice(settings: Settings) -> list[str]:
         )
     else:
         return []
-    return [f'note: {advice}. See docs/guide/operations.md, "From one node to three"']
+    return [f'note: {advice}. See docs/operate/changes.md, "From one node to three"']
 
 
 def _standalone_name(run_dir: Path) -> str | None:

@@ -15,7 +15,7 @@ from wampha.certs import Authority, in_days, write, write_new
 
 _SECRET_BYTES: Final = 32
 _NAME: Final = re.compile(r"(?:\*\.)?[A-Za-z0-9_][A-Za-z0-9_.@*-]*")  # also allows user@host and wildcard domains
-_NEW_CA: Final = 'Create a new CA in another directory. See docs/guide/tls.md, "Replace a CA"'
+_NEW_CA: Final = 'Create a new CA in another directory. See docs/reference/tls.md, "Replace a CA"'
 
 
 @click.command()

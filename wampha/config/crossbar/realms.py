@@ -9,7 +9,7 @@ from wampha.config.crossbar.permissions import convert_permissions
 from wampha.limits import MIB
 from wampha.names.authids import has_placeholder
 
-# Behavior that clients written for Crossbar may rely on (docs/guide/from-crossbar.md).
+# Behavior that clients written for Crossbar may rely on (docs/reference/crossbar.md).
 _LIKE_CROSSBAR: Final = {"call_timeout_unit": "s", "undeclared_features": "accepted", "session_details": "crossbar"}
 _DATABASE_KEYS: Final = ("path", "maxsize", "readonly", "sync", "buffer-flush", "max-buffer")
 _QUEUED_CALLS: Final = 1000  # per callee, unless the file asks for more

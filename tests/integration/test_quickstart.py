@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import signal
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -22,6 +23,7 @@ from tests.support.commands import LIMIT_S, commands, environment
 from tests.support.manual import blocks, commands_of, files_of
 from tests.support.nodes import Cluster, NodeProcess, eventually, free_ports
 from tests.support.releases import ROOT
+from tests.support.systems import simulated
 from tests.support.wampclient import WELCOME, AnsweredError, Session, connect
 from wampha.testing import Cluster as LocalCluster
 
@@ -63,6 +65,22 @@ def test_next(wampha):
     command, variables = [sys.executable, "-m", "pytest"], environment(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     done = subprocess.run(command, cwd=board, env=variables, capture_output=True, text=True, timeout=240, check=False)
     assert "2 passed" in done.stdout, done.stdout + done.stderr
+
+
+def test_the_backend_of_the_quickstart_serves_until_ctrl_c_on_windows(board: Path, tmp_path: Path) -> None:
+    (post,) = commands_of(QUICKSTART, "call")
+    with LocalCluster("config.yaml", "--isolated", "--nodes", "1", directory=board) as cluster:
+        variables = simulated("windows", environment(WAMPHA_URLS=cluster.urls[0]))
+        with (
+            commands(tmp_path, WAMPHA_URL=cluster.urls[0]) as run,
+            subprocess.Popen([sys.executable, "backend.py"], cwd=board, env=variables) as backend,
+        ):
+            try:
+                eventually(lambda: run(*post.split()).code == 0, LIMIT_S, "the backend accepts a message")
+                backend.send_signal(signal.SIGINT)
+                assert backend.wait(LIMIT_S) == 0
+            finally:
+                backend.kill()
 
 
 def test_the_page_of_the_quickstart_shows_stored_and_new_messages(board: Path, tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from zope.interface.exceptions import Invalid
 
 from wampha.names.hosts import canonical_host
 
+MONITORING_ENDPOINT: Final = "tcp:9180:interface=127.0.0.1"  # the default
 # The endpoint types that accept connections. Twisted has others, such as stdio.
 _KINDS: Final = ("tcp", "tcp6", "unix", "ssl", "systemd")
 _ADDRESS: Final = re.compile(

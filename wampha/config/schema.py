@@ -12,6 +12,7 @@ from pydantic import BeforeValidator, Field, field_validator, model_validator
 
 from wampha.config.authentication import Auth
 from wampha.config.components import ComponentSettings
+from wampha.config.endpoints import MONITORING_ENDPOINT
 from wampha.config.jobs import Queues
 from wampha.config.mqtt import MQTT, MqttSettings
 from wampha.config.operators import MonitoringAuth
@@ -629,7 +630,7 @@ class MonitoringSettings(Section):
     """The HTTP port for health checks, Prometheus metrics and the dashboard. Without `auth`, it is read-only."""
 
     endpoint: PerNode[Endpoint] = Field(
-        "tcp:9180:interface=127.0.0.1",
+        MONITORING_ENDPOINT,
         description="Twisted endpoint of the monitoring port; without `interface=`, it listens on all interfaces",
     )
     show_clients: bool = Field(

@@ -28,6 +28,10 @@ _DEFAULT_PORTS: Final = {"http": 9180, "https": 443}
 _REFUSALS: Final = (http.client.UNAUTHORIZED, http.client.FORBIDDEN, http.client.TOO_MANY_REQUESTS)
 
 
+class NotListening(CommandFailed):
+    """A request that failed because no process listens at its address."""
+
+
 class _UnixConnection(http.client.HTTPConnection):
     def __init__(self, path: Path) -> None:
         super().__init__("localhost", timeout=TIMEOUT_S)
@@ -273,6 +277,7 @@ def _explained(failure: str, advice: str, timeout_s: float) -> Iterator[None]:
         raise CommandFailed(Exit.TIMEOUT, f"{failure}: no response within {timeout_s:g} s") from None
     except (OSError, UnicodeError) as error:  # UnicodeError means an invalid host name
         cause = getattr(error, "strerror", None) or str(error)
-        raise CommandFailed(Exit.UNREACHABLE, f"{failure}: {cause[:1].lower()}{cause[1:]}; {advice}") from None
+        kind = NotListening if isinstance(error, ConnectionRefusedError | FileNotFoundError) else CommandFailed
+        raise kind(Exit.UNREACHABLE, f"{failure}: {cause[:1].lower()}{cause[1:]}; {advice}") from None
     except http.client.HTTPException as error:
         raise CommandFailed(Exit.UNREACHABLE, f"{failure}: the response is not HTTP ({error!r}); {advice}") from None

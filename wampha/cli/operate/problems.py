@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import click
 
-from wampha.cli.operate.admin import JSON_OPTION, node_options, status_address, status_options
+from wampha.cli.operate.admin import JSON_OPTION, StatusSource, node_options, status_options
 from wampha.cli.operate.admin_client import admin_request, fetch_list
 from wampha.cli.operate.operator_login import OperatorLogin, login_options
 from wampha.cli.operate.status import reading_response
@@ -32,7 +32,7 @@ def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin)
         wampha problems
         wampha problems -c config.yaml
     """
-    response = fetch_list(url if config is None else status_address(config), "/problems", login)
+    response = StatusSource(url, config).ask(lambda where: fetch_list(where, "/problems", login))
     with reading_response():
         Printer().line(to_json(response) if as_json else "\n".join(_lines(response)))
 

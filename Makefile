@@ -1,6 +1,7 @@
 # `make` lists the main targets, which have a `##` comment. Everything runs in .venv. `make run` and `make cluster` install only
 # the router (packaging/requirements/requirements.lock). The other targets also install the development tools (requirements-dev.lock).
 # Only `make tools` and the targets next to it install system packages.
+# macOS has GNU make 3.81 and BSD tools, so `make run`, `cluster`, `router` and `quick` must need nothing newer.
 PYTHON ?= $(shell python3 tools/python.py || echo python3)
 BIN := .venv/bin
 ROUTER := .venv/.router
@@ -21,8 +22,10 @@ DEBIAN_GROUPS := chaos containers browser systemd mosquitto-clients
 HAS_NODE := $(shell command -v npm >/dev/null && node -e 'const [a, b] = process.versions.node.split(".").map(Number); \
 	if (a > 22 || b >= {20: 19, 22: 12}[a]) console.log("yes")' 2>/dev/null)
 QUIETLY := --quiet --disable-pip-version-check
-COMPILE := $(BIN)/pip-compile --quiet --strip-extras --allow-unsafe --generate-hashes \
-	--no-emit-index-url --no-emit-trusted-host --no-emit-find-links
+INSTALL := $(BIN)/python tools/install.py
+# One lock file serves every Python from 3.11 on, and every system.
+COMPILE := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
+	--override $(LOCKS)/overrides.in --custom-compile-command "make lock"
 
 # Without cached bytecode, each process that a test starts would compile all its imports.
 unexport PYTHONDONTWRITEBYTECODE
@@ -137,15 +140,21 @@ PATCH_TESTS := $(addprefix tests/unit/test_,twisted_internals.py clock.py new_co
 	$(addprefix tests/unit/web/test_,server.py static.py proxy.py) tests/simulation/test_cluster.py \
 	$(addprefix tests/integration/test_,encrypted_cluster.py http_bridge.py stale_peer.py)
 
+# These tests cover our use of the other libraries.
+LIBRARY_TESTS := $(addprefix tests/unit/,cli config messages observe tokens transport)
+
 # The ledger refuses any other version of pysyncobj, so the newest code gets the pinned version's number.
 # Autobahn installs its plugins into Twisted's package, so they are copied too.
-test-newest: $(READY) # run the tests of our patches on the newest Twisted and pysyncobj
+test-newest: $(READY) # test the newest Twisted and pysyncobj, and then the lowest versions that setup.cfg allows
 	@rm -rf .venv-newest
 	@$(BIN)/pip install $(QUIETLY) --no-compile --target .venv-newest 'twisted[tls]' pysyncobj
 	@$(BIN)/pip list --disable-pip-version-check --path .venv-newest
 	@cp .venv/lib/python3*/site-packages/pysyncobj/version.py .venv-newest/pysyncobj/
 	@cp .venv/lib/python3*/site-packages/twisted/plugins/autobahn_*.py .venv-newest/twisted/plugins/
-	PYTHONPATH=$(CURDIR)/.venv-newest $(BIN)/python -m pytest --quiet $(PATCH_TESTS)
+	PYTHONPATH="$(CURDIR)/.venv-newest" $(BIN)/python -m pytest --quiet $(PATCH_TESTS)
+	@rm -rf .venv-lowest
+	@$(BIN)/uv pip install --python $(BIN)/python --resolution lowest-direct --target .venv-lowest -r setup.cfg
+	PYTHONPATH="$(CURDIR)/.venv-lowest" $(BIN)/python -m pytest --quiet $(PATCH_TESTS) $(LIBRARY_TESTS)
 
 reference: $(READY) chart ## generate the reference pages and schemas from the code
 	@$(BIN)/python -m tests.released
@@ -266,12 +275,13 @@ wheel: $(ROUTER) # build dist/*.whl
 	@ls dist/wampha-*.whl
 
 lock: $(READY) # update the lock files to the newest allowed versions
-	CUSTOM_COMPILE_COMMAND="make lock" $(COMPILE) --upgrade --extra plugins --output-file $(LOCKS)/requirements.lock setup.cfg
-	CUSTOM_COMPILE_COMMAND="make lock" $(COMPILE) --upgrade --extra dev --constraint $(LOCKS)/requirements.lock \
+	$(COMPILE) --upgrade --extra plugins --output-file $(LOCKS)/requirements.lock setup.cfg
+	$(COMPILE) --upgrade --extra dev --constraint $(LOCKS)/requirements.lock \
 		--output-file $(LOCKS)/requirements-dev.lock setup.cfg
-	for tool in coverage frameworks fuzz release websocket; do CUSTOM_COMPILE_COMMAND="make lock" $(COMPILE) --upgrade \
+	for tool in coverage frameworks fuzz release; do $(COMPILE) --upgrade \
 		--constraint $(LOCKS)/requirements-dev.lock --output-file $(LOCKS)/requirements-$$tool.lock $(LOCKS)/requirements-$$tool.in || exit 1; done
-	CUSTOM_COMPILE_COMMAND="make lock" $(COMPILE) --upgrade --constraint $(LOCKS)/requirements.lock \
+	$(COMPILE) --no-deps --output-file $(LOCKS)/requirements-websocket.lock $(LOCKS)/requirements-websocket.in
+	$(COMPILE) --upgrade --constraint $(LOCKS)/requirements.lock \
 		--output-file $(INBOX)/requirements.lock $(INBOX)/requirements.in
 
 router: $(ROUTER) # install only the router into .venv
@@ -280,44 +290,46 @@ router: $(ROUTER) # install only the router into .venv
 venv: $(READY) # install the router and the development tools into .venv
 
 clean: ## remove everything that was built
-	rm -rf .venv .venv-frameworks .venv-fuzz .venv-inbox .venv-newest .venv-release .venv-websocket .fuzz build dist docs/_build *.egg-info .mypy_cache .pytest_cache \
+	rm -rf .venv .venv-frameworks .venv-fuzz .venv-inbox .venv-lowest .venv-newest .venv-release .venv-websocket .fuzz build dist docs/_build *.egg-info .mypy_cache .pytest_cache \
 		.ruff_cache .hypothesis $(JS)/node_modules $(JS_CLIENT)/node_modules $(JS_CLIENT)/dist $(INBOX)/node_modules $(INBOX)/dist \
 		$(NODE_RED)/node_modules $(PAGES)/node_modules
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 	rm -f twisted/plugins/dropin.cache
 
 # Twisted finds plugins through a path entry, which only setuptools' compat mode creates for an editable install.
-# This step needs no network, because the locked setuptools is already installed.
-# Python compiles the few modules that it imports. Compiling all would take longer than the rest of the installation.
+# The locked setuptools builds Wampha and pysyncobj, which has no wheel. If another package lacks a wheel for this Python,
+# pip checks the hash of its source, and downloads the build tools that it names.
 $(ROUTER): $(LOCKS)/requirements.lock $(LOCKS)/requirements-dev.lock setup.cfg pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-		{ echo "wampha needs Python 3.11 or newer; choose one with: make PYTHON=python3.12" >&2; exit 1; }
+		{ echo "wampha needs Python 3.11 or newer; install one, and choose it with: make $(MAKECMDGOALS) PYTHON=python3.12" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || \
 		{ echo "this Python cannot make virtual environments; on Debian: apt-get install python3-venv" >&2; exit 1; }
-	@echo "wampha: installing the router into .venv with $(PYTHON) (once, about a minute)"
+	@echo "wampha: installing the router into .venv with" $(PYTHON) "(once, about a minute)"
 	@$(PYTHON) -m venv --clear .venv
 	@sed -n '/^setuptools==/,/# via/p; /^wheel==/,/# via/p' $(LOCKS)/requirements-dev.lock > .venv/builders.lock
-	@$(BIN)/pip install $(QUIETLY) --no-compile --require-hashes --no-deps -r .venv/builders.lock
-	@$(BIN)/pip install $(QUIETLY) --no-compile --require-hashes --no-deps --use-pep517 --no-build-isolation -r $(LOCKS)/requirements.lock
+	@$(INSTALL) -r .venv/builders.lock
+	@sed -n '/^pysyncobj==/,/# via/p' $(LOCKS)/requirements.lock > .venv/sources.lock
+	@$(INSTALL) --use-pep517 --no-build-isolation -r .venv/sources.lock
+	@$(INSTALL) --use-pep517 -r $(LOCKS)/requirements.lock
 	@PYTHONWARNINGS=ignore $(BIN)/pip install $(QUIETLY) --no-deps --no-index --no-build-isolation \
 		--config-settings editable_mode=compat --editable .
 	@touch $@
 
 $(READY): $(ROUTER)
 	@echo "wampha: installing the development tools into .venv (once, a few minutes)"
-	@$(BIN)/pip install $(QUIETLY) --no-compile --require-hashes --no-deps -r $(LOCKS)/requirements-dev.lock
+	@$(INSTALL) -r $(LOCKS)/requirements-dev.lock
 	@touch $@
 
 # Child processes find coverage.py only in their own environment.
 .venv/.coverage-ready: $(LOCKS)/requirements-coverage.lock $(READY)
-	@$(BIN)/pip install $(QUIETLY) --require-hashes --no-deps -r $<
+	@$(INSTALL) -r $<
 	@touch $@
 
 # Rarely used tools have separate environments. The fuzzer runs test code, so it also needs the development packages.
 .venv-fuzz/.ready: $(LOCKS)/requirements-dev.lock
 .venv-frameworks/.ready .venv-fuzz/.ready .venv-release/.ready: .venv-%/.ready: $(LOCKS)/requirements-%.lock
 	$(PYTHON) -m venv --clear .venv-$*
-	.venv-$*/bin/pip install $(QUIETLY) --no-compile --require-hashes --no-deps $(addprefix -r ,$^)
+	.venv-$*/bin/python tools/install.py $(addprefix -r ,$^)
 	touch $@
 
 # The example's backend has its own packages. It uses the Python client from this checkout.
@@ -367,8 +379,8 @@ $(BIN)/prometheus: | $(READY) $(if $(filter tools,$(MAKECMDGOALS)),debian-tools)
 	if cd $$folder && { apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; } 2>/dev/null \
 	&& { apt-get download -qq promtool 2>/dev/null || true; } \
 	&& for package in *.deb; do dpkg-deb --fsys-tarfile $$package | tar -x --wildcards './usr/bin/*'; done \
-	&& mv usr/bin/promtool usr/bin/prometheus $(CURDIR)/$(BIN)/; \
-	then touch $(CURDIR)/$@; rm -rf $$folder; \
+	&& mv usr/bin/promtool usr/bin/prometheus "$(CURDIR)/$(BIN)/"; \
+	then touch "$(CURDIR)/$@"; rm -rf $$folder; \
 	else echo "cannot download Debian's package prometheus, which the tests of alerts need" >&2; rm -rf $$folder; exit 1; fi
 
 .PHONY: screenshot

@@ -3,6 +3,7 @@
 A build without `--enable-optimizations`, the default in pyenv, needs up to 1.3 times the CPU time.
 """
 
+import shlex
 import subprocess
 import sys
 import sysconfig
@@ -21,4 +22,5 @@ def choose(own: str, options: str, system: Path) -> str:
 
 if __name__ == "__main__":
     same_version = Path("/usr/bin/python" + sysconfig.get_python_version())
-    print(choose(sys.executable, sysconfig.get_config_var("CONFIG_ARGS") or "", same_version))
+    chosen = choose(sys.executable, sysconfig.get_config_var("CONFIG_ARGS") or "", same_version)
+    print(shlex.quote(chosen))

@@ -15,20 +15,21 @@ from packaging.specifiers import SpecifierSet
 
 from tests.support.releases import ROOT
 from tests.support.syntax import imports_of
-from tests.unit.locks import LOCKS, locked
+from tests.unit.locks import LOCKS, RUNNING, applies, entries, locked
 
 INBOX_LOCK = "examples/inbox/requirements.lock"
 EXAMPLES = sorted(path for path in (ROOT / "examples").rglob("*.py") if "node_modules" not in path.parts)
 OLDEST = "3.11.2"  # the version in Debian 12
+PYTHONS = re.findall(r"Python :: (3\.\d+)", (ROOT / "setup.cfg").read_text())
 
 
-def required(section: str, key: str) -> dict[str, str]:
+def required(section: str, key: str, python: str = RUNNING) -> dict[str, str]:
     """Return package -> what setup.cfg says about its version."""
     setup = configparser.ConfigParser()
     setup.read(ROOT / "setup.cfg")
     lines = [line for line in setup[section][key].splitlines() if line]
-    found = (re.fullmatch(r"([A-Za-z0-9-]+)(?:\[\w+\])? (.*)", line) for line in lines)
-    return {match[1].lower(): match[2] for match in found if match}
+    found = (re.fullmatch(r"([A-Za-z0-9-]+)(?:\[\w+\])? ([^;]*);?(.*)", line) for line in lines)
+    return {match[1].lower(): match[2] for match in found if match and applies(match[3], python)}
 
 
 def imported(path: Path) -> set[str]:
@@ -41,20 +42,20 @@ def imported(path: Path) -> set[str]:
 
 @pytest.mark.parametrize("name", [*LOCKS, INBOX_LOCK])
 def test_every_locked_package_has_hashes(name: str) -> None:
-    entries = re.split(r"^(?=[a-z0-9-]+==)", (ROOT / name).read_text(), flags=re.MULTILINE)[1:]
-    assert len(entries) == len(locked(name))
-    assert [entry.splitlines()[0] for entry in entries if "--hash=sha256:" not in entry] == []
+    blocks = re.split(r"^(?=[a-z0-9-]+==)", (ROOT / name).read_text(), flags=re.MULTILINE)[1:]
+    assert len(blocks) == len(entries(name))
+    assert [entry.splitlines()[0] for entry in blocks if "--hash=sha256:" not in entry] == []
 
 
 def test_pip_installs_only_locked_packages() -> None:
     """If pip resolves dependencies, it may pick a release newer than the locked one, and reject its hash."""
     commands = [
         command
-        for name in ("Makefile", "Dockerfile")
+        for name in ("Makefile", "Dockerfile", "tools/install.py")
         for command in re.split(r"\n|&&", (ROOT / name).read_text().replace("\\\n", " "))
         if "--require-hashes" in command
     ]
-    assert len(commands) == 9
+    assert len(commands) == 5
     assert [command for command in commands if "--no-deps" not in command] == []
 
 
@@ -73,8 +74,10 @@ def test_both_locks_agree_on_runtime_versions() -> None:
     assert runtime == {package: version for package, version in development.items() if package in runtime}
 
 
-def test_all_requirements_of_setup_cfg_are_locked() -> None:
-    requirements, lock = required("options", "install_requires"), locked("packaging/requirements/requirements.lock")
+@pytest.mark.parametrize("python", PYTHONS)
+def test_all_requirements_of_setup_cfg_are_locked(python: str) -> None:
+    requirements = required("options", "install_requires", python)
+    lock = locked(LOCKS[0], python)
     assert len(requirements) == 18
     assert {name for name, versions in requirements.items() if lock[name] not in SpecifierSet(versions)} == set()
     assert {name for name, versions in requirements.items() if "==" in versions} == {"autobahn", "twisted", "pysyncobj"}
@@ -114,9 +117,9 @@ def test_the_tools_are_locked() -> None:
 
 
 def test_locked_packages_support_the_python_of_debian_12() -> None:
-    """pip-compile resolves for the Python that runs it, which may be newer."""
     installed = {dist.metadata["Name"].lower().replace("_", "-"): dist for dist in importlib.metadata.distributions()}
-    known = [installed[name] for name in locked("packaging/requirements/requirements-dev.lock") if name in installed]
+    shared = locked(LOCKS[1]).items() & locked(LOCKS[1], "3.11").items()
+    known = [installed[name] for name, _ in shared if name in installed]
     assert len(known) > 100
     wanted = {dist.name: dist.metadata.get("Requires-Python", "") for dist in known}
     assert {name: versions for name, versions in wanted.items() if OLDEST not in SpecifierSet(versions)} == {}

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.releases import ROOT
 from tests.unit.locks import LOCKS as LOCK_NAMES
-from tests.unit.locks import locked as named
+from tests.unit.locks import entries
 from tools.release.__main__ import KNOWN, LOCKS, UNKNOWN, audit, main
 from tools.release.sbom import document, locked, write
 from wampha import __version__
@@ -20,11 +20,11 @@ from wampha import __version__
 def test_it_lists_exactly_the_locked_packages(name: str) -> None:
     made = document(ROOT / name)
     made["components"] = [each for each in made["components"] if "evidence" not in each]
-    listed = {component["name"]: component["version"] for component in made["components"]}
-    assert listed == named(name)
+    listed = {(component["name"], component["version"]) for component in made["components"]}
+    assert listed == {(package, version) for package, version, _ in entries(name)}
     assert len(made["components"]) == len(listed)
     purls = {component["bom-ref"] for component in made["components"]}
-    assert purls == {f"pkg:pypi/{package}@{version}" for package, version in listed.items()}
+    assert purls == {f"pkg:pypi/{package}@{version}" for package, version in listed}
     assert all(component["hashes"] for component in made["components"])
 
 
@@ -51,6 +51,7 @@ def test_the_document_lists_dependencies() -> None:
     needs = {each["ref"]: each["dependsOn"] for each in made["dependencies"]}
     own = needs[f"pkg:pypi/wampha@{__version__}"]
     assert [ref.partition("@")[0] for ref in own if "/twisted@" in ref or "/autobahn@" in ref] == [
+        "pkg:pypi/autobahn",  # for Python 3.11
         "pkg:pypi/autobahn",
         "pkg:pypi/twisted",
     ]

@@ -61,11 +61,10 @@ def locked(lock: Path) -> list[Locked]:
 def document(lock: Path) -> dict[str, Any]:
     """Return the bill of materials. The same lock file always gives the same document."""
     packages = locked(lock)
-    names = {package.name: package for package in packages}
     own = f"pkg:pypi/wampha@{__version__}"
     bundled = [_bundled(file, *library) for file, libraries in BUNDLED.items() for library in libraries.items()]
     needs = {
-        ref: {names[needed].purl for needed in _required(name) if needed in names}
+        ref: {package.purl for needed in _required(name) for package in packages if package.name == needed}
         for ref, name in ((own, "wampha"), *((package.purl, package.name) for package in packages))
     }
     for each in bundled:

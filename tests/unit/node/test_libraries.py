@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.nodes import client_settings
+from tests.unit.locks import LOCKS, locked
 from wampha.cli import main
 from wampha.node.libraries import TESTED, explain_incompatibility, version_warnings
 
@@ -20,8 +21,7 @@ def install(monkeypatch: pytest.MonkeyPatch, **versions: str) -> None:
 
 
 def test_the_tested_versions_are_the_pinned_ones() -> None:
-    pins = (Path(__file__).parents[3] / "setup.cfg").read_text().replace("[tls]", "")
-    assert all(f"{name} == {version}\n" in pins for name, version in TESTED.items())
+    assert TESTED.items() <= locked(LOCKS[0]).items()
     assert version_warnings() == []
 
 

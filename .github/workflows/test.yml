@@ -14,8 +14,12 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.15"] # the oldest and the newest in setup.cfg
     container:
-      image: python:3.11-bookworm # `make tools` installs the tests' tools from Debian 12, as root
+      image: python:${{ matrix.python }}-bookworm # `make tools` installs the tests' tools from Debian 12, as root
       # Tests create network namespaces and run podman. They also need a process 1 that reaps orphans.
       options: --privileged --init
       volumes: ["/var/lib/containers"] # podman's storage cannot lie on the container's overlay file system
@@ -30,3 +34,22 @@ jobs:
         with:
           node-version: 20
       - run: .ci/run
+
+  macos: # for development only; the other tests need Linux
+    runs-on: macos-15
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - run: make venv
+      - run: .venv/bin/pytest --noconftest tests/integration/test_other_systems.py -k macos
+      - name: Fetch the chat from each node of `make cluster`
+        run: |
+          make cluster &
+          for port in 8081 8082 8083; do
+            curl --fail --retry 60 --retry-delay 1 --retry-all-errors --output /dev/null "http://127.0.0.1:$port/chat/"
+          done

@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 from zope.interface.exceptions import Invalid
 
 from wampha.names.hosts import canonical_host
+from wampha.system.supported import SOCKET_PATH_BYTES_MAX
 
 MONITORING_ENDPOINT: Final = "tcp:9180:interface=127.0.0.1"  # the default
 # The endpoint types that accept connections. Twisted has others, such as stdio.
@@ -26,7 +27,6 @@ _ADDRESS: Final = re.compile(
 # An IPv6 interface with unescaped colons, which an endpoint string treats as separators.
 _BARE_IPV6: Final = re.compile(r"(?P<before>.*:interface=)\[?(?P<address>[0-9A-Fa-f:.]+)\]?(?P<behind>:\w+=.*)?")
 PORT_MAX: Final = 65535
-_PATH_BYTES: Final = 107  # unix(7)
 _IPV6_ONLY: Final = Path("/proc/sys/net/ipv6/bindv6only")  # with 0, the interface "::" includes IPv4
 
 
@@ -111,10 +111,8 @@ def bind_address(endpoint: str) -> BindAddress | None:
         raise ValueError(f"has port {bound.port}; ports go from 0 to {PORT_MAX}")
     if bound.path == "":
         raise ValueError("should name the path of the socket, as in unix:/run/wampha.sock")
-    if bound.path is not None and len(os.fsencode(bound.path)) > _PATH_BYTES:
-        raise ValueError(
-            f"has a path of {len(os.fsencode(bound.path))} bytes; a socket path may have at most {_PATH_BYTES}"
-        )
+    if bound.path is not None and (size := len(os.fsencode(bound.path))) > SOCKET_PATH_BYTES_MAX:
+        raise ValueError(f"has a path of {size} bytes; a socket path may have at most {SOCKET_PATH_BYTES_MAX}")
     return bound
 
 

@@ -19,11 +19,12 @@ from wampha.config.operators import DEV_OPERATOR
 from wampha.config.schema import Settings
 from wampha.config.yaml_document import read
 from wampha.errors import ConfigError
+from wampha.system.supported import CAN_RESERVE_PORTS
 
 _HOST: Final = "127.0.0.1"
 _PORT: Final = re.compile(r"(?<=:)(port=)?\d+(?=:|$)")
 _DASHBOARD: Final = "tcp:9180"
-_RUN_DIR_LENGTH: Final = 80  # a Unix socket's path has at most 107 bytes
+_RUN_DIR_LENGTH: Final = 80  # a Unix socket's path has at most 103 bytes on macOS
 
 
 class LocalCluster:
@@ -46,6 +47,8 @@ class LocalCluster:
         """Read the configuration, write each node's file, and return the warnings. Raises ConfigError."""
         loaded, data = self._read()
         files = {name: self._derive(name, loaded.settings, json.loads(data)) for name in self.names}
+        if not CAN_RESERVE_PORTS:
+            self.close()  # only now, so that all free ports differ
         for name, content in files.items():
             _list_other_nodes(content, [other for other in files.values() if other is not content])
             (draft := self._directory / "draft").write_text(yaml.safe_dump(content, sort_keys=False))
@@ -137,8 +140,8 @@ class LocalCluster:
     def _port(self, name: str, purpose: str, wanted: int, interface: str) -> int:
         """Reserve the wanted port, or a free one for 0. Raises ConfigError.
 
-        The socket never listens, so the node can bind the port too. It keeps Linux from giving the port to an outgoing
-        connection while the node is down.
+        The socket never listens, so on Linux the node can bind the port too. It keeps Linux from giving the port to an
+        outgoing connection while the node is down.
         """
         if (name, purpose) not in self._ports:
             self._reserved.append(reservation := socket.socket(socket.AF_INET6 if ":" in interface else socket.AF_INET))

@@ -20,6 +20,7 @@ from typing import Any, Final
 from wampha.config.components import ComponentSettings
 from wampha.config.paths import ResourcePath, WsgiPath
 from wampha.config.schema import Settings
+from wampha.system.supported import comparable_name
 
 _PYTHON: Final = re.compile(r".*\.(py[cow]?|so)|__pycache__", re.DOTALL | re.IGNORECASE)
 # The node's names in `data_dir` and `run_dir`. They matter only if such a directory is itself the served one.
@@ -84,7 +85,7 @@ class PrivateFiles:
         """The private paths, including program arguments that may name a file, grouped by base name."""
         paths: dict[str, list[str]] = {}
         for path in self.files | self.guesses:
-            paths.setdefault(os.path.basename(path), []).append(path)
+            paths.setdefault(comparable_name(os.path.basename(path)), []).append(path)
         return paths
 
 
@@ -158,18 +159,20 @@ class PrivateFilter:
         `served` lists the requested path and then its parents, up to the served directory. If the served directory is
         itself `data_dir` or `run_dir`, only the names that the node creates there count, such as `journal`.
         """
-        return bool(self._directories & _identities(served if _STATE.fullmatch(served[-2].name) else served[:-1]))
+        has_state_name = _STATE.fullmatch(comparable_name(served[-2].name))
+        return bool(self._directories & _identities(served if has_state_name else served[:-1]))
 
     def _has_private_name(self, path: Path) -> bool:
         """Return True if the path is a private file or a backup beside it (`key.pem~`), or a rotated private log."""
-        name = _NUMBERED.sub("", path.name)
+        requested = comparable_name(path.name)
+        name = _NUMBERED.sub("", requested)
         for end in (len(name), *(found.start() for found in _COPY.finditer(name))):
             original, rest = name[:end], name[end:]
             for known in self._private.by_name.get(original, ()):
                 # Without an extension only numbers count: log.1 is a copy of log, and log.html is not.
                 is_copy = not rest or "." in original or (rest[1:2].isdigit() and known in self._private.files)
                 is_beside = _identities((os.path.dirname(known) or ".",)) & _identities((path.parent,))
-                if is_copy and (is_beside or (original.endswith(".log") and original != path.name)):
+                if is_copy and (is_beside or (original.endswith(".log") and original != requested)):
                     return True
         return False
 

@@ -18,7 +18,7 @@ from twisted.protocols.tls import TLSMemoryBIOProtocol
 
 from wampha.names.peer import ClientAddress
 
-# Linux reports the peer's close even behind unread data. Other systems report only a reset or a complete close.
+# Linux reports the peer's close even behind unread data. macOS reports nothing for an empty mask.
 _PEER_CLOSED: Final = getattr(select, "POLLRDHUP", 0)
 
 

@@ -8,7 +8,9 @@ one: callers pass it in.
 from __future__ import annotations
 
 import contextlib
+import math
 import select
+import sys
 import time
 from collections import deque
 from collections.abc import Callable
@@ -31,6 +33,7 @@ from wampha.system.memory import share_names
 # A lease must have expired when a suspended machine wakes up (protocol section 1). Only Linux has such a clock.
 _CLOCK: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _EPOLL: Final = "twisted.internet.epollreactor.EPollReactor"
+_SELECT: Final = "twisted.internet.selectreactor"
 _LONG_S: Final = 3600.0  # Twisted computes longer waits itself, because systems limit the timeout
 
 boottime: Final[Callable[[], float]] = partial(time.clock_gettime, _CLOCK)
@@ -113,6 +116,25 @@ def use_fast_polling(reactor: Any) -> bool:
     return True
 
 
+def watch_select(reactor: Any, before: Callable[[float], None], after: Callable[[], None]) -> bool:
+    """Call `before(timeout_s)` and `after()` around each wait of the select reactor, which macOS uses.
+
+    Return False, and change nothing, if this is another reactor.
+    """
+    if reactor.__class__.__module__ != _SELECT:
+        return False
+
+    def watched(readers: Any, writers: Any, others: Any, timeout_s: float | None) -> Any:
+        before(math.inf if timeout_s is None else timeout_s)
+        try:
+            return select.select(readers, writers, others, timeout_s)
+        finally:
+            after()
+
+    cast(Any, sys.modules[_SELECT])._select = watched
+    return True
+
+
 # ---- new connections
 
 _READS: Final = 3  # opening handshake, HELLO, SUBSCRIBE; after these, a connection counts as established
@@ -135,7 +157,7 @@ class NewConnections:
     def watch(self, reactor: Any) -> bool:
         """Add the second poller, for new connections, to the reactor. Return False if it does not use epoll."""
         poller = getattr(reactor, "_poller", None)
-        if not isinstance(poller, select.epoll):
+        if not hasattr(select, "epoll") or not isinstance(poller, select.epoll):
             return False
         self._pollers = reactor._poller = _Pollers(poller)
         return True

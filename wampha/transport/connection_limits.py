@@ -20,6 +20,7 @@ from wampha.metrics import Counters
 from wampha.routing.ports import NO_AUDIT, Audit
 from wampha.system.cgroups import Memory
 from wampha.system.logger import Logger
+from wampha.system.supported import DESCRIPTORS_MAX, MORE_DESCRIPTORS_ADVICE
 
 _RECOVERED: Final = 0.9  # below this fraction of a limit, the warning about that limit is armed again
 _TURNED_AWAY_MAX: Final = 1000  # rejected connections that wait for their error response
@@ -211,10 +212,13 @@ INITIAL_DESCRIPTORS: Final = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
 def raise_descriptor_limit() -> None:
-    """Raise the soft limit on open files to the hard limit. Many systems default to 1024, for `select`."""
+    """Raise the soft limit on open files to the hard limit. On macOS, set it to the most that the reactor can watch."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft = hard
+    if DESCRIPTORS_MAX and (hard == resource.RLIM_INFINITY or hard > DESCRIPTORS_MAX):
+        soft = DESCRIPTORS_MAX
     try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     except (ValueError, OSError):  # the system refuses; keep the current limit
         return
 
@@ -294,7 +298,7 @@ class DescriptorReserve:
             self._warned = True
             self._log.warn(
                 "rejecting new clients: {connections} are connected, and the remaining file descriptors are reserved "
-                "for links and files; raise the limit on open files (ulimit -n, LimitNOFILE), now {most}",
+                f"for links and files; {MORE_DESCRIPTORS_ADVICE}, now {{most}}",
                 connections=connections,
                 most=self.descriptors,
             )

@@ -40,7 +40,7 @@ def hide_linux():
         importlib.import_module(name)
     remove(select, "epoll POLLRDHUP " + " ".join(name for name in dir(select) if name.startswith("EPOLL")))
     remove(os, "eventfd fdatasync getxattr memfd_create pidfd_open pipe2 posix_fadvise posix_fallocate waitid")
-    remove(os, "sched_getaffinity O_PATH O_TMPFILE RWF_NOWAIT")
+    remove(os, "sched_getaffinity O_PATH RWF_NOWAIT")
     remove(socket, "SO_PEERCRED SOCK_CLOEXEC SOCK_NONBLOCK TCP_CORK TCP_INFO TCP_QUICKACK TCP_USER_TIMEOUT")
     remove(time, "CLOCK_BOOTTIME")
     selectors.DefaultSelector = selectors.SelectSelector

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
 import signal
 import subprocess
 import tempfile
@@ -20,6 +18,7 @@ from wampha.cli.client.target import Target, router_options
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.reactor import run
 from wampha.cli.values import Printer, escaped, format_payload, json_or_string, print_note, to_json
+from wampha.system.process_groups import signal_group
 
 OUTPUT_BYTES_MAX: Final = 8 * 1024 * 1024  # limits a result; most routers accept messages of up to 16 MiB
 
@@ -93,8 +92,7 @@ class Job:
 
 def _kill(process: subprocess.Popen[bytes]) -> None:
     if process.returncode is None:
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
+        signal_group(process.pid, signal.SIGKILL)
 
 
 CALLS_WAITING_MAX: Final = 1000  # limits the queue of calls; further calls fail with wamp.error.unavailable

@@ -15,11 +15,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from wampha.supervisor import launch
+from wampha.supervisor import guard, launch
+from wampha.system.process_groups import has_members, signal_group
+from wampha.system.supported import CAN_DIE_WITH_PARENT
 
 
 class Child:
-    """A restartable process that writes to a log file. Linux kills it when this process dies."""
+    """A restartable process that writes to a log file. It is killed when this process dies."""
 
     def __init__(self, name: str, command: Sequence[str], directory: Path, *, is_node: bool) -> None:
         self.name: Final = name
@@ -28,6 +30,7 @@ class Child:
         self.state = "ended"  # or running, or paused
         self.last_lines: Final[deque[str]] = deque(maxlen=10)
         self._command: Final = command
+        self._guard: subprocess.Popen[bytes] | None = None
         self._read = 0  # bytes of the log
 
     def start(self) -> None:
@@ -37,6 +40,8 @@ class Child:
             command = [sys.executable, "-I", "-S", launch.__file__, str(os.getpid()), ".", *self._command]
             with self.log.open("ab") as log:
                 self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            if not CAN_DIE_WITH_PARENT:
+                self._guard = _start_guard(self.process.pid)
             self.state = "running"
         elif self.state == "paused":
             self.send(signal.SIGCONT)
@@ -44,9 +49,7 @@ class Child:
     def send(self, number: signal.Signals) -> None:
         """Send a signal to the process and its group, unless it has ended."""
         if self.state != "ended":
-            try:
-                os.killpg(self.process.pid, number)
-            except ProcessLookupError:  # it has no group yet, or has just exited
+            if not signal_group(self.process.pid, number):  # it has no group yet, or has just exited
                 self.process.send_signal(number)
             self.state = {signal.SIGSTOP: "paused", signal.SIGCONT: "running"}.get(number, self.state)
 
@@ -56,10 +59,13 @@ class Child:
             deadline = time.monotonic() + timeout_s
             with suppress(subprocess.TimeoutExpired):
                 self.process.wait(timeout_s)
-            while time.monotonic() < deadline and _has_members(self.process.pid):  # `npm start` exits before its child
+            while time.monotonic() < deadline and has_members(self.process.pid):  # `npm start` exits before its child
                 time.sleep(0.05)
             self.send(signal.SIGKILL)
             self.process.wait()
+            if self._guard is not None:
+                with self._guard:  # closes its pipe, and waits
+                    self._guard.kill()
             self.state = "ended"
 
     def exit_cause(self) -> str | None:
@@ -81,14 +87,12 @@ class Child:
                 yield f"{self.name}: {shown}"
 
 
-def _has_members(group: int) -> bool:
-    """Return True if a process of the group runs. Signals cannot tell, since a container may never reap its zombies."""
-    for process in filter(str.isdigit, os.listdir("/proc") if sys.platform == "linux" else ()):
-        with suppress(OSError):
-            state, _, its_group = Path(f"/proc/{process}/stat").read_bytes().rpartition(b")")[2].split()[:3]
-            if int(its_group) == group and state != b"Z":
-                return True
-    return False
+def _start_guard(group: int) -> subprocess.Popen[bytes]:
+    """Start a process that kills the group when this process dies."""
+    process = subprocess.Popen([sys.executable, "-I", "-S", guard.__file__], stdin=subprocess.PIPE, bufsize=0)
+    assert process.stdin is not None
+    process.stdin.write(f"+{group}\n".encode())
+    return process
 
 
 def _important(line: str) -> str:

@@ -119,7 +119,7 @@ class Console:
                 self._answer(error.message, error=error.message)
 
     def close(self) -> None:
-        """Stop the programs, and then the nodes. After another Ctrl-C, Linux kills them instead."""
+        """Stop the programs, and then the nodes. After another Ctrl-C, they are killed instead."""
         for is_node in (False, True):
             self._stop([child for child in self._children.values() if child.is_node == is_node], signal.SIGTERM)
 

@@ -14,6 +14,7 @@ from threading import Thread, Timer
 from typing import IO, Final, Protocol
 
 from wampha.system.logger import Logger
+from wampha.system.supported import sync_data
 
 _SLOW_START_S: Final = 15.0  # loading takes about a second for 50 MB
 _UNSUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
@@ -100,7 +101,7 @@ class DataDirectory:
     def sync(self, file: IO[bytes]) -> None:
         """Make the file's content survive a power failure."""
         file.flush()
-        os.fdatasync(file.fileno())
+        sync_data(file.fileno())
 
     def sync_names(self) -> None:
         """Make new and renamed files survive a power failure. Warn once if the file system cannot do that."""

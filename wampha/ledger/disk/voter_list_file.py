@@ -16,6 +16,7 @@ import msgspec
 from wampha.ledger.frames import VoterList
 from wampha.limits import KIB
 from wampha.system.logger import Logger
+from wampha.system.supported import sync_data
 
 _HEAD: Final = b"wampha voters 1\n"
 _BYTES_MAX: Final = 64 * KIB
@@ -90,7 +91,7 @@ class VoterListFile:
         with open(temporary, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(content)
             file.flush()
-            os.fdatasync(file.fileno())
+            sync_data(file.fileno())
         temporary.replace(self._path)
         directory = os.open(self._path.parent, os.O_RDONLY)
         with suppress(OSError):  # some file systems cannot sync a directory

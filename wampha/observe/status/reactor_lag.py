@@ -18,6 +18,7 @@ from typing import Any, Final
 from wampha.metrics import Counters, Distribution
 from wampha.status import TurnsStatus
 from wampha.system.logger import Logger
+from wampha.system.twisted_internals import watch_select
 
 LONG_S: Final = 0.1
 WARN_S: Final = 0.25  # longer delays are logged
@@ -46,10 +47,10 @@ class ReactorLag:
         self._quiet_until = 0.0
 
     def watch(self, reactor: Any) -> bool:
-        """Start measuring. Return False if this type of reactor has no poller and cannot be measured."""
+        """Start measuring. Return False if this type of reactor cannot be measured."""
         poller = getattr(reactor, "_poller", None)
         if not callable(getattr(poller, "poll", None)):
-            return False
+            return watch_select(reactor, self.end_iteration, self.start_iteration)
         reactor._poller = _TimedPoller(poller, self)
         return True
 

@@ -44,47 +44,29 @@ def test_no_figure_hides_another_and_every_plot_finds_its_figures() -> None:
 # ---- the README
 
 
-def ratios(benchmark: str, name: str, peer: str, case: str = ".*") -> list[float]:
-    """Return Wampha's figure divided by the peer's, for each figure whose name and case start with these patterns."""
-    chosen = (each for each in FIGURES if each.benchmark == benchmark and re.match(name, each.name))
-    pairs = [
-        (each, other) for each in chosen if re.match(case, each.case) for other in each.peers if other.name == peer
-    ]
-    assert pairs, (benchmark, name)
-    return [other.ratio.value if other.ratio else each.value / other.value for each, other in pairs]  # type: ignore[misc, operator]
-
-
-def span(*found: list[float]) -> str:
-    values = [each for some in found for each in some]
-    return " to ".join(dict.fromkeys(f"{end(values):.1f}".removesuffix(".0") for end in (min, max))) + " times"
-
-
-def fraction(found: list[float]) -> str:
-    return f"1/{1 / found[0]:.0f}"
+def row(peer: str, benchmark: str, name: str, case: str = "") -> tuple[str, str]:
+    """Return the peer and the ratio in two digits, for the figure whose name starts with `name`."""
+    figures = [each for each in FIGURES if each.benchmark == benchmark and each.name.startswith(name)]
+    (figure,) = (each for each in figures if case in each.case)
+    (other,) = (each for each in figure.peers if each.name == peer)
+    ratio = other.ratio.value if other.ratio else figure.value / other.value  # type: ignore[operator]
+    rounded = float(f"{ratio:.2g}")
+    return peer, f"{rounded:g}"
 
 
 def test_the_readme_repeats_the_recorded_ratios() -> None:
-    crossbar, nats, mosquitto = (partial(ratios, peer=each) for each in ("Crossbar.io", "NATS", "Mosquitto"))
     expected = [
-        fraction(crossbar("crossbar", "`light`", case="ws")),
-        fraction(crossbar("crossbar", "`p16`", case="ws")),
-        fraction(crossbar("scenario-ram", "an idle session")),
-        span(crossbar("scenario-ram", "a registration")),
-        fraction(nats("scenario-ram", "an idle session")),
-        span(nats("nats", ".*CPU", case="plain")),
-        span(nats("nats", ".*CPU", case="stored")),
-        span(mosquitto("mqtt", "burst(?!, two nodes)")),
-        span(mosquitto("mqtt", "single(?!, two nodes)")),
-        span(mosquitto("durable", "one node")),
-        span(mosquitto("mqtt", "an idle device"), mosquitto("clients", "MQTT: idle, KiB")),
-        *(f"{each.value:.0f} MB" for each in FIGURES if each.name == "memory without clients, MB"),
-        span(nats("scenario-container_size", "memory")),
-        span(mosquitto("scenario-container_size", "memory")),
-        span([1 / each for each in nats("scenario-high_load", "16 bytes")]),
-        span([1 / each for each in mosquitto("scenario-high_load", "65,536 bytes")]),
+        row("Crossbar.io", "crossbar", "`p16`", case="ws/json"),
+        row("Crossbar.io", "crossbar", "`light`", case="ws/json"),
+        row("NATS", "nats", "burst: CPU", case="plain"),
+        row("NATS", "restarts-1gb-small", "running size"),
+        row("NATS", "restarts-1gb-large", "all start: CPU"),
+        row("Mosquitto", "durable", "one node, 1 in flight"),
+        row("Mosquitto", "scenario-container_size", "memory without clients"),
+        row("Mosquitto", "scenario-container_size", "from start to first session"),
     ]
-    start = " ".join((REPOSITORY / "README.md").read_text().partition("\n## ")[0].split())
-    assert re.findall(r"\b1/\d+|(?:[\d.]+ to )?[\d.]+ times|\d+ MB", start) == expected
+    readme = (REPOSITORY / "README.md").read_text()
+    assert re.findall(r"(?m)^\| (\S+) \|.*\| ([\d.]+) \|$", readme) == expected
 
 
 # ---- recording

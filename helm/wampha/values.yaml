@@ -27,7 +27,7 @@ image:
 voters:
   # Number of voters: 1, 3 or 5. An upgrade can change between 3 and 5; see "Change the number of voters" in the README
   replicas: 3
-  # Resources per voter. Set no CPU limit: a throttled node loses its lease
+  # Resources per voter. If you set a CPU limit, allow at least 250m per worker (docs/operate/sizing.md#cpu)
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}
@@ -44,7 +44,7 @@ persistence:
 observers:
   # Number of non-voting nodes
   replicas: 0
-  # Resources per observer
+  # Resources per observer. The same minimum applies to a CPU limit
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 1Gi}

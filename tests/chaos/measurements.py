@@ -225,7 +225,7 @@ MEASUREMENTS: Final = {
             Line("events lost, duplicated or reordered without `missed`, all cases", "violations", total=True),
             Line("`missed` during the faults", "reports of missed", "faults", total=True),
             Line("`missed` after a change of voters", "reports of missed", "voters"),
-            Line("`missed` after a stop of all nodes, of 27 subscriptions", "reports of missed", "stop"),
+            Line("`missed` after all nodes were killed, of 27 subscriptions", "reports of missed", "stop"),
             Line("of these, with no event missing", "needless", "stop"),
             Line("`missed` after a restore, of 27 subscriptions", "reports of missed", "restore"),
             Line("`missed` after an overflow", "reports of missed", "overflow"),

@@ -422,5 +422,5 @@ def spawn(
         stdout=log,
         stderr=subprocess.STDOUT,
         start_new_session=True,
-        env={**os.environ, "PYTHONUNBUFFERED": "1", "PYTHONWARNINGS": "default", **environment},
+        env={**os.environ, "PYTHONUNBUFFERED": "1", "PYTHONWARNINGS": warm.SHOWN_WARNINGS, **environment},
     )

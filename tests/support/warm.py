@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Any, AnyStr, Final
 
 NODES: Final = 2  # number of fork servers, so that every cluster has nodes with different hash seeds
+SHOWN_WARNINGS: Final = "default,ignore:'asyncio.iscoroutinefunction' is deprecated:DeprecationWarning:txaio.tx"
 _TWISTD: Final = (
     "twisted.internet.epollreactor",
     "twisted.scripts._twistd_unix",
@@ -59,6 +60,7 @@ _BIN: Final = Path(sys.executable).parent
 
 _REQUEST_BYTES_MAX: Final = 1 << 20
 _PR_SET_CHILD_SUBREAPER: Final = 36  # makes a process adopt its orphaned descendants
+_SYS_PIDFD_OPEN: Final = 434
 _CLONE_NEWNET: Final = 0x40000000
 _CLONE_NEWNS: Final = 0x20000
 _MS_BIND: Final = 0x1000
@@ -70,13 +72,18 @@ _HOME: Final = os.open(_NETWORK, os.O_RDONLY)
 _ONE_AT_A_TIME: Final = threading.Lock()
 
 
+def pidfd_open(pid: int) -> int:
+    """Replace `os.pidfd_open`, which the Python of conda-forge lacks."""
+    return _call("syscall", _SYS_PIDFD_OPEN, pid, 0)
+
+
 class Fork:
     """A child process; the methods are those of `subprocess.Popen`."""
 
     def __init__(self, pid: int) -> None:
         self.pid: Final = pid
         self.returncode: int | None = None
-        self._end: Final = os.pidfd_open(pid)  # becomes readable when the process exits
+        self._end: Final = pidfd_open(pid)  # becomes readable when the process exits
         self._lock: Final = threading.Lock()
 
     def poll(self) -> int | None:
@@ -230,7 +237,7 @@ def _fork(
 
 @cache
 def _server(
-    _number: int, modules: Sequence[str], shown_warnings: str = "default", path: str | None = None
+    _number: int, modules: Sequence[str], shown_warnings: str = SHOWN_WARNINGS, path: str | None = None
 ) -> socket.socket:
     """Connect to a new process that has imported `modules` and ends with this one. `path` is its PYTHONPATH."""
     variables = {"PYTHONUNBUFFERED": "1", "PYTHONWARNINGS": shown_warnings, **({"PYTHONPATH": path} if path else {})}
@@ -352,9 +359,11 @@ def _replace_in_etc(files: Sequence[str]) -> None:
         _call("mount", bytes(file), bytes("/etc" / Path(file.name)), None, ctypes.c_ulong(_MS_BIND), None)
 
 
-def _call(function: str, *arguments: Any) -> None:
-    if getattr(_LIBC, function)(*arguments) != 0:
+def _call(function: str, *arguments: Any) -> int:
+    result: int = getattr(_LIBC, function)(*arguments)
+    if result < 0:
         raise OSError(ctypes.get_errno(), function)
+    return result
 
 
 def _exit_without_teardown(statuses: Sequence[object]) -> None:

@@ -10,9 +10,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from bench.costs import starts
 from bench.peers.cases import FRESH, SHARED, TRANSPORTS, Case, chosen
 from bench.rig import load
-from bench.rig.command import new_parser, run_program
+from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.process import Server, running
 from bench.rig.routers import REPOSITORY, Wampha
 
@@ -43,17 +44,21 @@ def interval(ratios: Sequence[float]) -> tuple[float, float, float]:
     return statistics.median(ordered), ordered[low], ordered[high]
 
 
-def run(argv: Sequence[str]) -> int:
+def run(argv: Sequence[str], report: Report) -> int:
     """Print a row per case and transport."""
     parser = new_parser(__doc__)
     add = parser.add_argument
-    add("other", type=Path, nargs="?", default=REPOSITORY, help="the other checkout; the default shows the noise")
+    add("other", type=Path, nargs="?", help="the other checkout; the default shows the noise")
     add("--cases", default="p16,rpc64", help="comma-separated single-node cases")
     add("--transports", default=",".join(TRANSPORTS), help="comma-separated")
     add("--pairs", type=int, default=30, help="of measurements")
     add("--seconds", type=float, default=1.0, help="duration of each measurement")
+    add("--starts", action="store_true", help=f"time commands and a node's start, by default beside {starts.RELEASE}")
     options = parser.parse_args(argv)
-    other, rows = Wampha(options.other), chosen(options.cases, options.transports, CASES)
+    if options.starts:
+        starts.compare(options.other or starts.release_checkout(), options.pairs, report)
+        return 0
+    other, rows = Wampha(options.other or REPOSITORY), chosen(options.cases, options.transports, CASES)
     print("| case | transport | CPU per operation, this / other: median | 95 % interval |\n| --- | --- | --- | --- |")
     with running([other.node(), Wampha().node()], pinned=True) as nodes:
         for case, transport in rows:
@@ -63,4 +68,4 @@ def run(argv: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    run_program(run)
+    run_benchmark(run)

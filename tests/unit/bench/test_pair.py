@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.costs.pair import interval, run
+from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.routers import describe_python
 
@@ -28,12 +29,12 @@ def test_few_pairs_say_little_and_one_says_itself() -> None:
 
 def test_an_unknown_case_is_refused_with_those_that_there_are() -> None:
     with pytest.raises(BenchError, match=r"'p17'.*p16"):
-        run([".", "--cases", "p16,p17"])
+        run([".", "--cases", "p16,p17"], Report())
 
 
 def test_a_folder_that_is_no_checkout_is_not_measured_as_if_it_were_one(tmp_path: Path) -> None:
     with pytest.raises(BenchError, match="is no checkout of wampha"):
-        run([str(tmp_path)])
+        run([str(tmp_path)], Report())
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 # `make` lists the main targets, which have a `##` comment. Everything runs in .venv. `make run` and `make cluster` install only
 # the router (packaging/requirements/requirements.lock). The other targets also install the development tools (requirements-dev.lock).
 # Only `make tools` and the targets next to it install system packages.
-# macOS has GNU make 3.81 and BSD tools, so `make run`, `cluster`, `router` and `quick` must need nothing newer.
+# macOS has GNU make 3.81 and BSD tools, so `make run`, `cluster`, `router` and `venv` must need nothing newer.
 PYTHON ?= $(shell python3 tools/python.py || echo python3)
 BIN := .venv/bin
 ROUTER := .venv/.router
@@ -79,9 +79,13 @@ MAKEFLAGS += --jobs=6
 endif
 endif
 
-test: pure others ## run lint, type checks and all tests whose tools are installed, and list the skipped ones
+test: pure others ## run lint, type checks and the tests except the long ones, and list the skipped ones
 	@$(BIN)/python -m tests.support.skips $(SKIPPED)
 	@[ -n "$(HAS_NODE)" ] || echo "The lint of JavaScript was skipped too: it needs npm, and Node.js 20.19, 22.12 or newer."
+
+.PHONY: linux
+linux:
+	@[ "$$(uname)" = Linux ] || { echo "Wampha's own tests need Linux; run them in a container or a virtual machine" >&2; exit 1; }
 
 .PHONY: test-plan
 test-plan: # say which system packages are missing, and change nothing
@@ -89,7 +93,7 @@ test-plan: # say which system packages are missing, and change nothing
 	@$(DEBIAN) --check $(DEBIAN_GROUPS) || true
 
 .PHONY: before-tests test-images pure others
-before-tests: lint-python lint-backend docs $(if $(HAS_NODE),lint-js js)
+before-tests: linux lint-python lint-backend docs $(if $(HAS_NODE),lint-js js)
 	@rm -f $(SKIPPED)
 
 pure: before-tests
@@ -106,7 +110,7 @@ others: before-tests test-images .venv-websocket/.ready $(filter tools,$(MAKECMD
 	$(RUN_OTHERS) --numprocesses 6 --dist loadfile --no-loadscope-reorder \
 		-m "not alone and not benchmark" $(OTHERS) && exit $$alone
 
-quick: lint-python ## run Python's lint and type checks, the quick tests and one real cluster (needs only Python)
+quick: linux lint-python ## run Python's lint and type checks, the quick tests and one real cluster (needs only Python)
 	$(BIN)/python -m pytest --quiet --numprocesses 2 --dist worksteal -m "not slow" \
 		"tests/integration/test_client_libraries.py::test_library_across_nodes[autobahn-python-websocket-json]" \
 		tests/unit tests/simulation/test_nodes.py

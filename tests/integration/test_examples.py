@@ -109,7 +109,7 @@ def target(tmp_path: Path) -> Iterator[Callable[..., tuple[subprocess.Popen[byte
         def start(name: str) -> tuple[subprocess.Popen[bytes], Path]:
             output = tmp_path / f"{name}.out"
             recipe = re.search(rf"^{name}:.*\n(?:\t@echo .*\n)*\t@(.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)
-            command = recipe[1].replace("$(BIN)", str(Path(sys.executable).parent)).split()
+            command = [word.replace("$(BIN)", str(Path(sys.executable).parent)) for word in recipe[1].split()]
             process = stack.enter_context(running(command, output, TMPDIR=str(tmp_path)))
             return process, output
 

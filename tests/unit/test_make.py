@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tools import programs
+from tools.install import install
 
 ROOT = Path(__file__).parents[2]
 MAKEFILE = (ROOT / "Makefile").read_text()
@@ -49,6 +52,38 @@ def test_a_tool_that_stays_missing_is_an_error(arguments: list[str], tmp_path: P
     done = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True, check=False)
     assert done.returncode == 1 and "iproute2 nftables faketime" in done.stderr
     assert (tmp_path / "log").read_text().split() == ([] if "--check" in arguments else ["update", "install"])
+
+
+@pytest.mark.slow
+def test_a_failed_source_build_gets_one_line_and_a_wrong_hash_gets_pips_error(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    source = tmp_path / "native-1.0"
+    source.mkdir()
+    (source / "pyproject.toml").write_text('[build-system]\nrequires = []\nbuild-backend = "b"\nbackend-path = ["."]')
+    (source / "b.py").write_text("raise FileNotFoundError('cc')")
+    archive = Path(shutil.make_archive(str(source), "gztar", tmp_path, source.name))
+    lock = tmp_path / "lock"
+    log = tmp_path / "log"
+
+    def errors(digest: str) -> str:
+        lock.write_text(f"native==1.0 --hash=sha256:{digest}")
+        assert install(["--no-index", "--find-links", str(tmp_path), "-r", str(lock)], log) == 1
+        return capsys.readouterr().err
+
+    (line,) = errors(hashlib.sha256(archive.read_bytes()).hexdigest()).splitlines()
+    assert "no wheel of native-1.0" in line and "Install a C compiler" in line
+    assert "FileNotFoundError" in log.read_text()
+    assert "DO NOT MATCH THE HASHES" in errors("0" * 64)
+
+
+def test_the_chosen_python_may_have_a_space_in_its_path() -> None:
+    program = (
+        "import runpy, sys, sysconfig; sys.executable = '/my code/python'; "
+        "sysconfig.get_config_vars()['CONFIG_ARGS'] = '--enable-optimizations'; "
+        "runpy.run_path('tools/python.py', run_name='__main__')"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "'/my code/python'\n"
 
 
 @pytest.mark.parametrize("table", TABLES)

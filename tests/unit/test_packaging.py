@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 from packaging.specifiers import SpecifierSet
 
 from tests.support.releases import ROOT
@@ -81,6 +82,17 @@ def test_all_requirements_of_setup_cfg_are_locked(python: str) -> None:
     assert len(requirements) == 18
     assert {name for name, versions in requirements.items() if lock[name] not in SpecifierSet(versions)} == set()
     assert {name for name, versions in requirements.items() if "==" in versions} == {"autobahn", "twisted", "pysyncobj"}
+
+
+def test_the_workflow_tests_the_oldest_and_the_newest_python_of_the_classifiers() -> None:
+    workflow = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())
+    assert workflow["jobs"]["test"]["strategy"]["matrix"]["python"] == [PYTHONS[0], PYTHONS[-1]]
+
+
+def test_the_overrides_of_the_locks_repeat_setup_cfg() -> None:
+    lines = (ROOT / "packaging/requirements/overrides.in").read_text().splitlines()
+    overrides = dict(line.split(" ", 1) for line in lines if not line.startswith("#"))
+    assert overrides.items() <= required("options", "install_requires").items()
 
 
 def test_requirements_exclude_the_next_breaking_version() -> None:

@@ -86,7 +86,7 @@ def failover(stack: ExitStack, options: argparse.Namespace, report: Report) -> b
     for first in range(0, total, PER_PROCESS):
         ours, theirs = multiprocessing.Pipe()
         numbers = range(first, min(total, first + PER_PROCESS))
-        driver = multiprocessing.Process(target=_drive, args=(numbers, ports, theirs))
+        driver = multiprocessing.get_context("fork").Process(target=_drive, args=(numbers, ports, theirs))
         driver.start()
         stack.callback(driver.kill)
         pipes.append(ours)

@@ -7,10 +7,10 @@ list of faults. So tests without the driver can use this traffic too, on any nod
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import json
 import math
-import os
 import socket
 import time
 from collections import defaultdict, deque
@@ -26,6 +26,7 @@ from tests.endurance.verdict import Excuse, Verdict
 from tests.support import mqtt
 from tests.support import wampclient as wamp
 from tests.support.nodes import START_S, NodeProcess, eventually
+from wampha.names.uri import common_prefix
 
 PATIENCE_S: Final = 60.0  # longer than any pause that a test causes
 ENDED: Final = (wamp.ConnectionEndedError, EOFError, OSError)
@@ -206,7 +207,7 @@ class _Member(Probe):
         if flow.rejoins:
             session.subscribe(_ON_GAP)
         if flow.topics and self.node in self._traffic.receivers:
-            prefix = os.path.commonprefix(flow.topics)  # noqa: RUF071 - topics are no paths
+            prefix = functools.reduce(common_prefix, flow.topics)
             session.subscribe(prefix, match="prefix" if flow.topics[1:] else "exact")
             wants[self._events] = flow.options.get("exclude_me") is False
         record(self.name, "up", self.node.name)

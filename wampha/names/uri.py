@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from hashlib import blake2b
-from os.path import commonprefix
 from typing import Any, Final, Protocol
 
 from wampha.errors import InvalidArgument, InvalidUri
@@ -127,12 +126,21 @@ def check_match(match: object) -> str:
     return str(match)
 
 
+def common_prefix(first: str, second: str) -> str:
+    for index, (ours, theirs) in enumerate(zip(first, second, strict=False)):
+        if ours != theirs:
+            return first[:index]
+    return first[: len(second)]
+
+
 def is_misspelt(uri: str, other: str) -> bool:
     """Return True if two URIs differ only in case, or in at most two neighbouring characters that are not digits."""
     if abs(len(uri) - len(other)) > 2 or uri == other or not other:
         return False
-    start = len(commonprefix((uri := uri.lower(), other := other.lower())))  # noqa: RUF071 - no paths
-    end = len(commonprefix((uri[start:][::-1], other[start:][::-1])))  # noqa: RUF071 - no paths
+    uri = uri.lower()
+    other = other.lower()
+    start = len(common_prefix(uri, other))
+    end = len(common_prefix(uri[start:][::-1], other[start:][::-1]))
     parts = uri[start : len(uri) - end], other[start : len(other) - end]
     return max(map(len, parts)) <= 2 and not "".join(parts).isdigit()
 

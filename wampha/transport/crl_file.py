@@ -18,7 +18,8 @@ _PEM_LIST: Final = re.compile(rb"-----BEGIN [\w ]*CRL-----([^-]*)(?:-----END [\w
 _PEM_WITHOUT_LIST: Final = re.compile(rb"-----BEGIN [\w ]*(?:CERTIFICATE|KEY)-----[^-]*")
 _BINARY: Final = re.compile(rb"[\x01-\x08]")  # DER always has some of these bytes
 _PEM_REMAINS: Final = re.compile(rb"--BEGIN|CRL--|MI[A-Za-z0-9+/]{50}")  # DER begins with "MI" in Base64
-_AFTER_PADDING: Final = re.compile(rb"=\s*\w")  # `b64decode` ignores this
+_UP_TO_PADDING: Final = re.compile(rb"\A[^=]*[=\s]*")
+_AFTER_PADDING: Final = re.compile(rb"=\s*\w")
 
 
 class CrlFile:
@@ -62,7 +63,11 @@ class CrlFile:
         return b"\n".join([*others, data[taken:]])
 
     def _take_pem(self, block: re.Match[bytes]) -> bytes:
-        self.lists.append(x509.load_der_x509_crl(b64decode(block[1])))
+        try:
+            crl = x509.load_der_x509_crl(b64decode(block[1]))
+        except ValueError:  # newer Pythons also decode the text after the padding
+            crl = x509.load_der_x509_crl(b64decode(_UP_TO_PADDING.findall(block[1])[0]))
+        self.lists.append(crl)
         if _AFTER_PADDING.search(block[1]):
             self.has_unread_part = True
         return b"\n"

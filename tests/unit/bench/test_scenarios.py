@@ -36,7 +36,8 @@ def test_a_part_that_fails_in_a_way_that_nobody_expected_leaves_the_others_their
     record = Recorder(Report())
     with part(record, "wampha's image"):
         subprocess.run(["false"], check=True)
-    assert record.report.faults[0].startswith("wampha's image: Command '['false']'")
+    assert record.report.faults[0].startswith("wampha's image: Command ")
+    assert "['false']" in record.report.faults[0]
     assert "Traceback" in capfd.readouterr().err
 
 

@@ -105,7 +105,8 @@ def test_a_founder_releases_the_events_without_the_garbage_collector() -> None:
 
 
 def test_a_dropped_machine_releases_its_tables_without_the_garbage_collector() -> None:
-    before = sys.getrefcount(tables := Tables())
+    tables = Tables()
+    before = sys.getrefcount(tables)
     with uncollected():
         Machine(Counters()).install(tables)
         assert sys.getrefcount(tables) == before

@@ -8,7 +8,7 @@ import select
 from collections.abc import Mapping
 from fcntl import ioctl
 from socket import socket
-from sys import byteorder
+from sys import byteorder, platform
 from termios import TIOCOUTQ
 from typing import Any, Final, cast
 
@@ -18,6 +18,7 @@ from twisted.protocols.tls import TLSMemoryBIOProtocol
 
 from wampha.names.peer import ClientAddress
 
+TCP_NOTSENT_LOWAT: Final = 0x201 if platform == "darwin" else 25  # the Python of conda-forge lacks this name
 # Linux reports the peer's close even behind unread data. macOS reports nothing for an empty mask.
 _PEER_CLOSED: Final = getattr(select, "POLLRDHUP", 0)
 

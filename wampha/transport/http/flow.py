@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from twisted.web import http
 
 from wampha.limits import KIB
-from wampha.system.sockets import system_socket
+from wampha.system.sockets import TCP_NOTSENT_LOWAT, system_socket
 
 _PIECE_BYTES: Final = 64 * KIB  # per write; the size of Twisted's write buffer
 _PIPELINED_BYTES_MAX: Final = 16 * KIB  # input behind an unanswered request; above this, reading pauses
@@ -69,8 +69,8 @@ class PacedChannel(http.HTTPChannel):
     def _limit_kernel_buffer(self, size: int) -> None:
         """Limit the unsent bytes in the kernel; 0 restores the default. A Unix socket's buffer is small anyway."""
         if (handle := system_socket(self.transport)) is not None:
-            with suppress(AttributeError, OSError):  # not every system has the option
-                handle.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size)
+            with suppress(OSError):  # not every system has the option
+                handle.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, size)
 
     # ---- input
 

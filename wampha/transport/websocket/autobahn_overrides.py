@@ -148,7 +148,8 @@ def initial_attributes(protocol: Any) -> dict[str, Any]:
 
     This saves memory per session. Only code that we override uses Autobahn's counters, send queue and UTF-8 validator.
     """
-    sample = object.__new__(protocol)
+    # A subclass keeps these names out of the table that `share_names` fills.
+    sample: Any = object.__new__(type("Sample", (protocol,), {}))
     given = {"factory": SimpleNamespace(isServer=True, countConnections=0), "CONFIG_ATTRS": ()}
     vars(sample).update(given)
     sample._connectionMade()

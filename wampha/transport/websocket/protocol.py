@@ -18,7 +18,7 @@ from autobahn.util import encode_truncate
 from autobahn.websocket.types import ConnectionDeny, ConnectionRequest
 
 from wampha.routing.sessions.end_reasons import Ending, EndReason
-from wampha.system.memory import share_names
+from wampha.system.memory import ChosenNames, share_names
 from wampha.transport.connection import LONG_MESSAGE, OPEN, OPENING, ClientConnection, Phase
 from wampha.transport.http import responses as http_responses
 from wampha.transport.http.responses import HTTP_VERSION_HINT, PATHS, UPGRADE_HINT, denial, path_of, switching
@@ -62,7 +62,7 @@ _CONTROL: Final = 0x08  # the bit in the opcode of every control frame (RFC 6455
 overrides.disable_log_formatting(autobahn.websocket.protocol, autobahn.twisted.websocket)
 
 
-class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol):  # type: ignore[misc]  # both bases define transport methods
+class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metaclass=ChosenNames):  # type: ignore[misc]  # both bases define transport methods
     TRANSPORT = "websocket"
     batched: ClassVar[type[Any]]  # the class that a connection switches to if it negotiates batching
 

@@ -15,14 +15,16 @@ from tests.simulation.applications.accepted import ACCEPTED
 from tests.simulation.applications.model.application import Load, generate
 from tests.simulation.applications.model.record import Outcome, Record
 from tests.simulation.applications.model.run import run
+from tests.simulation.applications.model.site import Site
 from tests.simulation.applications.trees import CannotRun, Commit, Tree, digest
 from tests.simulation.applications.verdicts import Runs, compare, verdict
 from tests.support import releases
+from wampha.limits import Limits
 from wampha.messages.model import Result
 from wampha.routing.rpc.calls import Calls
 
-SEEDS = ("0..14", "15..29")  # about a minute in all
-SMALL = replace(generate(5), load=Load("crowd", users=2, from_s=0, over_s=1))
+SEEDS = ("0..13", "14..23 108")  # about a minute in all; in the last, a backend sends a batch of large calls
+SMALL = replace(generate(5), load=Load("crowd", users=2, from_s=0, over_s=1), greed=None)
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +69,7 @@ def _fails(old: Tree, new: Tree, seed: int = 0) -> bool:
 
 @pytest.mark.parametrize("seeds", SEEDS)
 def test_no_application_is_worse_than_on_the_last_release(cache: Path, seeds: str) -> None:
-    status = _command(seeds, "--cache", str(cache))
+    status = _command(*seeds.split(), "--cache", str(cache))
     assert status == 0, "look at a seed with `python -m tests.simulation compare SEED --details`"
 
 
@@ -80,6 +82,24 @@ def test_no_application_is_worse_than_on_the_last_release(cache: Path, seeds: st
 )
 def test_known_regression_is_noticed(regressed: tuple[Tree, Tree], seed: int, kind: str) -> None:
     old, new = regressed
+    differences = compare(Runs(old, seed), Runs(new, seed))
+    assert kind in [difference.kind for difference in differences if difference.is_loss]
+
+
+@pytest.mark.parametrize(
+    ("seed", "limits", "kind"),
+    [
+        pytest.param(23, Limits(message_bytes_max=100_000), "call", id="large calls are refused"),
+        pytest.param(13, Limits(session_calls_max=50), "batch", id="a greedy backend is refused"),
+        pytest.param(13, Limits(session_messages_per_s=10), "batch", id="a greedy backend is slowed down"),
+    ],
+)
+def test_stricter_default_is_noticed(monkeypatch: pytest.MonkeyPatch, seed: int, limits: Limits, kind: str) -> None:
+    application = generate(seed)
+    old = _tree(run(application, 0, {}))
+    settings = Site.settings
+    monkeypatch.setattr(Site, "settings", lambda *given: settings(*given).model_copy(update={"limits": limits}))
+    new = _tree(run(application, 0, {}))
     differences = compare(Runs(old, seed), Runs(new, seed))
     assert kind in [difference.kind for difference in differences if difference.is_loss]
 

@@ -15,16 +15,16 @@ _FROZEN_COPY = "a frozen copy keeps its share at first; in return, busy copies k
 # The release's version -> seed -> the kind of loss, and the gain that it pays for.
 ACCEPTED: dict[str, dict[int, str]] = {
     "0.9.0": {
-        **dict.fromkeys((10087, 10344, 10851, 10874), _LONG_CALL_WAITS),
-        **dict.fromkeys((10110, 10539, 10828), _FIRST_BURST),
-        **dict.fromkeys((10227, 10238, 10244, 10882), _EARLY_QUESTIONS),
+        **dict.fromkeys((10087, 10344, 10874), _LONG_CALL_WAITS),
+        10828: _FIRST_BURST,
+        **dict.fromkeys((10244, 10882), _EARLY_QUESTIONS),
         10551: _EARLIER_CALLS,
         10973: _LONG_CALL_IS_CUT,
     },
     "0.10.0": {
-        **dict.fromkeys((10051, 10312, 10593, 10707, 10867, 10895), _FEWER_QUESTIONS),
-        **dict.fromkeys((10219, 10579, 10811), _CALLS_IN_TURN),
-        **dict.fromkeys((10776, 10970), _FROZEN_COPY),
+        **dict.fromkeys((10312, 10895), _FEWER_QUESTIONS),
+        **dict.fromkeys((10219, 10579), _CALLS_IN_TURN),
+        10970: _FROZEN_COPY,
         10973: _LONG_CALL_IS_CUT,
     },
 }

@@ -48,10 +48,14 @@ def describe(application: Application) -> str:
 def _traits(application: Application) -> dict[str, Any]:
     parts = asdict(application)
     backends = parts.pop("backends")
+    return _flattened(parts | backends)
+
+
+def _flattened(parts: dict[str, Any]) -> dict[str, Any]:
     traits = {}
-    for name, part in (parts | backends).items():
+    for name, part in parts.items():
         if isinstance(part, dict):
-            traits |= {f"{name}.{key}": value for key, value in part.items()}
-        else:
+            traits |= {f"{name}.{key}": value for key, value in _flattened(part).items()}
+        elif part is not None:
             traits[name] = part
     return traits

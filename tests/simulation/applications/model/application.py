@@ -1,4 +1,4 @@
-"""Draw an application from a seed: its backends, its users and one incident.
+"""Draw an application from a seed: its backends, its users, their payloads, a greedy client and one incident.
 
 Each part has its own random numbers. So a new part, or a new draw at the end of a part, leaves the others as they are.
 """
@@ -12,6 +12,8 @@ from typing import TypeVar
 
 LOAD_S = 50  # steady users arrive for this long
 REQUESTS_MAX = 2000  # limits the CPU time of a run
+BYTES_MAX = 100_000_000  # of the users' payloads, and of the greedy client's; it limits the CPU time too
+GREEDY_REQUESTS_MAX = 400
 LOGIN_COST = 3  # a connection with its login takes the CPU time of this many requests
 UNLIMITED = 10_000  # more handlers than a run can start
 ACCESS_S_MAX = 4  # a node waits 5 s for an authenticator or authorizer
@@ -76,6 +78,31 @@ class Load:
 
 
 @dataclass(frozen=True)
+class Payload:
+    """The sizes of a call and of its result, beyond a few bytes."""
+
+    call_bytes: int = 0
+    result_bytes: int = 0
+
+    @property
+    def total_bytes(self) -> int:
+        return self.call_bytes + self.result_bytes
+
+
+@dataclass(frozen=True)
+class Greed:
+    """A client that asks for more than the backends can do at once."""
+
+    kind: str  # a `user` is careless; a `backend` has a batch to do, and few users or none beside it
+    sessions: int  # all have the same name, if users have names
+    topics: int  # each session subscribes to all at once
+    calls: int  # of each session
+    window: int  # the calls that a session keeps pending
+    from_s: float
+    payload: Payload
+
+
+@dataclass(frozen=True)
 class Application:
     """Everything that is the same in all runs of a seed."""
 
@@ -90,6 +117,8 @@ class Application:
     visit: Visit
     load: Load
     backends: dict[str, Backend]  # service -> its backend
+    payload: Payload = Payload()  # of the users' calls
+    greed: Greed | None = None
 
 
 class _Draw(random.Random):
@@ -105,6 +134,17 @@ class _Draw(random.Random):
 
 
 def generate(seed: int) -> Application:
+    application = _plain_application(seed)
+    draw = _Draw(f"{seed} payload")
+    if draw.one_in(5):
+        application = _with_payload(draw, application)
+    draw = _Draw(f"{seed} greed")
+    if draw.one_in(4):
+        application = _with_greed(draw, application)
+    return application
+
+
+def _plain_application(seed: int) -> Application:
     incident = _incident(_Draw(f"{seed} incident"))
     backends = _backends(_Draw(f"{seed} backends"), incident)
     visit = _visit(_Draw(f"{seed} visit"), backends["work"], incident)
@@ -198,6 +238,54 @@ def _load(draw: _Draw, backends: dict[str, Backend], visit: Visit, incident: Inc
     if busy_handlers < 1:  # calls hardly overlap, so fewer users show the same in less CPU time
         users_max /= 3
     return replace(load, users=min(load.users, math.ceil(users_max)))
+
+
+def _with_payload(draw: _Draw, application: Application) -> Application:
+    """Give the users' calls a payload. Fewer users then arrive at the same rate, around the incident."""
+    payload = _payload(draw)
+    load = application.load
+    users = math.ceil(_affordable_calls(draw, payload) / application.visit.calls)
+    if users < load.users:
+        over_s = round(load.over_s * users / load.users, 3)
+        from_s = round(max(load.from_s, application.incident.at_s - over_s / 2), 1)
+        load = replace(load, users=users, from_s=from_s, over_s=over_s)
+    return replace(application, payload=payload, load=load)
+
+
+def _with_greed(draw: _Draw, application: Application) -> Application:
+    """Add a client with work for up to 40 s. It takes the place of some users, or of all."""
+    kind = draw.pick("user", "backend")
+    work = application.backends["work"]
+    calls = min(work.handlers / work.duration_s * draw.scale(5, 40), GREEDY_REQUESTS_MAX)
+    payload = Payload()
+    if not draw.one_in(3):
+        payload = _payload(draw)
+        calls = min(calls, _affordable_calls(draw, payload))
+    sessions = draw.pick(1, 1, round(draw.scale(2, 30)))
+    session_calls = math.ceil(calls / sessions)
+    has_rooms = kind == "user" and draw.one_in(2)
+    greed = Greed(
+        kind=kind,
+        sessions=sessions,
+        topics=GREEDY_REQUESTS_MAX // 2 // sessions if has_rooms else 0,
+        calls=session_calls,
+        window=draw.pick(session_calls, round(draw.scale(1, session_calls))),
+        from_s=round(application.load.from_s + draw.uniform(-1, application.load.over_s / 2), 1),
+        payload=payload,
+    )
+    share_of_users = 0.5 if kind == "user" else draw.pick(0, 0.1)
+    load = replace(application.load, users=math.ceil(share_of_users * application.load.users))
+    return replace(application, greed=greed, load=load)
+
+
+def _payload(draw: _Draw) -> Payload:
+    size = round(draw.scale(30_000, 4_000_000))
+    upload = Payload(call_bytes=size)
+    return draw.pick(upload, upload, Payload(result_bytes=size), Payload(size, size))
+
+
+def _affordable_calls(draw: _Draw, payload: Payload) -> float:
+    return draw.scale(0.15, 1) * BYTES_MAX / payload.total_bytes
 
 
 def _demand_s(service: str, backend: Backend, visit: Visit, incident: Incident) -> float:

@@ -122,10 +122,13 @@ class Work(Copy):
         await self._register("app.stream", self._stream, is_limited=False)
         await self._register("app.inner", self._inner, is_limited=False)
 
-    async def _answer(self, invocation: Invocation) -> None:
-        await self._work(invocation.args[0])
+    async def _answer(self, invocation: Invocation) -> str:
+        """Work, and return as many bytes as the caller wants. A nested call passes the upload on."""
+        task, result_bytes, _ = invocation.args
+        await self._work(task)
         if self.site.application.nested:
             await self.ask(CALL, {}, "app.inner", invocation.args)
+        return "x" * result_bytes
 
     async def _inner(self, _: Invocation) -> None:
         """Answer a nested call at once."""

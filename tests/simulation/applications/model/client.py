@@ -31,6 +31,11 @@ INTERRUPT = 69
 YIELD = 70
 
 PATIENCE_S = 60  # a client waits this long for an answer
+_UNREAD_BYTES_MAX = 1_000_000  # the kernel accepts this much for a blocked client
+_FIRST_FRAGMENT = b"\x01"  # the first byte of a WebSocket frame
+_FURTHER_FRAGMENT = b"\x00"
+_LAST_FRAGMENT = b"\x80"
+_HEADER_BYTES = {126: 4, 127: 10}  # a frame's second byte -> the size of its header, if the length follows
 _LOGIN = 0  # stands for the request id that HELLO lacks
 _FEATURES = {"features": {"progressive_call_results": True, "call_canceling": True, "shared_registration": True}}
 _ROLES = {"subscriber": {}, "caller": _FEATURES, "callee": _FEATURES}
@@ -99,6 +104,7 @@ class Session(ClientProtocol):
         super().__init__(client.speech, Session._on_open, Session._on_message, Session.end)
         self._awaited: dict[int, tuple[Deferred[Message], DelayedCall]] = {}  # request id -> answer, timeout
         self._unanswered: set[int] = set()  # includes the requests that the client has given up
+        self._fragments: list[bytes] = []  # of an unfinished WebSocket message
         self._ids = count(1)
         self._client = client
         self._details = details
@@ -135,6 +141,27 @@ class Session(ClientProtocol):
     def read_buffer(self) -> None:
         while not self.closed and not self._client.is_blocked and self._read():
             pass
+        if self._client.is_blocked and len(self._buffer) > _UNREAD_BYTES_MAX:
+            self.transport.pauseProducing()
+        else:
+            self.transport.resumeProducing()
+
+    def _web(self) -> bool:
+        """Read a frame. Join the fragments of a large message, which the base class cannot."""
+        kind = self._buffer[:1]
+        if kind not in (_FIRST_FRAGMENT, _FURTHER_FRAGMENT, _LAST_FRAGMENT) or len(self._buffer) < 2:
+            return super()._web()
+        start = _HEADER_BYTES.get(self._buffer[1], 2)
+        length = int.from_bytes(self._buffer[2:start], "big") if start > 2 else self._buffer[1]
+        if len(self._buffer) < start + length:
+            return False
+        self._fragments.append(self._buffer[start : start + length])
+        self._buffer = self._buffer[start + length :]
+        if kind == _LAST_FRAGMENT:
+            body = b"".join(self._fragments)
+            self._fragments.clear()
+            self._on_message(self._decode(body))
+        return True
 
     def _shake_raw(self) -> bool:
         """Finish RawSocket's handshake without a PING, as Autobahn does. The node then sends no pings."""

@@ -12,7 +12,7 @@ from tests.simulation.applications.model.backends import SERVICES, Copy
 from tests.simulation.applications.model.client import PATIENCE_S, spawn
 from tests.simulation.applications.model.record import Record
 from tests.simulation.applications.model.site import Site
-from tests.simulation.applications.model.users import User, Viewer
+from tests.simulation.applications.model.users import Greedy, User, Viewer
 
 REGISTERING_S = 3
 RUN_S_MAX = LOAD_S + 2 * PATIENCE_S
@@ -25,7 +25,10 @@ def run(application: Application, repetition: int, realm: dict[str, Any]) -> Rec
         site.until_serving()
         copies = _start_backends(site)
         site.opened_at = site.timeline.time
-        users = gatherResults([spawn(User(site, number).run()) for number in range(application.load.users)])
+        visits = [spawn(User(site, number).run()) for number in range(application.load.users)]
+        if greed := application.greed:
+            visits += [spawn(Greedy(site, greed, number).run()) for number in range(greed.sessions)]
+        users = gatherResults(visits)
         if application.stream:
             spawn(Viewer(site, "viewer", application.seed).run())
         incident = application.incident

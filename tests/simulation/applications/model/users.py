@@ -3,20 +3,43 @@
 from __future__ import annotations
 
 import random
+from collections import deque
 from collections.abc import Awaitable
 from contextlib import suppress
+from typing import Any
 
-from twisted.internet.defer import gatherResults
+from twisted.internet.defer import DeferredList, gatherResults
 
-from tests.simulation.applications.model.application import LOAD_S
+from tests.simulation.applications.model.application import LOAD_S, Greed, Payload
 from tests.simulation.applications.model.client import CALL, SUBSCRIBE, Client, Failed, spawn
-from tests.simulation.applications.model.record import Outcome
+from tests.simulation.applications.model.record import Outcome, Record
 from tests.simulation.applications.model.site import BACKEND_PORT, USER_PORT, Site
 
 BACKOFF = 1.5  # the factor by which the pause grows with each failed login
 
 
-class User(Client):
+class Requester(Client):
+    """A client that calls the service "work", and records the outcomes."""
+
+    def _credentials(self, authid: str) -> dict[str, Any]:
+        has_ticket = "authenticator" in self.site.application.backends
+        return {"authmethods": ["ticket"], "authid": authid} if has_ticket else {}
+
+    async def _ask_for_work(self, uri: str, number: int, payload: Payload, options: dict[str, Any]) -> None:
+        await self.ask(CALL, options, uri, [f"{self.name}.{number}", payload.result_bytes, "x" * payload.call_bytes])
+
+    async def _measure(self, outcome: Outcome, request: Awaitable[object]) -> None:
+        began_s = self.site.now()
+        outcome.began_s = round(began_s, 3)
+        try:
+            await request
+            outcome.error = None
+        except Failed as error:
+            outcome.error = str(error)
+        outcome.took_s = round(self.site.now() - began_s, 3)
+
+
+class User(Requester):
     """A client that logs in, subscribes, calls and leaves. Without a session, all its requests count as failed."""
 
     def __init__(self, site: Site, number: int) -> None:
@@ -42,8 +65,7 @@ class User(Client):
         self.leave()
 
     async def _log_in(self) -> None:
-        has_ticket = "authenticator" in self.site.application.backends
-        details = {"authmethods": ["ticket"], "authid": self.name} if has_ticket else {}
+        details = self._credentials(self.name)
         for attempt in range(1, self._visit.login_attempts):
             with suppress(Failed):
                 await self.join(USER_PORT, **details)
@@ -64,17 +86,43 @@ class User(Client):
     async def _call(self, number: int) -> None:
         options = {"timeout": self._visit.timeout_s * 1000} if self._visit.timeout_s else {}
         uri = f"app.work{self._draw.randrange(self.site.application.procedures)}"
-        await self._measure(self._calls[number], self.ask(CALL, options, uri, [f"{self.name}.{number}"]))
+        request = self._ask_for_work(uri, number, self.site.application.payload, options)
+        await self._measure(self._calls[number], request)
 
-    async def _measure(self, outcome: Outcome, request: Awaitable[object]) -> None:
-        began_s = self.site.now()
-        outcome.began_s = round(began_s, 3)
-        try:
-            await request
-            outcome.error = None
-        except Failed as error:
-            outcome.error = str(error)
-        outcome.took_s = round(self.site.now() - began_s, 3)
+
+class Greedy(Requester):
+    """A session of the greedy client. A backend's calls are compared. A careless user may lose, so that others gain."""
+
+    def __init__(self, site: Site, greed: Greed, number: int) -> None:
+        super().__init__(site, f"greedy{number}", number)
+        self._greed = greed
+        record = site.record if greed.kind == "backend" else Record()
+        self._unsent = deque(enumerate(record.plan("batch") for _ in range(greed.calls)))
+
+    async def run(self) -> None:
+        await self.sleep(self._greed.from_s)
+        await self._connect()
+        rooms = [self.ask(SUBSCRIBE, {}, f"app.own_room{number}") for number in range(self._greed.topics)]
+        await DeferredList([spawn(room) for room in rooms], consumeErrors=True)
+        while self._unsent:
+            await gatherResults([spawn(self._keep_calling()) for _ in range(self._greed.window)])
+            await self._connect()
+        self.leave()
+
+    async def _connect(self) -> None:
+        while not self.is_joined:
+            with suppress(Failed):
+                if self._greed.kind == "backend":
+                    await self.join(BACKEND_PORT)
+                else:
+                    await self.join(USER_PORT, **self._credentials("greedy"))
+                return
+            await self.sleep(1)
+
+    async def _keep_calling(self) -> None:
+        while self._unsent and self.is_joined:
+            number, outcome = self._unsent.popleft()
+            await self._measure(outcome, self._ask_for_work("app.work0", number, self._greed.payload, {}))
 
 
 class Viewer(Client):

@@ -28,7 +28,7 @@ pytest.register_assert_rewrite(
 from hypothesis import HealthCheck, is_hypothesis_test, settings  # noqa: E402 - txaio comes first
 from twisted.logger import LogEvent, LogLevel, globalLogPublisher  # noqa: E402
 
-from tests.support import huge_pages, schedule, skips, tls_errors  # noqa: E402
+from tests.support import huge_pages, long_tests, schedule, skips, tls_errors  # noqa: E402
 from tests.support.cpu_time import CpuTime  # noqa: E402
 from tests.support.time_limit import TimeLimit  # noqa: E402
 
@@ -71,6 +71,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Register our plugins, and let workers that run under `nice` yield to all other processes."""
     config.pluginmanager.register(TimeLimit(config))
+    config.pluginmanager.register(long_tests.OnlyIfNamed())
     if huge_pages.MAPS.exists():
         config.pluginmanager.register(huge_pages.HugePages())
     if config.option.skipped and not hasattr(config, "workerinput"):

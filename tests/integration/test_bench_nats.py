@@ -8,7 +8,7 @@ from bench.peers import nats
 from bench.rig.brokers import program
 from bench.rig.command import Report
 
-pytestmark = pytest.mark.benchmark
+pytestmark = [pytest.mark.benchmark, pytest.mark.long("make test-bench")]
 
 
 @pytest.mark.parametrize(("options", "cases"), [([], ["plain", "stored"] * 2), (["--jobs"], ["jobs"] * 2)])

@@ -24,6 +24,7 @@ COMMAND = [sys.executable, "-m", "bench.scenarios", "--short"]
 
 
 @pytest.mark.benchmark
+@pytest.mark.long("make test-bench")
 @pytest.mark.parametrize("name", NAMES)
 def test_every_scenario_works(name: str) -> None:
     if why := why_impossible():
@@ -59,6 +60,7 @@ def test_a_router_crash_during_a_run_gives_no_result() -> None:
 
 
 @pytest.mark.benchmark
+@pytest.mark.long("make test-bench")
 @pytest.mark.parametrize("broker", REFERENCES, ids=lambda broker: str(broker.name))
 def test_the_load_generator_works_with_other_brokers(broker: Router) -> None:
     if program(broker.name) is None:

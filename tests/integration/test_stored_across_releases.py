@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from tests.endurance.traffic import Traffic
 from tests.endurance.watches.stored import BESIDE_UPGRADES
-from tests.integration.mqtt.durable_operation import KEPT, agree, durable_cluster, publish, received, sleeper
+from tests.integration.mqtt.durable_clusters import KEPT, agree, durable_cluster, publish, received, sleeper
 from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import connect
 from tests.support.mqtt_cluster import stop, wait_until_ready

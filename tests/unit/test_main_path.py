@@ -37,14 +37,14 @@ RUN_BY: Final = {
     "build/browsers": "unit/test_inbox_pages.py",
     "build/presence": "unit/test_inbox_pages.py",
     "build/fleet": "integration/mqtt/test_fleet_page.py",
-    "build/python": "integration/frameworks/kills.py",
+    "build/python": "integration/frameworks/test_kills.py",
     "build/backends": "integration/test_main_path_examples.py",
     "build/state": "integration/test_main_path_examples.py",
     "build/jobs": "integration/test_jobs_and_rooms_pages.py",
     "build/rooms": "integration/test_jobs_and_rooms_pages.py",
     "build/tracing": "integration/packages/test_tracing.py",
     "operate/load-balancers": "integration/proxies.py",
-    "migrate/mosquitto": "integration/mqtt/mosquitto/converted.py",
+    "migrate/mosquitto": "integration/mqtt/mosquitto/test_converted.py",
 }
 HASH: Final = re.findall(r"ticket_hash: (\S+)", PAGES["build/logins"])[0]
 VARIABLES: Final = {

@@ -21,6 +21,7 @@ import click
 import pytest
 import yaml
 
+from tests.support.makefiles import has_target
 from tests.support.releases import ROOT
 from tools.docs.commands import command_at, commands
 from wampha.config.schema import Settings
@@ -70,7 +71,7 @@ def check_wampha(words: list[str], page: str, *, whole: bool = True) -> None:
 
 
 def check_make(words: list[str], _: str) -> None:
-    assert re.search(rf"(?m)^{words[0]}:", read("Makefile")), f"the Makefile has no target {words[0]}"
+    assert has_target(words[0]), f"the Makefile has no target {words[0]}"
 
 
 def check_docker(words: list[str], page: str) -> None:

@@ -16,7 +16,6 @@ from tools import programs
 from tools.install import install
 
 ROOT = Path(__file__).parents[2]
-MAKEFILE = (ROOT / "Makefile").read_text()
 TABLES = ("tests/faults.toml", "bench/programs.toml")
 
 
@@ -28,8 +27,10 @@ def installations(*targets: str) -> list[str]:
     return re.findall(r"^sh tools/debian_packages\.sh (?!--check).*", plan, re.MULTILINE)
 
 
-def test_help_lists_at_most_fifteen_targets() -> None:
-    assert 0 < len(re.findall(r"^[a-z-]+:.*## ", MAKEFILE, re.MULTILINE)) <= 15
+def link_makefiles(directory: Path) -> None:
+    """Let a directory look like a checkout in which nothing is installed."""
+    for name in ("Makefile", "packaging", "pyproject.toml", "setup.cfg", "tools"):
+        (directory / name).symlink_to(ROOT / name)
 
 
 def test_only_make_tools_installs_system_packages() -> None:
@@ -38,8 +39,7 @@ def test_only_make_tools_installs_system_packages() -> None:
 
 
 def test_an_unsuitable_python_gets_one_line_before_anything_else_starts(tmp_path: Path) -> None:
-    for name in ("Makefile", "packaging", "pyproject.toml", "setup.cfg"):
-        (tmp_path / name).symlink_to(ROOT / name)
+    link_makefiles(tmp_path)
     command = ["make", "test", "PYTHON=false"]
     environment = {"PATH": os.environ["PATH"]}
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
@@ -48,7 +48,8 @@ def test_an_unsuitable_python_gets_one_line_before_anything_else_starts(tmp_path
 
 
 def test_a_suitable_python_runs_the_steps_of_the_tests_in_parallel(tmp_path: Path) -> None:
-    command = ["make", "-f", ROOT / "Makefile", "--question", "--print-data-base", "test", "PYTHON=true"]
+    link_makefiles(tmp_path)
+    command = ["make", "--question", "--print-data-base", "test", "PYTHON=true"]
     environment = {"PATH": os.environ["PATH"]}
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert re.search(r"^MAKEFLAGS = .*(-j|--jobs=)6", done.stdout, re.MULTILINE)

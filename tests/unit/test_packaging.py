@@ -14,6 +14,7 @@ import pytest
 import yaml
 from packaging.specifiers import SpecifierSet
 
+from tests.support.makefiles import makefiles
 from tests.support.releases import ROOT
 from tests.support.syntax import imports_of
 from tests.unit.locks import LOCKS, RUNNING, applies, entries, locked
@@ -52,8 +53,8 @@ def test_pip_installs_only_locked_packages() -> None:
     """If pip resolves dependencies, it may pick a release newer than the locked one, and reject its hash."""
     commands = [
         command
-        for name in ("Makefile", "Dockerfile", "tools/install.py")
-        for command in re.split(r"\n|&&", (ROOT / name).read_text().replace("\\\n", " "))
+        for text in (makefiles(), (ROOT / "Dockerfile").read_text(), (ROOT / "tools/install.py").read_text())
+        for command in re.split(r"\n|&&", text.replace("\\\n", " "))
         if "--require-hashes" in command
     ]
     assert len(commands) == 5

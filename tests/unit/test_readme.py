@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.support.makefiles import has_target
 from tools.docs.commands import command_at, commands
 from wampha.config.load import load
 from wampha.config.schema import Settings
@@ -101,7 +102,7 @@ def test_a_documented_command_is_valid(document: str, line: str) -> None:
             name = next(name for name in sorted(commands(), key=len, reverse=True) if arguments[: len(name)] == [*name])
             command_at(name).make_context(name[-1], arguments[len(name) :])
         elif program == "make":
-            assert re.search(rf"^{arguments[0]}:", (ROOT / "Makefile").read_text(), flags=re.MULTILINE)
+            assert has_target(arguments[0])
         elif program == "python" and arguments[0] == "-m":
             assert find_spec(arguments[1]) is not None
         else:

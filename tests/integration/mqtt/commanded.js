@@ -1,4 +1,4 @@
-// MQTT.js devices for commands.py. Arguments: the ports, and the devices' names. Each prints what it gets, and answers.
+// MQTT.js devices for test_commands.py. Arguments: the ports, and the devices' names. Each prints what it gets, and answers.
 const mqtt = require("mqtt");
 
 const [ports, ...names] = process.argv.slice(2);

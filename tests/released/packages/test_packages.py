@@ -1,4 +1,4 @@
-"""Programs that worked with a released client package still work. `long.py` has the slower tests."""
+"""Programs that worked with a released client package still work. `test_long.py` has the slower tests."""
 
 from __future__ import annotations
 

@@ -26,6 +26,8 @@ from tests.support.nodes import REALM
 from wampha_client import WampError, mqtt_component
 from wampha_client.asyncio import Client
 
+pytestmark = pytest.mark.long("make faults ONLY=mqtt-commands")
+
 TIMEOUT_S = 5
 HANDLING_S = 1.0  # a busy device may notice a command this long after the router has sent it
 TIMED_OUT, UNCONFIRMED = "wamp.error.timeout", "wamp.error.canceled"

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import jwt
+import pytest
 import yaml
 
 from tests.helm.kubernetes.release import FULL, VOTERS, Release, image, realm
@@ -18,6 +19,8 @@ from tests.support.chat import CHAT, PASSWORDS
 from tests.support.plugins import rules
 from tests.support.wampclient import CALL, HELLO, RESULT, ROLES, WELCOME, AnsweredError, Connection, Session, connect
 from wampha.certs import Authority, write
+
+pytestmark = pytest.mark.long("make test-kubernetes")
 
 TOKEN_SECRET: Final = "a secret that signs the tokens of this test"
 AUTHENTICATE: Final = 5

@@ -14,6 +14,8 @@ from tests.support.browser import browser
 from tests.support.nodes import START_S, NodeProcess, client_settings, eventually
 from tests.support.ports import free_ports
 
+pytestmark = pytest.mark.long("make test-pages")
+
 CONTAINERS: Final = {"vue": ["data", "pinia", "reactive", "ref"], "react": ["useState"], "svelte": ["state", "store"]}
 LINES: Final = "[...document.querySelectorAll('p')].map((each) => each.textContent).sort().join('|')"
 

@@ -7,10 +7,14 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
+
 from tests.integration.mqtt.libraries import PASSWORD, PATIENCE_S, USER, running_site
 from tests.support.mqtt import connect
 from tests.support.nodes import START_S, eventually
 from tests.support.wampclient import EVENT
+
+pytestmark = pytest.mark.long("make test-node-red")
 
 PROGRAM = Path(__file__).parent / "node_modules" / "node-red" / "red.js"
 # It needs no editor, and so no port.

@@ -6,10 +6,14 @@ import re
 import subprocess
 from typing import Final
 
+import pytest
+
 from tests.helm.charts import RELEASE
 from tests.helm.kubernetes import traffic
 from tests.helm.kubernetes.release import FULL, IMAGE, README, SCRIPTS, VOTERS, Release, own_cluster_only
 from tests.support.wampclient import EVENT
+
+pytestmark = pytest.mark.long("make test-kubernetes")
 
 STORED: Final = {"persistence": {"enabled": True}}
 

@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+import pytest
 import yaml
 
 from tests.helm.charts import CHART, RELEASE
@@ -18,6 +19,8 @@ from tests.helm.images import ROOT
 from tests.helm.kubernetes import traffic
 from tests.helm.kubernetes.release import FULL, SCRIPTS, VOTERS, Release, helm3, image, own_cluster_only
 from tests.support.releases import LAST
+
+pytestmark = pytest.mark.long("make test-kubernetes")
 
 APART: Final = {"topologySpread": {"host": "DoNotSchedule"}}
 

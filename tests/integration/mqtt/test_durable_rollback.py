@@ -10,11 +10,15 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import accept_mqtt, connect
 from tests.support.mqtt_cluster import wait_until_ready
 from tests.support.nodes import START_S, Cluster, eventually
 from tests.support.releases import COMMITS, unpacked
+
+pytestmark = pytest.mark.long("make test-inboxes")
 
 
 def test_the_documented_rollback_keeps_the_retained_events(tmp_path: Path) -> None:

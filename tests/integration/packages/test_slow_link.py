@@ -17,6 +17,8 @@ from tests.support.browser import browser
 from tests.support.nodes import START_S, NodeProcess, client_settings, eventually
 from tests.support.ports import free_ports
 
+pytestmark = pytest.mark.long("make test-slow-link")
+
 LIMIT_S: Final = 1800
 PAGE: Final = """<script type="module">
 import { Client } from "./wampha-client.js";

@@ -19,12 +19,16 @@ import textwrap
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from tests.integration.mqtt.mosquitto.bridge import Side, settle
+import pytest
+
+from tests.integration.mqtt.mosquitto.sides import Side, settle
 from tests.support import mqtt
 from tests.support.mosquitto_acl import NAMES, TOPICS, allows, random_acl
 from tests.support.nodes import START_S, eventually
 from tests.support.ports import free_ports
 from wampha.certs import CA, Authority, write
+
+pytestmark = pytest.mark.long("make test-bridge")
 
 SAMPLE = Path(__file__).with_name("sample")
 PAGE = Path(__file__).parents[4] / "docs/migrate/mosquitto.md"

@@ -34,6 +34,8 @@ from tests.support.nodes import ALL_RIGHTS, REALM, Cluster, eventually
 from tests.support.ports import free_ports
 from wampha_client.asyncio import Client
 
+pytestmark = pytest.mark.long("make test-frameworks")
+
 ROOT: Final = Path(__file__).parents[3]
 BIN: Final = ROOT / ".venv-frameworks/bin"
 PAGE: Final = (ROOT / "docs/build/python.md").read_text().partition("## Django, Flask")[2]

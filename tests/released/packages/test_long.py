@@ -11,6 +11,8 @@ import pytest
 from tests.released.packages.comparison import LANGUAGES, compare
 from tests.released.packages.versions import OLD, run_tests
 
+pytestmark = pytest.mark.long(".venv/bin/pytest tests/released/packages/test_long.py")
+
 PACKAGES: Final = ("client_packages", "client_features", "client_scripted", "client_faults", "blocking_client")
 EXAMPLES: Final = ("quickstart", "examples", "chat")
 

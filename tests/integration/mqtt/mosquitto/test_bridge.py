@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import getpass
 import subprocess
-import time
 from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from tests.integration.mqtt.mosquitto.sides import Side, settle
 from tests.support.mqtt import connect
 from tests.support.mqtt_cluster import kill, mqtt_cluster, wait_until_ready
 from tests.support.nodes import START_S, eventually
 from tests.support.ports import free_ports
+
+pytestmark = pytest.mark.long("make test-bridge")
 
 # Only the addresses, the topics and the delay before a new attempt differ from Mosquitto's defaults.
 CONFIG = """
@@ -58,40 +60,6 @@ def mosquitto(folder, name, nodes):
             yield port
         finally:
             run.kill()
-
-
-class Side:
-    """A client of one broker, which subscribes to the bridged topics."""
-
-    def __init__(self, stack, port, name):
-        self.client = stack.enter_context(connect(port))
-        self.client.subscribe(f"{name}/#")
-        self._port, self._name, self._heard = port, name, []
-
-    def publish(self, topic, text, *, retain=False):
-        assert self.client.publish(f"{self._name}/{topic}", text, 1, retain) == 0
-
-    def heard(self, topic):
-        self._heard += self.client.pending()
-        return [each.payload.decode() for each in self._heard if each.topic == f"{self._name}/{topic}"]
-
-    def retained(self, wanted=""):
-        with connect(self._port) as reader:
-            reader.subscribe(wanted or f"{self._name}/#")
-            found = [each for each in reader.pending() if each.retain]  # a repeated mark may still be on its way
-            return {each.topic.partition("/")[2]: each.payload.decode() for each in found}
-
-
-def settle(site, centre):
-    """Wait until a message has crossed the bridge in each direction, and so has all that came before it."""
-    for sender, receiver in ((centre, site), (site, centre), (centre, site)):
-        mark = str(time.monotonic())
-
-        def has_crossed(sender=sender, receiver=receiver, mark=mark):
-            sender.publish("mark", mark)
-            return mark in receiver.heard("mark")
-
-        eventually(has_crossed, 2 * START_S, "a message across the bridge", poll_s=0.2)
 
 
 @pytest.mark.parametrize("name", VERSIONS)

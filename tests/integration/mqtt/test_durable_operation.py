@@ -7,61 +7,20 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
-from typing import Any
 
+import pytest
+
+from tests.integration.mqtt.durable_clusters import KEPT, agree, durable_cluster, publish, received, sleeper
 from tests.integration.rolling_restart import use_code
-from tests.support.mqtt import PUBACK, Client, Message, accept_mqtt, connect, publish_packet
-from tests.support.mqtt_cluster import mqtt_cluster, stop, wait_until_ready
-from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
+from tests.support.mqtt import PUBACK, connect
+from tests.support.mqtt_cluster import stop, wait_until_ready
+from tests.support.nodes import NodeProcess
 from tests.support.releases import COMMITS, unpacked
 from wampha.limits import KIB, MIB
 
-KEPT: dict[str, Any] = {"clean": False, "session_expiry": 3600}
-
-
-@contextmanager
-def durable_cluster(folder: Path, limits: dict[str, int], **options: Any) -> Iterator[Cluster]:
-    with mqtt_cluster(folder, election_timeout_s=2) as cluster:
-        for node in cluster:
-            accept_mqtt(node, durable_sessions=True, **options)
-            node.settings["node"]["data_dir"] = f"{node.name}.data"
-            node.settings.setdefault("limits", {}).update(limits)
-        yield cluster
-
-
-def sleeper(node: NodeProcess, name: str, wanted: str) -> None:
-    with connect(node.port, name, **KEPT) as client:
-        assert client.subscribe(wanted, options=1) == (1,)
-        client.disconnect()
-
-
-def publish(node: NodeProcess, topic: str, numbers: Sequence[int], size: int = 100, **given: Any) -> None:
-    with connect(node.port) as client:
-        client.socket.settimeout(START_S)
-        for first in range(0, len(numbers), 1000):
-            part = [b"%-*d" % (size, each) for each in numbers[first : first + 1000]]
-            client.send(
-                *(publish_packet(5, Message(topic, each, 1, False, given, client.packet_id())) for each in part)
-            )
-            assert {client.reply(PUBACK).reason for _ in part} == {0}
-
-
-def received(client: Client, last: int) -> list[int]:
-    found = [int(client.message().payload.strip())]
-    while found[-1] != last:
-        found.append(int(client.message().payload.strip()))
-    return found
-
-
-def agree(cluster: Cluster) -> None:
-    def have_equal_tables() -> bool:
-        return len({node.status()["digest"] for node in cluster}) == 1
-
-    eventually(have_equal_tables, START_S, "equal tables")
+pytestmark = pytest.mark.long("make test-inboxes")
 
 
 def test_release_0_9_and_this_one_keep_and_drop_the_same_messages(tmp_path: Path) -> None:

@@ -73,7 +73,9 @@ def test_a_frozen_copy_excuses_only_calls_that_came_back(may_return: int, has_st
 
 
 def test_a_seed_with_two_lasting_faults_passes_and_always_gives_the_same_run() -> None:
-    setting = Setting(voters=3, observers=0, doubled=1, seconds=2.0, watch=1.0, lasting=("slow_disk", "one_way"))
+    setting = Setting(
+        voters=3, observers=0, doubled=1, seconds=2.0, watch=1.0, lasting=("slow_disk", "one_way"), steady=0
+    )
     first = run(1, setting).digest()
     with patch.object(MonotonicClock, "now", itertools.count().__next__):  # as on a very busy machine
         assert run(1, setting).digest() == first

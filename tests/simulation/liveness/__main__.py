@@ -31,6 +31,7 @@ def main() -> int:
     parser.add_argument("--passing", nargs="+", choices=sorted(set(PASSING)), help="kinds of random faults")
     parser.add_argument("--lasting", nargs="*", choices=KINDS, help="one lasting fault of each of these kinds")
     parser.add_argument("--durable", type=int, choices=(0, 1), help="mqtt.durable_sessions; default: for odd seeds")
+    parser.add_argument("--steady", type=int, help="round trips of steady load from mixed publishers at the end")
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there")
     given = {key: tuple(each) if isinstance(each, list) else each for key, each in vars(parser.parse_args()).items()}
     first, count, trace = given.pop("seed"), given.pop("count"), given.pop("trace")

@@ -14,6 +14,7 @@ from wampha.cluster.dialer import Contacts
 from wampha.cluster.handshake import Channel
 from wampha.ledger.lease import LeaseBook
 from wampha.observe.status import cluster_status
+from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.call_queues import CallQueues
 from wampha.routing.rpc.callee_health import CalleeHealth
@@ -97,6 +98,10 @@ def _local_calls_first(patch: Patch) -> None:
     patch.setattr(FreeSlots, "_offer_one", prefer_local)
 
 
+def _no_batch_waits_for_turns(patch: Patch) -> None:
+    patch.setattr(EventStoreWriter, "_would_add_delay", lambda _: False)
+
+
 def _small(*lasting: str, observers: int = 0, doubled: int = 0, passing: str = "reset") -> Setting:
     return Setting(
         3,
@@ -108,6 +113,7 @@ def _small(*lasting: str, observers: int = 0, doubled: int = 0, passing: str = "
         watch=1.0,
         passing=(passing,),
         lasting=lasting,
+        steady=0,
     )
 
 
@@ -124,4 +130,5 @@ MUTANTS = {
     "frozen-copy-is-not-shown": Mutant(_silent_about_callees, _FROZEN, 0, ("status",)),
     "call-waits-beside-idle-copy": Mutant(_queues_at_callees, _CALM, 0, ("queue",)),
     "remote-callers-starve": Mutant(_local_calls_first, _CALM, 0, ("queue",)),
+    "mixed-publishers-delay-all": Mutant(_no_batch_waits_for_turns, replace(_CALM, steady=80), 0, ("steady",)),
 }

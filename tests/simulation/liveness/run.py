@@ -1,4 +1,4 @@
-"""Run one seed: random faults, then only the lasting ones, then none. The load never pauses."""
+"""Run one seed: random faults, then only the lasting ones, then none, then mixed publishers. The load never pauses."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import itertools
 from dataclasses import dataclass
 from random import Random
 
+from tests.simulation.liveness import steady
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.lasting import MIX, Fault, Lasting, PassingFaults, draw_fault
 from tests.simulation.liveness.trial import Clients, Trial, TrialFailedError
@@ -18,6 +19,7 @@ _COMMON = (*faults.LINKS, *faults.PROCESSES, *faults.RESTARTS[:-1], "reset_chann
 PASSING = (*_COMMON * 3, *faults.DISASTERS, "restart_in_turn")
 RECOVERY_S = 30.0  # a trial that begins this long after the last change must pass
 WATCH_S = (*[3.0] * 9, 25.0)  # the length of the trial under lasting faults; a long one sees rare lapses
+STEADY_ROUND_TRIPS = (0, 0, 0, 80)  # the length of the steady load at the end
 ABSENT_VOTER_S = 60.0  # more, if the voters must found the cluster again without one of them (protocol rules 63, 67)
 RETRY_S = 0.5
 ENTRY_S = (0.04, 0.25)  # between the writer's log entries; within this range, half of the shortest added round trip
@@ -37,6 +39,7 @@ class Setting:
     passing: tuple[str, ...] | None = None  # kinds of random faults
     lasting: tuple[str, ...] | None = None  # one lasting fault of each of these kinds
     durable: int | None = None  # 1: MQTT sessions are durable, and form a group; by default for odd seeds
+    steady: int | None = None  # see `STEADY_ROUND_TRIPS`
 
     def command(self, seed: int) -> str:
         """Return the command line that repeats this run."""
@@ -58,6 +61,7 @@ class Setting:
             "passing": tuple(draw.sample(PASSING, draw.randint(2, 8))),
             "lasting": tuple(draw.choices(MIX, k=draw.choice((1, 2, 2)))),
             "watch": draw.choice(WATCH_S),
+            "steady": Random(str(draw.getstate())).choice(STEADY_ROUND_TRIPS),  # it leaves the later draws unchanged
         }
         return dataclasses.replace(self, **{key: each for key, each in drawn.items() if getattr(self, key) is None})
 
@@ -123,6 +127,8 @@ def _play(world: Cluster, setting: Setting, draw: Random, *, adapts: bool) -> No
     for pair in itertools.combinations(world.names, 2):  # an open link may still have lost its means of repair
         world.network.reset_lane((*pair, "data"))
     _recover(world, lasting, clients, setting.recovery, 1.0, moves=draw.random() < 0.2)
+    if setting.steady:
+        steady.check(world, setting.steady)
 
 
 def _freeze_copies(lasting: Lasting, clients: Clients) -> None:

@@ -42,10 +42,16 @@ class Turns:
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
         self._deadline = math.inf  # of the first waiting event, once it is next
+        self._last_remote = 0  # the position of the last early event of another node
+        self.own_follow = 0  # this node's early events follow another node's early event at this position
 
     def add(self, entry: EventsStored) -> None:
         if self._ledger.tables.up.get(self._ledger.owner, math.inf) < entry.index:  # otherwise no marker comes
             self.waiting.extend((position_at(entry.index, place), entry.owner) for place in sorted(entry.early))
+            if entry.early and entry.owner == self._ledger.owner:
+                self.own_follow = self._last_remote
+            elif entry.early:
+                self._last_remote = self.waiting[-1][0]
             if entry.report:
                 first = position_at(entry.index, min(entry.events[0][1].place, PLACES - 1))
                 self.waiting.append((first, entry.owner))
@@ -97,6 +103,8 @@ class Turns:
         self.own.clear()
         self._reports.clear()
         self._deadline = math.inf
+        self._last_remote = 0
+        self.own_follow = 0
 
     def _has_turn(self, position: int, source: Owner) -> bool:
         if source == self._ledger.owner:

@@ -78,10 +78,11 @@ class EventStoreWriter(LogWriter[Write]):
     def __init__(self, ports: Ports, *, log_delivery: LogDelivery, link_order: LinkOrder, pace: Pace) -> None:
         super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX, facts_max=PLACES - 1)
         self._waiting_bytes = 0
-        self._is_ahead = False  # the next batch waits for the slowest node (rule 252)
+        self._is_postponed = False  # the next batch waits for other nodes (rules 252, 254)
         self._ports: Final = ports
         self._stores: Final = ports.stores
         self._log_delivery: Final = log_delivery
+        self._turns: Final = log_delivery.turns
         self._link_order: Final = link_order
         self._pace: Final = pace
         self._unconfirmed: Final[Rounds[Write]] = Rounds(self._begin)  # the requests that wait for the links
@@ -194,10 +195,19 @@ class EventStoreWriter(LogWriter[Write]):
     def _await_free_log(self, way: _Way) -> None:
         """Continue, or drop this way. `applied` or `notify_confirmed` then begins one for the queue."""
         if self._writing is None and self._waiting:
-            self._is_ahead = self._pace.is_too_far_ahead() if self._pace.ahead else False
-            if not self._is_ahead:
-                self._writing = way
-                self._continue(way)
+            if (self._pace.ahead and self._pace.is_too_far_ahead()) or (self._turns.own and self._would_add_delay()):
+                self._is_postponed = True
+                return
+            self._is_postponed = False
+            self._writing = way
+            self._continue(way)
+
+    def _would_add_delay(self) -> bool:
+        """Return True if the next batch should grow until this node's early events are next in the log (rule 254)."""
+        is_full = self._waiting_bytes > _KEEP_BATCH_BYTES_MAX
+        if is_full or self._log_delivery.has_passed(self._turns.own_follow):
+            return False
+        return any(map(_has_turn_of, self._waiting))
 
     def _await_more_requests(self, way: _Way) -> None:
         self._clock.call_soon(partial(self._continue, way))
@@ -246,7 +256,7 @@ class EventStoreWriter(LogWriter[Write]):
         """Let the events before each early one finish, since its turn depends on that. Announce each turn."""
         log_delivery = self._log_delivery
         early = {position_at(index, place): write.has_turn for place, write in enumerate(batch) if write.has_turn}
-        log_delivery.turns.own.update(early)
+        self._turns.own.update(early)
         link_order, last = self._link_order, max(early)
         for position in early:
             log_delivery.when_passed(position - 1, self.notify_confirmed)
@@ -258,7 +268,7 @@ class EventStoreWriter(LogWriter[Write]):
         """Run the callbacks of the requests that are in effect. Call this when `safe` advances or the lease returns."""
         if self._applied and not self._scheduled:
             self._notify_some()
-        if self._is_ahead:
+        if self._is_postponed:
             self._begin()
 
     def _notify_some(self) -> None:

@@ -103,7 +103,8 @@ class Authority:
 
 def write(directory: Path, name: str, key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> None:
     """Write `<name>.pem` and `<name>.key`, or neither. The key file must be new, and only its owner can read it."""
-    private, pem = directory / f"{name}.key", serialization.Encoding.PEM
+    private = directory / f"{name}.key"
+    pem = serialization.Encoding.PEM
     write_new(private, key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
     try:
         _write(directory / f"{name}.pem", os.O_TRUNC, 0o666, certificate.public_bytes(pem))

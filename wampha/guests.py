@@ -96,7 +96,8 @@ class Guests:
         )
 
     def _mark_offline(self) -> None:
-        sessions, self._unmarked = self._unmarked, []
+        sessions = self._unmarked
+        self._unmarked = []
         if marks := [Modify(each.realm, each.id, {"offline": True}) for each in sessions if each.open]:
             self._router.session_updates.report(*marks)
 
@@ -218,7 +219,8 @@ class Guest(Unconnected):
 
     def set_online(self, *, is_online: bool) -> None:
         """Show in presence and in `wamp.session.get` if the session has a connection. It never gets a second one."""
-        guests, subscriptions = self._guests, self.realm._realm.subscriptions
+        guests = self._guests
+        subscriptions = self.realm._realm.subscriptions
         self._testament = None
         if subscriptions.observer_for is not None and self.session.subscriptions:
             guests._clock.call_soon(partial(subscriptions.set_online, self.session, is_online=is_online))
@@ -229,7 +231,9 @@ class Guest(Unconnected):
 
     def when_settled(self, done: Callable[[bool], None]) -> None:
         """Pass True to `done` once all requests of the session have taken effect. It may never run after a fence."""
-        session, broker, again = self.session, self.realm._realm.broker, partial(self.when_settled, done)
+        session = self.session
+        broker = self.realm._realm.broker
+        again = partial(self.when_settled, done)
         if session.open and session.pipeline is not None:
             session.pipeline.after_change(again)
         elif session.open and broker.holds_up(session):
@@ -256,7 +260,8 @@ class Guest(Unconnected):
 
     def add_failure(self, request: str, subject: str, code: str, cause: str, *, name: str = "") -> None:
         """Add a refusal to the dashboard's failures: of a request by the client `name`, or else of a login."""
-        failures, key = self._guests._router.failures, FailureKey(self.session.realm, request, subject, code)
+        failures = self._guests._router.failures
+        key = FailureKey(self.session.realm, request, subject, code)
         if name:
             failures.add(REQUESTS, key, cause, authid=name)
         else:

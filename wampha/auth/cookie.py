@@ -41,7 +41,8 @@ class Cookie:
         source = self._sources.get(identity.authmethod)
         if source is None or request.authid not in (None, identity.name):
             raise login_failed("the cookie belongs to another authid, or to a login method that is not accepted here")
-        matches, expires_ms = matches_evidence(request.cookie.value, identity.proof), expiry_of(identity.proof)
+        matches = matches_evidence(request.cookie.value, identity.proof)
+        expires_ms = expiry_of(identity.proof)
         for digest, role in self._signed.roles(identity.name, request.realm).items() if self._signed else ():
             if matches(digest):
                 proved = Proved(identity.authmethod, identity.name, digest, expires_ms)
@@ -54,7 +55,8 @@ class Cookie:
         first = next(iter(source.current_digests(identity.name, lookup.principal.realm or request.realm)))
         expires_ms = min(filter(None, (expires_ms, lookup.expires_ms)), default=0)
         proved = Proved(identity.authmethod, identity.name, first, expires_ms)
-        principal, reported = lookup.principal, self._reported(identity.authmethod, source.provider)
+        principal = lookup.principal
+        reported = self._reported(identity.authmethod, source.provider)
         grant = Grant(
             lookup.name, principal.role, *reported, lookup.extra, proved=proved, verified=not lookup.unverified
         )

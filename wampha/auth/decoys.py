@@ -25,7 +25,9 @@ _SHAPES_MAX: Final = 1000  # further shapes get no decoys, because each login co
 _SALTS_MAX: Final = 10_000  # remembered, to notice that two principals share one
 _NAME: Final = "\0"  # stands for the authid in a salt
 _UUID: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
-_LOWER, _UPPER, _DIGITS = string.ascii_lowercase, string.ascii_uppercase, string.digits
+_LOWER = string.ascii_lowercase
+_UPPER = string.ascii_uppercase
+_DIGITS = string.digits
 # The alphabets of random salts. The first one that fits is used.
 _ALPHABETS: Final = (
     _DIGITS,
@@ -108,7 +110,8 @@ class Decoys(Generic[S]):
         Rendezvous hashing picks one of the templates from `add`, so a name always gets the same one, and a new template
         affects few names. Return None if there is none.
         """
-        mixer, ranks = int.from_bytes(self.noise("shape", authid, 8)) | 1, self._ranks
+        mixer = int.from_bytes(self.noise("shape", authid, 8)) | 1
+        ranks = self._ranks
         return min(
             ranks, key=lambda each: (ranks[each][0] * mixer % 2**64, ranks[each][1] * mixer % 2**64), default=None
         )

@@ -168,7 +168,8 @@ def _refusal(result: ProcedureResult, cause: str, *, may_retry: bool) -> Session
     A deliberate error keeps its URI, and a crash's details go only to the log. If the authenticator was unavailable,
     the client is asked to retry.
     """
-    uri, text = str(result.error), None if result.text is None else result.text[:_TEXT_MAX]
+    uri = str(result.error)
+    text = None if result.text is None else result.text[:_TEXT_MAX]
     if not result.final:
         return login_unavailable(cause)
     if uri == TokenExpired.uri:

@@ -45,7 +45,9 @@ class ListenerAuth:
     def replace(self, other: ListenerAuth) -> None:
         """Take over the methods of `other` after a reload. Logins in progress are rechecked before WELCOME."""
         self._methods = other._methods
-        self.authenticators, self._redirecting, self._reasons = other.authenticators, other._redirecting, other._reasons
+        self.authenticators = other.authenticators
+        self._redirecting = other._redirecting
+        self._reasons = other._reasons
         self.edition += 1
 
     @property

@@ -96,9 +96,11 @@ class PrincipalLookup(NamedTuple, Generic[P]):
 
         `name` and `digest` are those of `Proved`. `extra` replaces the lookup's own.
         """
-        principal, proved = self.principal, Proved(method, name, digest, self.expires_ms)
+        principal = self.principal
+        proved = Proved(method, name, digest, self.expires_ms)
         extra = self.extra if extra is None else extra
-        standing, verified = stable_digest(principal), not self.unverified
+        standing = stable_digest(principal)
+        verified = not self.unverified
         grant = Grant(self.name, principal.role, method, provider, extra, standing, proved, verified)
         return grant.within(principal.realm)
 

@@ -76,13 +76,15 @@ class Verifier(Holder, frozen=True):
 
     @classmethod
     def from_response(cls, response: AuthenticatorResponse) -> Verifier:
-        stored, server = bytes.fromhex(response.stored_key), bytes.fromhex(response.server_key)
+        stored = bytes.fromhex(response.stored_key)
+        server = bytes.fromhex(response.server_key)
         kdf = KDFS.get(response.kdf)
         if len(stored) != 32 or len(server) != 32 or kdf is None or not response.salt:
             raise ValueError("SCRAM needs `salt`, a known `kdf`, and `stored-key` and `server-key` of 32 bytes each")
         if kdf == ARGON2ID and response.memory is None:
             raise ValueError("argon2id needs `memory`")
-        salt, memory = in_base64(response.salt), response.memory if kdf == ARGON2ID else None
+        salt = in_base64(response.salt)
+        memory = response.memory if kdf == ARGON2ID else None
         return cls(response.role, kdf, salt, response.iterations, stored, server, response.realm, memory)
 
 

@@ -74,7 +74,8 @@ class Ticket(SourceMethod[TicketHolder]):
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Ask the client for its ticket. Compare it with the configured one, or pass it to the authenticator."""
-        static, signed = self.source.provider == STATIC, self.signed
+        static = self.source.provider == STATIC
+        signed = self.signed
         if static and not request.authid and signed is None:
             raise authid_missing()
         answer: Authenticate = yield SendChallenge(METHOD, {}, None if signed is None else signed.takes)
@@ -84,14 +85,16 @@ class Ticket(SourceMethod[TicketHolder]):
         sent = answer.signature.encode(errors="replace")
         holder = lookup.principal
         if holder.hashed is not None:
-            check, is_quick = partial(verify, sent, holder.hashed), holder.hashed.startswith(_QUICK)
+            check = partial(verify, sent, holder.hashed)
+            is_quick = holder.hashed.startswith(_QUICK)
             is_correct = len(sent) <= TICKET_BYTES_MAX and (check() if is_quick else (yield Compute(check)))
         else:
             is_correct = holder.ticket is None or hmac.compare_digest(sent, holder.ticket.encode())
         if not lookup.known or not is_correct:
             unknown = "unknown authid" if signed is None else "unknown authid, and the ticket is not a token"
             raise login_failed("wrong ticket" if lookup.known else unknown)
-        name, extra = request.authid or lookup.name, request.returned_extra() if static else lookup.extra
+        name = request.authid or lookup.name
+        extra = request.returned_extra() if static else lookup.extra
         return lookup.grant(METHOD, self.source.provider, name, self.source.digest(holder), extra)
 
 

@@ -76,7 +76,8 @@ class WampCra(SourceMethod[SecretHolder]):
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         lookup = yield from self.source.find(request, METHOD)
-        authid, holder = lookup.name, lookup.principal
+        authid = lookup.name
+        holder = lookup.principal
         challenge = json.dumps(
             {
                 "authid": authid,

@@ -91,14 +91,16 @@ class Component(ChildOwner):
     def change(self, settings: ComponentSettings) -> None:
         """Restart with new settings that have the same `name` and `run`. A `run: one` component stays on this node."""
         self._stop_watching()
-        old, self.settings = self._child, settings
+        old = self._child
+        self.settings = settings
         self._child = self._make_child()
         self._old_children.append(old)
         self._group.children.remove(old).addCallback(lambda _: self._on_old_process_exit(old))
 
     def end(self, within_s: float | None = None) -> defer.Deferred[None]:
         """Stop the component, then let another node take it over if it has `run: one`. The Deferred fires when done."""
-        self._may_run, self._ending = False, True
+        self._may_run = False
+        self._ending = True
         self._stop_watching()
         self._set_next_socket(None)
         self._group.children.remove(self._child)
@@ -241,7 +243,8 @@ class Component(ChildOwner):
             self._close_socket()
             authid = settings.authid or settings.name
             grant = Grant(authid, settings.role, auth_procedures.COMPONENT, "static", verified=True)
-            self._socket, self._next_socket = self._next_socket, None
+            self._socket = self._next_socket
+            self._next_socket = None
             assert self._socket is not None, "`prepare` has just created it"
             self._socket.open(_ComponentLogin(settings.realm, grant, self))
             path = self._socket.path

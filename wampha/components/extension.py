@@ -61,7 +61,9 @@ class ComponentsExtension(Extension):
     def _create(self) -> Components:
         from wampha.components.components import Components  # noqa: PLC0415 - `wampha check` does not need it
 
-        host, node, cluster = self.host, self._settings.node, self._settings.cluster
+        host = self.host
+        node = self._settings.node
+        cluster = self._settings.cluster
         return Components(
             node=node.name,
             listeners=host.listeners,
@@ -90,7 +92,8 @@ class ComponentsExtension(Extension):
 
     def drain(self) -> defer.Deferred[None]:
         """Let the components finish their calls, within `node.drain`, and then stop them."""
-        components, drain = self._components, self._settings.node.drain
+        components = self._components
+        drain = self._settings.node.drain
         if components is None:
             return defer.succeed(None)
         finished: defer.Deferred[None] = defer.Deferred()
@@ -110,7 +113,8 @@ class ComponentsExtension(Extension):
         """
         if all(component.role for component in self._settings.components):
             return
-        reactor, sessions = self.host.reactor, self.host.router.session_manager.sessions.values()
+        reactor = self.host.reactor
+        sessions = self.host.router.session_manager.sessions.values()
         until = reactor.seconds() + self._settings.node.drain.step_s
         pending = [(each, set(each.invocations)) for each in sessions if each.invocations]
         while reactor.seconds() < until and any(not ids.isdisjoint(each.invocations) for each, ids in pending):

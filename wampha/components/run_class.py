@@ -107,10 +107,13 @@ class NodeProtocol(Protocol):
 
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
         """Answer and remove the pings, which Autobahn would take for the length of a message."""
-        data, at, kept = self._header + data, self._missing, 0
+        data = self._header + data
+        at = self._missing
+        kept = 0
         parts = []
         while at + _HEADER_BYTES <= len(data):
-            header, at = data[at : at + _HEADER_BYTES], at + _HEADER_BYTES
+            header = data[at : at + _HEADER_BYTES]
+            at = at + _HEADER_BYTES
             if header == _PING:
                 self.transport.write(_PONG)
                 parts.append(data[kept : at - _HEADER_BYTES])
@@ -143,7 +146,8 @@ class Runner:
         self._reactor.addSystemEventTrigger("before", "shutdown", self._shut_down, drains=router is None)
         if router is None:
             endpoint = cast(Any, UNIXClientEndpoint)(self._reactor, os.environ[SOCKET])
-            factory, name = cast(Any, WampRawSocketClientFactory)(self._create), "the node"
+            factory = cast(Any, WampRawSocketClientFactory)(self._create)
+            name = "the node"
         else:
             from wampha.components import router_client  # noqa: PLC0415 - would slow every component's start
 
@@ -181,7 +185,8 @@ class Runner:
             self._stop()
             raise
         # Wrap the instance's methods, so that overrides in the user's class still run.
-        leave, on_user_error = session.leave, session.onUserError
+        leave = session.leave
+        on_user_error = session.onUserError
 
         def leaving(*args: Any, **kwargs: Any) -> Any:
             self.status = 0  # leaving voluntarily counts as success
@@ -194,7 +199,8 @@ class Runner:
                 session.disconnect()
             return result
 
-        session.leave, session.onUserError = leaving, failed
+        session.leave = leaving
+        session.onUserError = failed
         session.on("join", lambda _, details: _print(f"joined {details.realm} as {details.authid}"))
         session.on("leave", self._left)
         session.on("disconnect", lambda *_, **__: self._ended())
@@ -217,7 +223,8 @@ class Runner:
 
     def _shut_down(self, *, drains: bool) -> defer.Deferred[None] | None:
         """Finish the running calls and leave the realm before the reactor stops, unless the session has ended."""
-        was_stopping, self._stopping = self._stopping, True
+        was_stopping = self._stopping
+        self._stopping = True
         if was_stopping or self._session is None or not self._session.is_attached():
             return None
         drained: defer.Deferred[Any] = defer.succeed(None)

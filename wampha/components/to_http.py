@@ -124,7 +124,8 @@ class Forwarder(TracedSession):
 
     async def onJoin(self, details: Any) -> None:  # noqa: N802 - Autobahn's name
         for each in _required(self.config.extra, "subscriptions"):
-            topic, url = _required(each, "topic"), _required(each, "url")
+            topic = _required(each, "topic")
+            url = _required(each, "url")
             options = SubscribeOptions(match=each.get("match", "exact"))
             await self.subscribe(partial(self._forward, topic, url), topic, options=options)
 

@@ -55,7 +55,8 @@ def warning(settings: Settings) -> str | None:
     cluster = settings.cluster
     if cluster is None or cluster.tls is None or all(cluster.secrets):
         return None
-    trusted, own = read_certificates([cluster.tls.ca]), read_certificates([cluster.tls.certificate])[:1]
+    trusted = read_certificates([cluster.tls.ca])
+    own = read_certificates([cluster.tls.certificate])[:1]
     for key, paths in _other_certificates(settings):
         if not any_signed([each for each in read_certificates(paths) if each not in own], trusted):
             continue

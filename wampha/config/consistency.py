@@ -401,7 +401,8 @@ def _bursts(document: Document) -> Iterator[Problem]:
 
     A client may then send many seconds' worth of messages at once, so the rate limit seems to have no effect.
     """
-    data, burst = document.data, _limit(document.data, "session_messages_burst")
+    data = document.data
+    burst = _limit(document.data, "session_messages_burst")
     for path, limits in (*select(data, "limits"), *_of_realms(data, "roles", EACH, "limits")):
         if not isinstance(limits, dict) or limits.get("session_messages_burst") is not None:
             continue
@@ -473,7 +474,8 @@ def _paths(data: Any) -> Iterator[Problem]:
 def _bridges(data: Any) -> Iterator[Problem]:
     """Check that each HTTP bridge's realm exists and has the bridge's role."""
     for path, section in select(data, "listeners", EACH, "paths", EACH):
-        realm, role = _string(section, "realm"), _string(section, "role")
+        realm = _string(section, "realm")
+        role = _string(section, "role")
         if realm is None or role is None:
             continue
         named = [at for at, name in _strings(data, "realms", EACH, "name") if name == realm]
@@ -512,7 +514,8 @@ def _own_address(data: Any) -> Iterator[Problem]:
 
     If this node is a voter, the address must equal its entry in the list. Otherwise it must not be any voter's address.
     """
-    name, advertise = _string(data, "node", "name"), _string(data, "cluster", "advertise")
+    name = _string(data, "node", "name")
+    advertise = _string(data, "cluster", "advertise")
     voters = {_string(voter, "name"): _string(voter, "address") for _, voter in select(data, "cluster", "voters", EACH)}
     if name is None or advertise is None:
         return
@@ -598,12 +601,14 @@ def _drain(data: Any) -> Iterator[Problem]:
 
 def _limits(data: Any) -> Iterator[Problem]:
     """Check the size limits against each other. For example, a client's queue must hold the largest message."""
-    message, queue = _limit(data, "message_bytes_max"), _limit(data, "client_queue_bytes_max")
+    message = _limit(data, "message_bytes_max")
+    queue = _limit(data, "client_queue_bytes_max")
     for within in ((), ("paths", EACH)):
         for path, own in select(data, "listeners", EACH, *within, "limits", "message_bytes_max"):
             if type(own) is int and own > message:
                 yield path, f"should be at most the node's limits.message_bytes_max ({message})"
-    frame, link_queue = _limit(data, "link_frame_bytes_max"), _limit(data, "link_queue_bytes_max")
+    frame = _limit(data, "link_frame_bytes_max")
+    link_queue = _limit(data, "link_queue_bytes_max")
     if queue < message:
         yield ("limits", "client_queue_bytes_max"), f"should be at least message_bytes_max ({message})"
     if _limit(data, "clients_queue_bytes_max") < queue:

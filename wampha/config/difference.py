@@ -83,7 +83,8 @@ def _compare(before: Any, after: Any, path: Path) -> Iterator[Difference]:
         how = "added" if before is None else "removed" if after is None else ""
         yield Difference(path, how)
         return
-    old, new = parts(before), parts(after)
+    old = parts(before)
+    new = parts(after)
     found = [difference for step in {**old, **new} for difference in _compare_part(old, new, step, (*path, step))]
     yield from found or [Difference(path)]  # the same entries in another order
 
@@ -102,7 +103,8 @@ def _merged(before: _Value, after: _Value, path: Path) -> _Value:
         return after
     if not _has_parts(before, after):
         return before
-    old, new = parts(before), parts(after)
+    old = parts(before)
+    new = parts(after)
     result = {step: _merged(part, new[step], (*path, step)) if step in new else part for step, part in old.items()}
     if isinstance(before, BaseModel) and isinstance(after, BaseModel):
         names = {field.alias or name: name for name, field in type(before).model_fields.items()}

@@ -144,7 +144,9 @@ def _resolve_paths(document: Document, directory: Path) -> None:
 
     `node.run_dir` and the paths inside endpoint strings stay unchanged.
     """
-    data, each, absolute = document.data, consistency.EACH, directory.absolute()
+    data = document.data
+    each = consistency.EACH
+    absolute = directory.absolute()
     _resolve(document, ("node",), absolute, "data_dir")
     for path, module in list(consistency.select(data, "plugins", each, "module")):
         if not str(module).startswith(BUILT_IN):
@@ -208,7 +210,8 @@ def _warn_of_files(document: Document, section: PathInFile, tls: Tls | ClusterTl
 
 
 def _warn_of_trust(document: Document, section: PathInFile, tls: Tls) -> None:
-    trust, cas = Certificates(tls).trust, read_certificates(files_of(tls.client_ca))
+    trust = Certificates(tls).trust
+    cas = read_certificates(files_of(tls.client_ca))
     if any(has_signed(root, each) and not has_signed(each, root) for root in cas for each in cas):
         document.warn((*section, "client_ca"), "has a CA and its root; remove the root, unless you trust all its CAs")
     for warning in trust.warnings:

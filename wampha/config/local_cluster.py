@@ -39,7 +39,9 @@ class LocalCluster:
         self.private: Final = {directory}  # the directories with the files and data of all nodes
         self.names: Final = [f"node{number + 1}" for number in range(count)]
         self.voters: Final = self.names[: max(size for size in (1, 3, 5) if size <= count)]
-        self._path, self._directory, self._isolated = path, directory, isolated
+        self._path = path
+        self._directory = directory
+        self._isolated = isolated
         self._password: Final = secrets.token_hex(16)  # no one needs it
         self._shared: Final = {"name": "dev", "secret": secrets.token_hex(16), "election_timeout_s": timeout_s}
 
@@ -77,7 +79,8 @@ class LocalCluster:
         return loaded, json.dumps(document.data)
 
     def _derive(self, name: str, settings: Settings, data: dict[str, Any]) -> dict[str, Any]:
-        node, run_dir = data.setdefault("node", {}), str(self._directory / name)
+        node = data.setdefault("node", {})
+        run_dir = str(self._directory / name)
         node.update(name=name, workers=1, watch_files_s=0.5)
         node["run_dir"] = run_dir if len(run_dir.encode()) <= _RUN_DIR_LENGTH else None
         self.private.update(map(Path, filter(None, (settings.node.data_dir, settings.node.run_dir))))
@@ -86,7 +89,8 @@ class LocalCluster:
             node["data_dir"] = str(parent / f"{name}-of-{len(self.names)}")  # other voters would not accept the data
         peers = {each: self._port(each, "cluster", 0, _HOST) for each in self.names}
         voters = [{"name": each, "address": f"{_HOST}:{peers[each]}"} for each in self.voters]
-        listen, advertise = f"tcp:{peers[name]}:interface={_HOST}", f"{_HOST}:{peers[name]}"
+        listen = f"tcp:{peers[name]}:interface={_HOST}"
+        advertise = f"{_HOST}:{peers[name]}"
         data["cluster"] = {**self._shared, "listen": listen, "advertise": advertise, "voters": voters}
         data["log"] = {**data.get("log", {}), "format": "json"}
 
@@ -97,7 +101,8 @@ class LocalCluster:
         data["monitoring"] = {**(data.get("monitoring") or {"show_clients": True}), **dashboard}
         if not data["monitoring"].get("auth"):
             self._add_operator(data)
-        urls, ports = [], []
+        urls = []
+        ports = []
         for index, (listener, section) in enumerate(zip(settings.listeners, data["listeners"], strict=True)):
             section["endpoint"], at = self._endpoint(name, index, listener.endpoint, offset)
             ports.append(at)
@@ -116,7 +121,8 @@ class LocalCluster:
 
     def _offset(self, name: str, endpoints: list[str]) -> int:
         """Return the distance of a node's ports from the configured ones, so that no two nodes share a port."""
-        ports, numbers = {address.port for address in map(bind_address, endpoints) if address} - {0}, len(self.names)
+        ports = {address.port for address in map(bind_address, endpoints) if address} - {0}
+        numbers = len(self.names)
         gaps = {one - other for one in ports for other in ports if one and other}
         step = next((step for step in (1, 10, 100) if gaps.isdisjoint(range(step, step * numbers, step))), 1000)
         return step * self.names.index(name)

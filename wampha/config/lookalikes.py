@@ -93,8 +93,10 @@ def misspelling(path: PathInFile, text: str) -> str | None:
         return None
     is_permission = path[-3:-2] == ("permissions",)
     for found in _ANY_PLACEHOLDER.finditer(text):
-        word, literally = found[found.lastindex or 0], f'"{found[0]}" is used literally'
-        before, after = text[: found.start()], text[found.end() :]
+        word = found[found.lastindex or 0]
+        literally = f'"{found[0]}" is used literally'
+        before = text[: found.start()]
+        after = text[found.end() :]
         is_whole = before.rstrip("*")[-1:] in ("", ".") and after.lstrip("*")[:1] in ("", ".")
         is_client = word.lower().startswith("c")
         meant, example = (CLIENT_ID, "the MQTT client id") if is_client else (PLACEHOLDER, "the user's name")

@@ -61,7 +61,8 @@ class PrivateFiles:
 
         The result does not include the configuration file itself.
         """
-        node, cluster = settings.node, settings.cluster
+        node = settings.node
+        cluster = settings.cluster
         files = [os.path.join(node.data_dir, "journal")] if node.data_dir else []
         files += [each.tls.key for each in (*settings.listeners, cluster) if each and each.tls]
         for entry in (*settings.listeners, settings.monitoring):
@@ -167,7 +168,8 @@ class PrivateFilter:
         requested = comparable_name(path.name)
         name = _NUMBERED.sub("", requested)
         for end in (len(name), *(found.start() for found in _COPY.finditer(name))):
-            original, rest = name[:end], name[end:]
+            original = name[:end]
+            rest = name[end:]
             for known in self._private.by_name.get(original, ()):
                 # Without an extension only numbers count: log.1 is a copy of log, and log.html is not.
                 is_copy = not rest or "." in original or (rest[1:2].isdigit() and known in self._private.files)

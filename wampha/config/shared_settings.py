@@ -17,7 +17,8 @@ def with_linking_secrets(before: Settings, after: Settings) -> Settings:
 
     Otherwise the reload would leave this node unable to link to nodes that still have the old secrets.
     """
-    old, new = before.cluster, after.cluster
+    old = before.cluster
+    new = after.cluster
     if old is None or new is None or not set(old.secrets).isdisjoint(new.secrets):
         return after
     return after.model_copy(update={"cluster": new.model_copy(update={"secret": old.secret})})
@@ -25,7 +26,8 @@ def with_linking_secrets(before: Settings, after: Settings) -> Settings:
 
 def with_reachable_voters(before: Settings, after: Settings) -> Settings:
     """Return `after`, but with the names of `before`'s voters if a running cluster cannot change to the new ones."""
-    old, new = before.cluster, after.cluster
+    old = before.cluster
+    new = after.cluster
     if old is None or new is None or share_majority(_names(old), _names(new)):
         return after
     readdressed = {voter.name: voter for voter in new.voters}
@@ -60,7 +62,8 @@ def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
 
     Also warn if `after` adds a cluster that this standalone node cannot create, because it is not one of the voters.
     """
-    old, new = before.cluster, after.cluster
+    old = before.cluster
+    new = after.cluster
     if old is None or new is None:
         obstacle = _founding_obstacle(before, new) if new else None
         return [obstacle] if obstacle else []
@@ -74,7 +77,8 @@ def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
 
 def ignored_settings(before: Settings, after: Settings) -> list[str]:
     """Return the paths of the changed settings that neither a reload nor a restart of one node can put into effect."""
-    old, new = before.cluster, after.cluster
+    old = before.cluster
+    new = after.cluster
     return [path for path in _remedies(old, new) if path != "cluster.tls"] if old and new else []
 
 

@@ -48,7 +48,8 @@ def url_problem(url: str, *, allow_http: bool, allow_loopback: bool = True) -> s
     """Return why a node must not fetch keys from this URL, or None if it may."""
     try:
         parts = urlsplit(url)
-        host, _ = parts.hostname, parts.port
+        host = parts.hostname
+        _ = parts.port
     except ValueError:
         return "is not a valid URL"
     if parts.scheme not in ("https", "http") or not host or not url.isascii() or url.split() != [url]:

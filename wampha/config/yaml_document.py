@@ -116,7 +116,8 @@ class Document:
         places = self.keys if at_key else self.values
         enclosing = path
         while enclosing and enclosing not in places:
-            enclosing, places = enclosing[:-1], self.values
+            enclosing = enclosing[:-1]
+            places = self.values
         return places.get(enclosing, Position(1, 1))
 
     def _lines(self, found: Mapping[tuple[Position, PathInFile], str]) -> list[str]:

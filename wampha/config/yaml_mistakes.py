@@ -71,7 +71,8 @@ def explain(text: str, error: yaml.MarkedYAMLError) -> Mistake:
     for pattern, message, at_context in _PARSER:
         if re.search(pattern, parser_message) is not None:
             if at_context and error.context_mark is not None:
-                line, column = error.context_mark.line, error.context_mark.column
+                line = error.context_mark.line
+                column = error.context_mark.column
             character = lines[line][column : column + 1] if line < len(lines) else ""
             return Mistake(line, column, message.format(character=character))
     return Mistake(line, column, parser_message)

@@ -98,7 +98,8 @@ class Watch(OperatorSession):
         The router calls this when the operator's role has lost a permission. The filter `unwanted` is ignored.
         """
         self.flush()
-        count, self._sample = len(self._sample), []
+        count = len(self._sample)
+        self._sample = []
         self._skipped += count
         return count
 
@@ -158,7 +159,8 @@ class Live:
         Return an HttpResponse with an error instead if the request is invalid, or the operator has no role in the
         realm.
         """
-        operator, realm = request.operator, request.query["realm"]
+        operator = request.operator
+        realm = request.query["realm"]
         if operator is None or operator.role is None:
             return text("This needs a WAMP role. Give the operator a `role` in monitoring.auth.", HTTPStatus.FORBIDDEN)
         if operator.realm not in (None, realm):

@@ -39,14 +39,16 @@ class OperatorSession(LocalClient):
 
     def __init__(self, host: Host, request: HttpRequest) -> None:
         """Prepare a session for the operator who sent `request`, in the realm that its parameter `realm` names."""
-        operator, realm = request.operator, request.query["realm"]
+        operator = request.operator
+        realm = request.query["realm"]
         assert operator is not None and operator.role is not None, "the route has checked this"
         login = FixedLogin(realm, Grant(operator.name, operator.role, "ticket", "dashboard", verified=True))
         peer = ClientAddress(request.peer.endpoint, request.peer.host, "dashboard", "json")
         super().__init__(router=host.router, clock=host.clock, realm=realm, login=login, peer=peer)
         self.operator: Final = operator
         self._host: Final = host
-        lifetime, on_logout = request.login or Lifetime(), partial(self.close, _LOGGED_OUT)
+        lifetime = request.login or Lifetime()
+        on_logout = partial(self.close, _LOGGED_OUT)
         self.on_ended = partial(lifetime.forget, on_logout)
         lifetime.observe(on_logout)
 

@@ -191,7 +191,8 @@ class Operators:
                 respond(json({"token": self._new_token(result), "operator": self._operator_json(result.operator)}))
                 return
             if isinstance(result, SessionRefused):
-                fields, result = {**fields, "operator": "", "cause": result.cause}, response_to(result)
+                fields = {**fields, "operator": "", "cause": result.cause}
+                result = response_to(result)
             self._audit.record("operator_login_failed", {**fields, "status": int(result.status)})
             respond(result)
 
@@ -204,7 +205,8 @@ class Operators:
         own = [key for key, login in self._logins.items() if login.account.operator == account.operator]
         if len(own) >= _TOKENS_MAX:
             self._end_login(own[0])
-        token, lifetime_s = self._passwords.new_token(), self._rules.lifetime_s
+        token = self._passwords.new_token()
+        lifetime_s = self._rules.lifetime_s
         if isinstance(account, TokenAccount):
             lifetime_s = max(0.0, min(lifetime_s, (account.expires_ms - self._clock.wall_ms()) / 1000))
             others = [key for key, login in self._logins.items() if isinstance(login.account, TokenAccount)]

@@ -39,7 +39,9 @@ def _handle(router: Router, name: str, handler: Handler, request: HttpRequest, r
 
 def _is_usable(router: Router, operator: Operator, name: str, row: Mapping[str, Any]) -> bool:
     """Return True if the operator may watch the row's topic or call its procedure, or if an authorizer decides that."""
-    realm, match, uri = row["realm"], row["match"], row["uri"]
+    realm = row["realm"]
+    match = row["match"]
+    uri = row["uri"]
     if operator.realm not in (None, realm) or uri.endswith("…"):  # the list has shortened this URI
         return False
     if name == "procedures" and not operator.may_act:

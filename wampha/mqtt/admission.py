@@ -56,7 +56,8 @@ class Acceptor:
             raise Refused("enhanced authentication is not supported; use a password", Reason.BAD_AUTHENTICATION_METHOD)
         if not connect.client_id and connect.version != V5 and not (connect.version == V4 and connect.clean):
             raise Refused("the client id is empty; that needs MQTT 3.1.1 and a clean session", Reason.CLIENT_ID_INVALID)
-        gateway, settings = self._gateway, self._gateway.settings
+        gateway = self._gateway
+        settings = self._gateway.settings
         client_id = connect.client_id or f"{ASSIGNED}{gateway.host.random_source.bytes(_ASSIGNED_BYTES).hex()}"
         auth = gateway.listener_auth if settings.auth else connection.service.listener_auth
         session = MqttSession(gateway, client_id, auth)
@@ -139,11 +140,14 @@ class HandOvers:
 
     async def _offer_in_turn(self, session: MqttSession) -> None:
         """Offer the session to each other member. One that timed out waiting for a broken link gets a second offer."""
-        others, now, causes = deque(self._others()), self._host.clock.now, dict[str, str]()
+        others = deque(self._others())
+        now = self._host.clock.now
+        causes = dict[str, str]()
         others.rotate(next(self._turns))
         nodes = sorted(others, key=self._moves.guests.unlinked.__contains__)
         while nodes and session.state is State.OFFLINE:
-            owner, began = nodes.pop(0), now()
+            owner = nodes.pop(0)
+            began = now()
             result = await self._moves.ask(owner, self._question(session))
             if result.answers.get(owner):
                 return
@@ -171,7 +175,8 @@ class HandOvers:
         self._lost.clear()
 
     def _question(self, session: MqttSession) -> Adopt:
-        wamp, now = session.session, self._host.clock.now()
+        wamp = session.session
+        now = self._host.clock.now()
         proved = wamp.grant.proved
         if proved is not None and wamp.grant.authprovider != SIGNED:  # a token's digest covers no secret
             proved = msgspec.structs.replace(proved, standing=b"")
@@ -196,7 +201,9 @@ class HandOvers:
             answer(False)
             return
         session = MqttSession(gateway, adopt.client_id, login[0], FixedLogin(adopt.realm, login[1]))
-        session.peer, session.expiry_s, session.will_delay_s = _HANDED_OVER, adopt.expiry_s, adopt.will_delay_s
+        session.peer = _HANDED_OVER
+        session.expiry_s = adopt.expiry_s
+        session.will_delay_s = adopt.will_delay_s
         session.on_settled = answer
         self._arriving.add(session)
         await Opening(session, self._moves).run(hello(adopt.realm), will=adopt.will, only=adopt.session)
@@ -204,7 +211,8 @@ class HandOvers:
 
     def _login(self, adopt: Adopt, gateway: Gateway) -> tuple[ListenerAuth, Grant] | None:
         """Return the settings here that know the session's user, and its grant. Return None if the user is gone."""
-        grant, proved = Grant(**msgspec.structs.asdict(adopt.grant), verified=adopt.is_verified), adopt.proved
+        grant = Grant(**msgspec.structs.asdict(adopt.grant), verified=adopt.is_verified)
+        proved = adopt.proved
         if proved is None:
             return gateway.listener_auth, grant
         listeners = self._host.listeners.configured

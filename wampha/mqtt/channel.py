@@ -85,7 +85,8 @@ class Channel:
         message = copy.message
         assert message.payload is not None, "the message is encoded"
         head = _HEAD | is_repeat << 3 | copy.qos << 1 | copy.retain
-        topic, middle = message.topic, copy.id.to_bytes(2) if copy.qos else b""
+        topic = message.topic
+        middle = copy.id.to_bytes(2) if copy.qos else b""
         if self.version != V5:
             return self.write(packet(head, topic + middle + message.payload))
         properties = message.properties

@@ -123,7 +123,8 @@ class MqttConnection(ClientConnection):
             self._lacking -= len(data)
             if self._lacking > 0:
                 return
-            data, self._unread = bytes(unread), None
+            data = bytes(unread)
+            self._unread = None
         try:
             at = self._read_packets(data)
         except Refused as refused:
@@ -134,14 +135,17 @@ class MqttConnection(ClientConnection):
 
     def _read_packets(self, data: bytes) -> int:
         """Return the offset of the first unhandled packet, and set `_lacking` for it."""
-        at, end, self._lacking = 0, len(data), 0
+        at = 0
+        end = len(data)
+        self._lacking = 0
         if not self._version and data and data[0] >> 4 != CONNECT:
             raise Violation("the first packet is not CONNECT; this port expects MQTT", Reason.PROTOCOL_ERROR)
         for _ in PORTION:
             if at == end or not self.flowing:
                 return at
             try:
-                size, body = data[at + 1], at + 2
+                size = data[at + 1]
+                body = at + 2
                 if size >= ONE_BYTE:
                     size, body = read_length(data, at)
             except IndexError:
@@ -178,7 +182,8 @@ class MqttConnection(ClientConnection):
         if needed > len(data):
             self._lacking = needed - len(data)
             return at
-        topic, violation = read_binary(data, body)[0], self._too_large(after - at)
+        topic = read_binary(data, body)[0]
+        violation = self._too_large(after - at)
         self._deliver(Unfit(topic, qos, int.from_bytes(data[needed - 2 : needed]), str(violation), violation.reason))
         if after > len(data):
             self._unread, self._lacking, self._skipping = bytearray(), 1, after - len(data)
@@ -217,7 +222,8 @@ class MqttConnection(ClientConnection):
             self.service.write_batcher.reached(int(took_s * _RECEIVERS_PER_S))
 
     def _retry_pending(self) -> bool:
-        packet, self._kept = self._kept, None
+        packet = self._kept
+        self._kept = None
         if self.phase is OPEN:
             try:
                 self._deliver(packet)
@@ -263,7 +269,8 @@ class MqttConnection(ClientConnection):
     def _check_keep_alive(self, session: Receiver) -> None:
         if isinstance(self.transport, LeanTlsTransport):
             self._heard_at = max(self._heard_at, self.transport.heard_at)
-        silent_s, deadlines = self.service.clock.now() - self._heard_at, self.service.deadlines
+        silent_s = self.service.clock.now() - self._heard_at
+        deadlines = self.service.deadlines
         if (left_s := _KEEP_ALIVE_FACTOR * self.keep_alive_s - silent_s) > 0:
             deadlines.rest(self, left_s)
         elif not self.has_input() and deadlines.may_abort():
@@ -278,7 +285,10 @@ class MqttConnection(ClientConnection):
             self.session.on_drained()
 
     def ended(self) -> None:
-        session, self.session, self._unread, self.shortcuts = self.session, None, None, _NO_SHORTCUTS
+        session = self.session
+        self.session = None
+        self._unread = None
+        self.shortcuts = _NO_SHORTCUTS
         vars(self).pop("channel", None)  # it forms a cycle with the outbox
         if session is not None:
             try:

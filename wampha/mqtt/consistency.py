@@ -138,9 +138,12 @@ def _sections_of(name: str, settings: Settings) -> list[Realm]:
 
 def _limit_warnings(listener: ListenerSettings, settings: Settings) -> _Problems:
     """Yield a warning for each limit that durable sessions do not follow."""
-    own, every = listener.mqtt, [each.mqtt for each in settings.listeners if MQTT in each.protocols]
-    is_extended, wanted = any(each.extended_queues for each in every), settings.limits.client_queue_bytes_max
-    size, room = EXTENDED_BYTES_MAX if is_extended else QUEUE_BYTES_MAX, max(each.queues_bytes_max for each in every)
+    own = listener.mqtt
+    every = [each.mqtt for each in settings.listeners if MQTT in each.protocols]
+    is_extended = any(each.extended_queues for each in every)
+    wanted = settings.limits.client_queue_bytes_max
+    size = EXTENDED_BYTES_MAX if is_extended else QUEUE_BYTES_MAX
+    room = max(each.queues_bytes_max for each in every)
     if wanted > min(size, room) and (wanted > size or "client_queue_bytes_max" in settings.limits.model_fields_set):
         advice = "raise queues_bytes_max" if room < size else "lower it" if is_extended else "set extended_queues"
         message = f"limits.client_queue_bytes_max applies to durable sessions only up to {min(size, room) / MIB:g} MiB"

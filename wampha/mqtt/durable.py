@@ -83,7 +83,8 @@ class Durable:
         self._outgoing: Final = outgoing
         self._subscriber: Final = subscriber
         self._readers: Final = readers
-        self._after, self._saved = self._state.after, owned.state
+        self._after = self._state.after
+        self._saved = owned.state
         self._timer: Cancellable | None = None
         self._steps = 0  # since the last save
         self._listens = 0  # pending ones
@@ -111,7 +112,9 @@ class Durable:
 
         A refused filter queues nothing until a later session may subscribe to it. A refused group is left.
         """
-        state, copies, released = self._state, list[Copy](), list(self._state.released)
+        state = self._state
+        copies = list[Copy]()
+        released = list(self._state.released)
         for serial, packet_id, qos in state.unfinished:
             found = dict(self.owned.read(serial - 1, 1)).get(serial)
             if found is not None and self._is_in_doubt(found):
@@ -139,17 +142,20 @@ class Durable:
         self._save()  # also before a deletion, which counts the messages that are left
         if expiry_s != 0:
             self._outgoing.owner.report_dropped([*self._outgoing.unkept()].count(False), _UNKEPT)
-        self._is_open, self._outgoing.inbox = False, None
+        self._is_open = False
+        self._outgoing.inbox = None
         self.owned.close(expiry_s, done)
 
     # ---- filters
 
     def listen(self, texts: Collection[str], done: Stored, *, keeps_refused: bool = False) -> None:
         """Make the inbox agree with the subscriber about these filters. `done` gets those that have no room."""
-        added, removed = dict[str, requests.Filter](), list[requests.Filter]()
+        added = dict[str, requests.Filter]()
+        removed = list[requests.Filter]()
         self._save()  # it frees the finished events of the seats that end, and notes the retained messages
         for text in texts:
-            old, wanted = self._filters.pop(text, None), self._subscriber.filter(text)
+            old = self._filters.pop(text, None)
+            wanted = self._subscriber.filter(text)
             new = None if wanted is None else self._stored(wanted, old)
             if new is None and keeps_refused and old is not None and not old.group:
                 new = msgspec.structs.replace(old, queues=False)
@@ -183,14 +189,16 @@ class Durable:
 
     def _stored(self, wanted: Filter, old: requests.Filter | None) -> requests.Filter:
         """Convert a filter. A member stays in its group, also with a new role."""
-        pattern, name = self._pattern(wanted.text), split_group(wanted.text)[0]
+        pattern = self._pattern(wanted.text)
+        name = split_group(wanted.text)[0]
         group = name and (old.group if old else self._group(pattern, name))
         return requests.Filter(pattern, group, _encode(wanted), wanted.qos > 0)
 
     def _group(self, pattern: str, name: str) -> str:
         """Choose a new member's group. By default, a device cannot join that of a backend (protocol rule 239)."""
         role = self._wamp.session.authrole
-        own, existing = f"{role}/{name}", [g for g in self.owned.groups(pattern) if g.rpartition("/")[2] == name]
+        own = f"{role}/{name}"
+        existing = [g for g in self.owned.groups(pattern) if g.rpartition("/")[2] == name]
         if own in existing:
             return own
         if self._wamp.settings.groups_across_roles:
@@ -347,17 +355,24 @@ class Durable:
         if self._seats and self._steps == self._outgoing.window:
             self.save(lambda: None)
         elif self._timer is None:
-            host, job = self._wamp.host, Job(in_steps((self,), Durable._save))
+            host = self._wamp.host
+            job = Job(in_steps((self,), Durable._save))
             self._timer = host.clock.call_later(_SAVE_S, host.work.run, Durable, job)
 
     def _save(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        waiting, released = self._waiting, self._released
-        self._waiting, self._released, self._timer, self._steps = [], [], None, 0
+        waiting = self._waiting
+        released = self._released
+        self._waiting = []
+        self._released = []
+        self._timer = None
+        self._steps = 0
         if not self._is_open:
             return
-        outgoing, unfinished, unkept = self._outgoing, list[tuple[int, int, int]](), 0
+        outgoing = self._outgoing
+        unfinished = list[tuple[int, int, int]]()
+        unkept = 0
         finished = {each: set(taken) for each, taken in self._seats.items() if taken}
         for each, serial, _ in self._dealt or ():
             finished.get(each, set()).discard(serial)

@@ -68,7 +68,9 @@ class MqttExtension(Extension):
         from wampha.mqtt.moves import Moves
         from wampha.mqtt.readers import Readers
 
-        host, guests, gateways = self.host, Guests(self.host), list[Gateway]()
+        host = self.host
+        guests = Guests(self.host)
+        gateways = list[Gateway]()
         self._gateways, self._moves = gateways, Moves(host, guests)
         self._hand_overs = HandOvers(host, self._moves, gateways)
         self._readers = Readers(host)

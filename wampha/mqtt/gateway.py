@@ -50,7 +50,8 @@ class Gateway:
         self.readers: Final = readers
         self._stores: Final = host.router.stores
         self._expiry_key: Final = f"mqtt.session_expiry_max_s of MQTT listener {number}"
-        count, size = max(each.kept_sessions_max for each in whole), max(each.queues_bytes_max for each in whole)
+        count = max(each.kept_sessions_max for each in whole)
+        size = max(each.queues_bytes_max for each in whole)
         is_extended = any(each.extended_queues for each in whole)
         self.inbox_limits: Final = InboxLimits(count, host.limits.client_queue_bytes_max, size, is_extended)
         self.budget: Final = QueueBudget(settings.queues_bytes_max)
@@ -83,7 +84,8 @@ class Gateway:
 
     def has_room(self, realm: str, arriving: int = 0) -> bool:
         """Return True if the realm may keep one more session. Below an equal share, it may use the limit twice."""
-        limit, realms = self.settings.kept_sessions_max, len(self.offline) + (realm not in self.offline)
+        limit = self.settings.kept_sessions_max
+        realms = len(self.offline) + (realm not in self.offline)
         is_modest = realms > 1 and (self.offline[realm] + arriving) * realms < limit
         return self.offline.total() + arriving < (2 * limit if is_modest else limit)
 

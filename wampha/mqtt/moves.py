@@ -180,7 +180,9 @@ class Moves:
 
     async def fetch(self, holder: SessionRow, taker: MqttSession, on_progress: Callable[[], None]) -> list[Copy]:
         """Return the holder's queued messages, including all that were published before this call."""
-        copies, data, is_first = list[Copy](), bytearray(), True
+        copies = list[Copy]()
+        data = bytearray()
+        is_first = True
         session = taker.session
         while True:
             result = await self.ask(holder.owner, Fetch(holder.id, session.id, is_first))
@@ -252,7 +254,8 @@ class Moves:
         answer(piece)
 
     async def _next_piece(self, session: MqttSession, export: _Export) -> Piece | None:
-        size, wamp = min(_PIECE_BYTES, self._host.limits.gather_answer_bytes_max // 2), session.session
+        size = min(_PIECE_BYTES, self._host.limits.gather_answer_bytes_max // 2)
+        wamp = session.session
         is_exhausted = False
         for _ in range(_PIECE_STEPS):
             if session.state is not State.OFFLINE:

@@ -141,7 +141,8 @@ class Opening:
 
     async def _accept_will(self, will: Publish) -> bool:
         """Convert the will. Before MQTT 5.0, a client connects without a will that it could never publish."""
-        wamp, connection = self._session.wamp, self._session.connection
+        wamp = self._session.wamp
+        connection = self._session.connection
         try:
             try:
                 await self._prepare_testament(will)
@@ -184,7 +185,8 @@ class Opening:
                 state = None if holder is None else await self._wait(self._moves.release(holder, clean=clean))
                 silent = state is not None and state.has_will
                 if holder is not None and state is not None and not await self._copy(holder, state):
-                    silent, state = silent and state.is_durable, None
+                    silent = silent and state.is_durable
+                    state = None
                 if only and state is None:
                     raise Refused("the session cannot continue here", Reason.SERVER_UNAVAILABLE)
                 if holder is not None and state is None and self._may_act_late(holder):
@@ -236,7 +238,8 @@ class Opening:
         return 0 if holder is None or is_gone else holder.id
 
     async def _take_key(self, expected: int | None, *, silent: bool) -> None:
-        session, wamp = self._session, self._session.session
+        session = self._session
+        wamp = self._session.session
         take = partial(session.take_key, session.client_id, expected=expected, silent=silent)
         session.is_taking = True
         error = await self._wait(self._answer(take))
@@ -249,7 +252,8 @@ class Opening:
 
     async def _copy(self, holder: SessionRow, state: KeptState) -> bool:
         """Copy a kept session without losing or repeating a message. Return False if that cannot be done."""
-        session, moves = self._session, self._moves
+        session = self._session
+        moves = self._moves
         if state.is_durable:  # a hand-over takes only its delayed will
             session.is_durable = session.on_settled is not None
             return session.is_durable
@@ -336,7 +340,8 @@ class Opening:
             raise Refused("the session's filters cannot be authorized now", Reason.SERVER_UNAVAILABLE) from None
         inbox.check_filters()
         await self._wait(self._answer(inbox.start))
-        session.is_durable, session.publisher.inbox = True, inbox
+        session.is_durable = True
+        session.publisher.inbox = inbox
         session.publisher.restore(inbox.inherited)
         return inbox.owned.present
 

@@ -130,7 +130,8 @@ class Outgoing:
 
     def attach(self, channel: Channel, doubtful: Sequence[int] = ()) -> None:
         """Send to a new connection, first the unacknowledged packets. The ids in `doubtful` get PUBREL once."""
-        self._channel, self.is_sure = channel, not doubtful
+        self._channel = channel
+        self.is_sure = not doubtful
         for packet_id in chain(self.released, doubtful):
             channel.write(ack(channel.version, PUBREL, packet_id))
         self._budget.enforce()  # after `prepend`
@@ -140,7 +141,8 @@ class Outgoing:
         self._channel = None
         if self._in_flight:
             self._own_queue().extendleft(reversed(self._in_flight.values()))
-        self._in_flight, self._unsaved = NO_ITEMS, ()
+        self._in_flight = NO_ITEMS
+        self._unsaved = ()
         self._remove(lambda entry: not entry.qos)
 
     def clear(self) -> int:
@@ -168,7 +170,9 @@ class Outgoing:
 
     def _sends_at_once(self, copy: Copy) -> bool:
         """Do the work of `append` and `send` for QoS 1 or 2, if nothing makes the message wait. Return True if so."""
-        channel, in_flight, message = self._channel, self._in_flight, copy.message
+        channel = self._channel
+        in_flight = self._in_flight
+        message = copy.message
         if channel is None or self._queue or self.pauses or len(in_flight) + len(self.released) >= self.window:
             return False
         if message.payload is None or message.expires_at is not None or self.size > _AT_ONCE_BYTES or channel.is_slow:
@@ -211,7 +215,8 @@ class Outgoing:
 
         Retained messages go after live ones, because they free little memory.
         """
-        now, policy = self._host.clock.now(), self.owner.slow_policy()
+        now = self._host.clock.now()
+        policy = self.owner.slow_policy()
         self._remove(lambda entry: type(entry) is Copy and not entry.source and _has_expired(entry, now))
         drop = partial(self._remove, size=size, newest_first=policy is not SlowPolicy.DROP_OLDEST)
         count = drop(lambda entry: not entry.qos and type(entry) is Copy) + drop(lambda entry: not entry.qos)
@@ -227,7 +232,9 @@ class Outgoing:
 
     def _remove(self, is_unwanted: Callable[[_Entry], bool], *, size: int = 0, newest_first: bool = False) -> int:
         """Remove unwanted entries until at most `size` bytes remain. Return the number of their messages."""
-        queue, kept, count = self._queue or deque(), list[_Entry](), 0
+        queue = self._queue or deque()
+        kept = list[_Entry]()
+        count = 0
         take, put_back = (queue.pop, queue.extend) if newest_first else (queue.popleft, queue.extendleft)
         while queue and self.size > size:
             if is_unwanted(entry := take()):
@@ -255,7 +262,8 @@ class Outgoing:
             if isinstance(entry, Copy):
                 yield entry
                 continue
-            left, rest = entry.left, entry.rest()
+            left = entry.left
+            rest = entry.rest()
             while left and room > 0:
                 left -= 1
                 yield (copy := next(rest))
@@ -291,7 +299,8 @@ class Outgoing:
 
     def send(self, room: int = _AT_ONCE_BYTES) -> None:
         """Send queued messages in order, until the client must first read or acknowledge some."""
-        channel, queue = self._channel, self._own_queue() if self.inbox else self._queue
+        channel = self._channel
+        queue = self._own_queue() if self.inbox else self._queue
         while (queue or self.inbox) and channel is not None and not (self._is_due or self.pauses or channel.is_slow):
             if room <= 0:
                 self.send_soon()
@@ -322,7 +331,8 @@ class Outgoing:
         return self.inbox is not None and bool(copy.source) and self.inbox.keeps_unencoded(copy.message)
 
     def _lacks_low_id(self) -> bool:
-        used, released = self._in_flight, self.released
+        used = self._in_flight
+        released = self.released
         return len(used) + len(released) >= WINDOW_MAX and all(each in used or each in released for each in _LOW_IDS)
 
     def _is_half_full(self) -> bool:
@@ -348,7 +358,8 @@ class Outgoing:
             self._budget.enforce()
 
     def _write(self, channel: Channel, copy: Copy) -> None:
-        expires, is_repeat = copy.message.expires_at is not None, copy.id > 0
+        expires = copy.message.expires_at is not None
+        is_repeat = copy.id > 0
         if copy.message.payload is None or (expires and _has_expired(copy, self._host.clock.now())):
             self._budget.remove(self, copy)
             if self.inbox is not None and copy.source and copy.message.payload is not None:
@@ -379,7 +390,8 @@ class Outgoing:
     def _on_saved(self) -> None:
         """Send the message whose identifier is now saved, and those that waited only for it (protocol rule 233)."""
         while self._unsaved and self._channel is not None:
-            copy, self._unsaved = self._unsaved[0], self._unsaved[1:]
+            copy = self._unsaved[0]
+            self._unsaved = self._unsaved[1:]
             if copy.qos and _has_expired(copy, self._host.clock.now()):
                 self._drop_unsaved(copy)
             else:
@@ -424,7 +436,9 @@ class Outgoing:
 
     def acknowledge(self, packet: Ack) -> None:
         """Handle a PUBACK, PUBREC or PUBCOMP. Raise Violation if its message expects another of the three."""
-        channel, copy, self.is_sure = self._channel, self._in_flight.get(packet.id), True
+        channel = self._channel
+        copy = self._in_flight.get(packet.id)
+        self.is_sure = True
         if channel is None or (copy and self.inbox and packet.kind == PUBCOMP):  # it answers a doubtful id
             return
         if copy is None:

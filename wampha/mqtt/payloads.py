@@ -148,7 +148,8 @@ class Native(Value):
         """Convert a payload like `decode`, but never keep its bytes."""
         if not data:
             return DELETION
-        family, limits = self._family, self._limits
+        family = self._family
+        limits = self._limits
         if validation.exceeds(family, data, elements_max := min(limits.message_elements_max, _NATIVE_ELEMENTS_MAX)):
             raise _invalid(f"it has more than {elements_max} elements; use the type value for such payloads")
         try:

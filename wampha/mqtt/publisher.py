@@ -95,7 +95,8 @@ class Publisher:
         After RetryLater, the packet must come again through `publish`.
         """
         at = 2 + (body[0] << 8 | body[1]) if len(body) > 1 else 2
-        topic, channel = self._topics.get(body[2:at]), self.channel
+        topic = self._topics.get(body[2:at])
+        channel = self.channel
         if topic is None or type(topic.mapping) is not Value or channel is None or self.origin or at > len(body):
             return False
         if channel.version == V5:
@@ -113,8 +114,10 @@ class Publisher:
     def publish_acknowledged(self, body: bytes) -> bool:
         """Do the same as `publish_plain` for QoS 1."""
         at = 2 + (body[0] << 8 | body[1]) if len(body) > 1 else 2
-        packet_id, channel = int.from_bytes(body[at : at + 2]), self.channel
-        topic, at = self._topics.get(body[2:at]), at + 2
+        packet_id = int.from_bytes(body[at : at + 2])
+        channel = self.channel
+        topic = self._topics.get(body[2:at])
+        at = at + 2
         if topic is None or type(topic.mapping) is not Value or channel is None or self.origin or at > len(body):
             return False
         if len(self._receipts) >= PACKET_ID_MAX or not packet_id:
@@ -123,7 +126,8 @@ class Publisher:
             if at == len(body) or body[at]:
                 return False
             at += 1
-        receipt, payload = _Receipt(PUBACK, packet_id), topic.mapping.arguments(body[at:])
+        receipt = _Receipt(PUBACK, packet_id)
+        payload = topic.mapping.arguments(body[at:])
         self._request(model.Publish(self._wamp.request_id(), ACKNOWLEDGED_OPTIONS, topic.uri, payload), receipt)
         if receipt.reason is None or self._receipts:
             self._own_receipts().append(receipt)
@@ -263,7 +267,8 @@ class Publisher:
 
     def _is_unheard(self, uri: str) -> bool:
         """Return True if no node has a subscription or a job queue for this topic."""
-        host, realm = self._wamp.host, self._wamp.session.realm
+        host = self._wamp.host
+        realm = self._wamp.session.realm
         routes = host.ledger.tables.routes.get(realm)
         if (routes is not None and routes.match(uri)) or host.router.inboxes.wants(realm, uri):
             return False
@@ -277,7 +282,8 @@ class Publisher:
             isinstance(refused, AuthorizerError) or "repeat_max_s" in self._wamp.settings.model_fields_set
         )
         if may_drop and receipt is not None and self._repeats.is_overdue((self._wamp.sender(), topic, receipt.id)):
-            closes, refused = False, type(refused)(f"{refused}; {_DROPPED} (mqtt.repeat_max_s)", refused.reason)
+            closes = False
+            refused = type(refused)(f"{refused}; {_DROPPED} (mqtt.repeat_max_s)", refused.reason)
         self._wamp.report("PUBLISH", topic, refused)
         if receipt is None:
             return
@@ -309,7 +315,8 @@ class Publisher:
         self._send_receipts()
 
     def _send_receipts(self) -> None:
-        channel, receipts = self.channel, self._receipts
+        channel = self.channel
+        receipts = self._receipts
         while channel is not None and receipts and (reason := receipts[0].reason) is not None:
             receipt = receipts[0]
             if receipt.kind == PUBREC and receipt.id in self.received and receipt.id not in self._confirmed:

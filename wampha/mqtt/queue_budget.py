@@ -47,7 +47,8 @@ class QueueBudget:
         if not queue.size:
             self._queues[queue] = None
         if isinstance(entry, Copy):
-            message, entry.size = entry.message, size_of(entry)
+            message = entry.message
+            entry.size = size_of(entry)
             if message.holders:
                 self.size -= _MESSAGE_BYTES + message.size
             message.holders += 1
@@ -87,7 +88,8 @@ class QueueBudget:
         spared = {queue for queue in self._queues if queue.is_online and queue.size <= _SPARED_BYTES}
         if 2 * sum(queue.size for queue in spared) > self._bytes_max:
             spared.clear()
-        queues, sizes = [queue for queue in self._queues if queue not in spared], Counter[str]()
+        queues = [queue for queue in self._queues if queue not in spared]
+        sizes = Counter[str]()
         for queue in queues:
             sizes[queue.realm] += queue.size
         ((fullest, _),) = sizes.most_common(1)

@@ -141,7 +141,9 @@ def _denied(
     if not denying:
         return []
     # Only a name that the topic contains makes a difference, so most sessions share one verdict.
-    names, verdicts, found = set(map(unquote, topic.split("."))), dict[tuple[object, ...], bool](), []
+    names = set(map(unquote, topic.split(".")))
+    verdicts = dict[tuple[object, ...], bool]()
+    found = []
     for each in inboxes:
         authid, role_name, kind, _ = each.user
         if each.holder and role_name in denying:

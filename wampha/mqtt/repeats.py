@@ -44,7 +44,8 @@ class Repeats:
         return True
 
     def _add(self, key: int) -> _Refusals:
-        now, known = self._clock.now(), self._refused.pop(key, None)
+        now = self._clock.now()
+        known = self._refused.pop(key, None)
         if known is None or now - known.last_at > _FORGET_S:
             known = _Refusals(0, 0.0, now)
         repeated_s = known.repeated_s + min(now - known.last_at, _PAUSE_MAX_S)

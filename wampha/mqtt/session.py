@@ -180,7 +180,9 @@ class MqttSession(RouterClient, metaclass=_SessionType):
 
     def opened(self, *, present: bool, properties: Properties) -> None:
         """Send CONNACK, or go offline at once if there is no connection."""
-        self.on_login, self.on_ended, self.is_taking = None, None, False
+        self.on_login = None
+        self.on_ended = None
+        self.is_taking = False
         self._enter(State.ONLINE)
         if self.is_bridge or any(each.no_local for each in self.subscriber.filters()):
             self.publisher.origin = self._origin()
@@ -205,15 +207,18 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         self._awaiting += (callback,)
 
     def _enter(self, state: State) -> None:
-        former, self.state = self.state, state
+        former = self.state
+        self.state = state
         self.gateway.online += (state is State.ONLINE) - (former is State.ONLINE)
         if State.OFFLINE in (state, former) and not self.is_durable:
             self.gateway.count_offline(self.realm.name, 1 if state is State.OFFLINE else -1)
-        waiting, self._awaiting = self._awaiting, ()
+        waiting = self._awaiting
+        self._awaiting = ()
         for callback in waiting:
             callback()
         if state is not State.ONLINE and self.on_settled is not None:
-            on_settled, self.on_settled = self.on_settled, None
+            on_settled = self.on_settled
+            self.on_settled = None
             on_settled(state is State.OFFLINE)
 
     # ---- the inbox
@@ -279,7 +284,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
             self._unstored.append(done)
 
     def _on_inbox_added(self, _: WampError | None) -> None:
-        waiting, self._unstored = self._unstored or [], None
+        waiting = self._unstored or []
+        self._unstored = None
         if self.state is not _ONLINE:
             return
         if self.inbox is not None:
@@ -294,13 +300,16 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         self.is_durable = not refused
 
     def close_inbox(self, expiry_s: int | None = None) -> None:
-        inbox, self.inbox, self.publisher.inbox = self.inbox, None, None
+        inbox = self.inbox
+        self.inbox = None
+        self.publisher.inbox = None
         if inbox is not None:
             self._closing = []
             inbox.close(expiry_s if self.is_durable else 0, self._on_inbox_closed)
 
     def _on_inbox_closed(self) -> None:
-        waiting, self._closing = self._closing or [], None
+        waiting = self._closing or []
+        self._closing = None
         for callback in waiting:
             callback()
 
@@ -437,7 +446,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
             self.lost(_ending(refused))
 
     def _disconnect(self, refused: Refused | None) -> None:
-        connection, self.connection = self.connection, None
+        connection = self.connection
+        self.connection = None
         if connection is None:
             return
         connection.session, channel = None, connection.channel

@@ -96,7 +96,8 @@ def _can_narrow(actives: tuple[_Active, ...]) -> bool:
 
 def _may_share(permissions: Permissions, patterns: Patterns) -> bool:
     """Return True if the permissions cover all topics that a filter matches. Its subscription may be wider."""
-    is_literal, literals = patterns.is_literal, iter(patterns.literals.split("."))
+    is_literal = patterns.is_literal
+    literals = iter(patterns.literals.split("."))
     starts_open = is_literal is not None and not is_literal.startswith(b"\1")
     judge = partial(permissions.judge, "subscribe", hidden=_HIDDEN if starts_open else ())
     if (is_allowed := judge(*patterns.parts[0])[0]) or not (is_literal and patterns.parts[0][0] == PREFIX):
@@ -154,7 +155,8 @@ class Subscriber:
             self._make_plan(message)
         elif self._direct and not message.qos and self._direct.write_plain(message):
             return
-        qos, self._direct = self._plan, None
+        qos = self._plan
+        self._direct = None
         if (inbox := self._outgoing.inbox) is not None and inbox.has_queued(message):
             return
         if qos == _SELECTIVE:
@@ -163,12 +165,14 @@ class Subscriber:
             self._direct = self._outgoing.add(message, message.qos and min(qos, message.qos), False, ())
 
     def _make_plan(self, message: Message) -> None:
-        self._plan, self._plan_routes = -1, message.routes
+        self._plan = -1
+        self._plan_routes = message.routes
         for route in message.routes:
             if actives := self._by_route.get(route.id):
                 plan = actives[0].plan if len(actives) == 1 else _SELECTIVE
                 if plan != _SELECTIVE and (patterns := actives[0].patterns) is not _WHOLE:
-                    plan, self._plan_routes = plan if patterns.accepts(message.uri) else -1, None
+                    plan = plan if patterns.accepts(message.uri) else -1
+                    self._plan_routes = None
                 self._plan = max(self._plan, plan)
 
     def detach(self) -> None:
@@ -184,7 +188,9 @@ class Subscriber:
 
     def select(self, message: Message, is_chosen: Callable[[str], bool] | None = None) -> Copy | None:
         """Compare a message with each filter that is not shared, or with the shared ones that `is_chosen` accepts."""
-        qos, as_published, identifiers = -1, False, list[int]()
+        qos = -1
+        as_published = False
+        identifiers = list[int]()
         for route in message.routes:
             if not (actives := self._by_route.get(route.id)):
                 continue
@@ -195,7 +201,8 @@ class Subscriber:
                     continue
                 if not (is_chosen and is_chosen(each.text)) if each.text.startswith(SHARE) else is_chosen:
                     continue
-                qos, as_published = max(qos, each.qos), as_published or each.retain_as_published
+                qos = max(qos, each.qos)
+                as_published = as_published or each.retain_as_published
                 if each.identifier:
                     identifiers.append(each.identifier)
         retain = as_published and message.retain
@@ -207,7 +214,8 @@ class Subscriber:
             self._outgoing.add_retained(found, self._granted.filter.qos, partial(self._copy, self._granted))
 
     def _copy(self, active: _Active, stored: StoredEvent) -> Copy | None:
-        uri, wanted = stored.event.topic, active.filter
+        uri = stored.event.topic
+        wanted = active.filter
         if not (active.patterns.accepts(uri) and self._wamp.may_receive(uri)):
             return None
         if (message := self._wamp.translator.retained(stored.event)) is None:
@@ -297,7 +305,8 @@ class Subscriber:
 
     def _replace(self, route: int, old: _Active | None, *new: _Active) -> None:
         """Replace a filter of a subscription. If it lacks `old`, add `new` at the end."""
-        actives, self._plan_routes = self._by_route[route], None
+        actives = self._by_route[route]
+        self._plan_routes = None
         at = actives.index(old) if old in actives else len(actives)
         self._by_route[route] = actives = actives[:at] + new + actives[at + 1 :]
         if _can_narrow(actives):
@@ -305,7 +314,8 @@ class Subscriber:
 
     def _narrow(self, route: int) -> None:
         """Let the broker skip this session for the events that its filters with `+` and `#` don't match."""
-        actives, uri_of = self._by_route.get(route, ()), self._wamp.translator.naming.uri_of
+        actives = self._by_route.get(route, ())
+        uri_of = self._wamp.translator.naming.uri_of
         if _can_narrow(actives):
             levels = (uri_of(split_group(each.filter.text)[1]).replace("+", "").split(".")[:-1] for each in actives)
             self._wamp.guest.narrow(route, [".".join([*each[:_NARROWED_MAX], "#"]) for each in levels])
@@ -330,7 +340,8 @@ class Subscriber:
         raise RetryLater(self)
 
     def on_answer(self, answer: Subscribed | Error) -> None:
-        part, self._granted = self._pending.pop(answer.request, None), None
+        part = self._pending.pop(answer.request, None)
+        self._granted = None
         if part is None:
             return
         if self._unsent and len(self._pending) - len(self._unsent) <= _PORTION // 2:
@@ -353,7 +364,8 @@ class Subscriber:
             self._owner.store_filters([each.text for each in request.filters], partial(self._finish, request))
 
     def _activate(self, part: _Part, route: int) -> None:
-        actives, active = self._by_route.setdefault(route, ()), part.active
+        actives = self._by_route.setdefault(route, ())
+        active = part.active
         if part.request.reasons[part.place] >= FAILURE:  # its other part has failed
             self._mark_unused(route)
             return

@@ -229,7 +229,8 @@ class Translator:
         return None
 
     def _encoded(self, message: Message, outcome: bytes | Refused) -> None:
-        waiting, message.waiting = message.waiting or (), None
+        waiting = message.waiting or ()
+        message.waiting = None
         if isinstance(outcome, Refused):
             message.lacks_encoder = outcome.reason in TEMPORARY
             self._report_lost(message.uri, str(outcome))

@@ -88,7 +88,8 @@ class Slots:
         self._resets = 0
 
     async def take(self) -> ExitStack:
-        slot, resets = ExitStack(), self._resets
+        slot = ExitStack()
+        resets = self._resets
         if self._free:
             self._free -= 1
         else:

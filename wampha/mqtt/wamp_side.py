@@ -93,7 +93,8 @@ class WampSide:
 
         The router does both again afterwards. So only the user's decoder is worth a further call of an authorizer.
         """
-        limiter, permissions = self.session.rate_limiter, self.session.permissions
+        limiter = self.session.rate_limiter
+        permissions = self.session.permissions
         if limiter is not None:
             limiter.take()
             limiter.give_back()
@@ -118,7 +119,8 @@ class WampSide:
             topic.mapping.decode(topic.uri, topic.name, packet.payload, partial(self._on_decoded, self._decoding[1]))
         if not self._decoding[1]:
             raise RetryLater(self)
-        (outcome,), self._decoding = self._decoding[1], None
+        (outcome,) = self._decoding[1]
+        self._decoding = None
         if isinstance(outcome, Refused):
             raise Refused(str(outcome), outcome.reason)  # a new one, because this frame refers to `outcome`
         return outcome

@@ -17,7 +17,8 @@ REST: Final = "#"  # no valid URI contains it
 
 def matches(pattern: str, uri: str) -> bool:
     """Return True if the filter matches a concrete URI."""
-    wanted, found = pattern.split("."), uri.split(".")
+    wanted = pattern.split(".")
+    found = uri.split(".")
     if wanted[-1] == REST:
         wanted.pop()
         del found[len(wanted) :]
@@ -62,7 +63,9 @@ class FilterIndex(Generic[K, V]):
         if members:
             return
         del self._members[pattern]
-        node, steps, path = self._tree, [], _path(pattern)
+        node = self._tree
+        steps = []
+        path = _path(pattern)
         for component in path[:-1]:
             steps.append((children := node.next or {}, component))
             node = children[component]
@@ -82,7 +85,8 @@ class FilterIndex(Generic[K, V]):
         found = [members[uri]] if uri in members else []
         nodes = [self._tree] if self._tree.next or self._tree.rest else []
         for component in (*uri.split("."), None) if nodes else ():
-            parents, nodes = nodes, []
+            parents = nodes
+            nodes = []
             for node in parents:
                 if component is None and node.pattern is not None:
                     found.append(members[node.pattern])

@@ -64,7 +64,8 @@ def common(match: str, uri: str, other_match: str, other: str, depth: int = 1) -
     pattern, so that no wildcard pattern matches merely because it has the same length.
     """
     if PREFIX not in (match, other_match):
-        mine, theirs = uri.split("."), other.split(".")
+        mine = uri.split(".")
+        theirs = other.split(".")
         if len(mine) != len(theirs) or not all(map(_compatible, mine, theirs)):
             return None
         return ".".join(a or b or _OTHER for a, b in zip(mine, theirs, strict=True))

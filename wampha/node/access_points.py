@@ -59,7 +59,8 @@ def access_settings(listener: ListenerSettings) -> dict[str | None, AccessSettin
 
 
 def _path_settings(own: AccessSettings, section: WebSocketPath | LongPollPath) -> AccessSettings:
-    compression, get_status = own.compression, own.get_status
+    compression = own.compression
+    get_status = own.get_status
     if isinstance(section, LongPollPath):
         compression = False
     else:

@@ -93,7 +93,8 @@ class ExpiryWatch:
 
 
 def _warning(use: str, expiry: Expiry, now: float) -> str:
-    (what, effect), expires_at = _TEXTS[use], expiry.expires_at
+    what, effect = _TEXTS[use]
+    expires_at = expiry.expires_at
     if expiry.ca_of:
         what, effect = _CLIENT_CA if expiry.ca_of == "client_ca" else (f"the CA of {what}", effect)
     when = f"{datetime.fromtimestamp(expires_at, UTC):%Y-%m-%d %H:%M} UTC"

@@ -285,7 +285,8 @@ class ClusterLayer:
 
         This blocks on the disk, but changes no object of the node, so a reload can call it in a thread.
         """
-        node, tls = settings.node, settings.cluster.tls if settings.cluster else None
+        node = settings.node
+        tls = settings.cluster.tls if settings.cluster else None
         return ClusterFiles(
             IncarnationLock(Path(node.run_dir), node.name) if node.run_dir else None,
             Encryption(tls, node.name, self._reactor, admission_of(settings)) if tls else None,
@@ -311,7 +312,9 @@ class ClusterLayer:
         self.links.stop()
         if self.files.incarnation_lock:
             self.files.incarnation_lock.close()
-        self.files, self.links, self.raft = ClusterFiles(), None, None
+        self.files = ClusterFiles()
+        self.links = None
+        self.raft = None
 
     def prepare_links(self, settings: Settings) -> Callable[[], None]:
         """Read the certificates for links again, as part of a reload. An observer that is listed opens its journal.
@@ -319,7 +322,10 @@ class ClusterLayer:
         Return a function that makes the links use those certificates, and the voters and cluster secrets in
         `settings`.
         """
-        cluster, links, raft, encryption = settings.cluster, self.links, self.raft, self.files.encryption
+        cluster = settings.cluster
+        links = self.links
+        raft = self.raft
+        encryption = self.files.encryption
         assert cluster is not None and links is not None and raft is not None
         use_certificates = (
             encryption.prepare(cluster.tls, admission_of(settings)) if encryption and cluster.tls else None
@@ -345,7 +351,8 @@ class ClusterLayer:
 
         On a standalone node, it makes the ledger report its batched changes to the router.
         """
-        ledger, links = self.ledger, self.links
+        ledger = self.ledger
+        links = self.links
         if links is None:
             return ledger.flush
         return links.flush if ledger is self.raft else partial(_flush_both, ledger, links)
@@ -398,7 +405,8 @@ class ClusterLayer:
         return self._parts.delivery.write_batcher.in_chunk or (self.raft is not None and self.raft.ticking)
 
     def _raft(self, cluster: ClusterSettings, links: Links, growth: Growth | None) -> RaftLedger:
-        voters, directory = _voters(cluster), self._data_dir or self._settings.node.run_dir
+        voters = _voters(cluster)
+        directory = self._data_dir or self._settings.node.run_dir
         has_choice = directory and len(voters) > 1 and not has_workers(voters)
         store = VoterListFile(Path(directory or ""), self._name, cluster.name, load=not growth) if has_choice else None
         stands = self._name in (*voters, *first_list(voters, store).names())

@@ -98,7 +98,8 @@ class DecoyKey:
             return date + (_stretched("", msgspec.msgpack.encode(secrets)) if secrets else self._initial)
 
     def _use_derived(self, secret: bytes, key: bytes) -> None:
-        self._secret, self.value[:] = secret, key
+        self._secret = secret
+        self.value[:] = key
 
     def _use_stored(self, dated: bytes, exchange: Exchange) -> None:
         self._dated = self._dated or dated

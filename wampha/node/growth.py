@@ -85,7 +85,9 @@ class ClusterGrowth:
             self._cancel()
 
     def _start(self, settings: Settings, files: ClusterFiles) -> None:
-        layer, cluster, name = self._layer, settings.cluster, settings.node.name
+        layer = self._layer
+        cluster = settings.cluster
+        name = settings.node.name
         assert cluster is not None and isinstance(layer.ledger, LocalLedger)
         if self._stopped:
             raise StartError("cluster: the node is stopping, so it does not create the cluster")
@@ -111,7 +113,8 @@ class ClusterGrowth:
             self._parts.on_links_changed()
 
     def hand_over(self) -> None:
-        local, raft = self._layer.ledger, self._layer.raft
+        local = self._layer.ledger
+        raft = self._layer.raft
         assert isinstance(local, LocalLedger) and raft is not None and self._cluster is not None
         self._log.info("pausing the clients to send this node's sessions and data to the other voters")
         local.hand_over(raft)
@@ -119,7 +122,8 @@ class ClusterGrowth:
         self._parts.on_handed_over(self._cluster)
 
     def _problems(self) -> Iterator[Problem]:
-        links, raft = self._layer.links, self._layer.raft
+        links = self._layer.links
+        raft = self._layer.raft
         if links and raft and self.standalone:
             if others := raft.voters_with_data():
                 yield Problem("two_clusters", _CONFLICT.format(names=", ".join(others)))

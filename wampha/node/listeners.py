@@ -77,7 +77,8 @@ class ClientListeners:
         }
 
     def _new_limits(self) -> tuple[DescriptorReserve, ConnectionLimit]:
-        limits, counters = self._common.limits, self._common.counters
+        limits = self._common.limits
+        counters = self._common.counters
         reserve = DescriptorReserve(descriptors=descriptors(), limits=limits, counters=counters)
         return reserve, ConnectionLimit(limits=limits, counters=counters, audit=self._common.audit)
 
@@ -117,7 +118,8 @@ class ClientListeners:
             return None
         from wampha.transport.proxies.trusted_proxies import TrustedProxies  # noqa: PLC0415 - few listeners have some
 
-        limit, common = self.connection_limit, self._common
+        limit = self.connection_limit
+        common = self._common
         return TrustedProxies(section, connection_limit=limit, counters=common.counters, clock=common.clock)
 
     @cached_property

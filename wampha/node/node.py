@@ -156,7 +156,8 @@ class Node:
         self._certificates: Final = NodeCertificates(self._access_points, self.cluster.files.encryption)
         self._expiry_watch: Final = ExpiryWatch(self._certificates, self._clock)
         self.work: Final = Work(self._clock, self.ledger)
-        ports, random_source = self._make_ports(), RandomSource(self._rng.randbytes, _utc)
+        ports = self._make_ports()
+        random_source = RandomSource(self._rng.randbytes, _utc)
         self.router: Final = self._make_router(ports, random_source)
         self.router.store_room.read_memory = all_memory_limits
         self._store_notes = store_notes(compared(settings))
@@ -260,7 +261,8 @@ class Node:
                 self.router.configuration_check.set_fingerprint(digests.fingerprint, digests.keys)
 
         def apply() -> None:
-            self.settings, self._store_notes = settings, notes
+            self.settings = settings
+            self._store_notes = notes
             make = partial(configuration_of, self._compared(settings), self._certificates.trust())
             if not self._threads.run(make, publish):
                 publish(make())
@@ -268,7 +270,8 @@ class Node:
         return apply
 
     def _prepare_decoy_key(self, settings: Settings) -> Callable[[], None]:
-        log_waits, queries = self.router.log_waits, self.router.cluster_queries
+        log_waits = self.router.log_waits
+        queries = self.router.cluster_queries
         exchange = partial(DecoyExchange, ledger=self.ledger, log_waits=log_waits, queries=queries, clock=self._clock)
         return self._decoy_key.prepare(self._compared(settings), exchange)  # a worker's settings have another secret
 

@@ -20,7 +20,8 @@ def page_hosts(settings: Settings) -> tuple[str, ...]:
 
     It accepts any name if it is open to the network and has none of `hosts`, `show_clients` and `auth`.
     """
-    monitoring, cluster = settings.monitoring, settings.cluster
+    monitoring = settings.monitoring
+    cluster = settings.cluster
     if monitoring is None:
         return ()
     address = bind_address(monitoring.endpoint)

@@ -166,7 +166,8 @@ class Reloader:
         self._start_next()
 
     def _start(self) -> None:
-        waiters, self._waiters = self._waiters, []
+        waiters = self._waiters
+        self._waiters = []
         if self._file is None:
             self._notify(waiters, self._reject([NO_FILE]))
             return

@@ -67,7 +67,8 @@ class Shutdown:
 
         The Deferred fires when everything is closed, at the deadline at the latest.
         """
-        sessions, deadline_s = self._router.sessions(), self._drain.deadline_s
+        sessions = self._router.sessions()
+        deadline_s = self._drain.deadline_s
         began = self._clock.now()
         end = began + deadline_s
         self._log.info("{name} is stopping; draining {sessions} session(s)", name=self._name, sessions=sessions)

@@ -26,7 +26,8 @@ def worker_count(settings: Settings) -> int:
 
 def store_notes(settings: Settings) -> list[Problem]:
     """Return a note if full stores would not fit. `settings` are those of the whole node."""
-    workers, limit = worker_count(settings), min((each.limit for each in all_memory_limits()), default=0)
+    workers = worker_count(settings)
+    limit = min((each.limit for each in all_memory_limits()), default=0)
     wanted = cores() if settings.node.workers == "auto" else workers
     needed = processes(wanted, standalone=wanted > 1 and not settings.cluster) * (BYTES_EACH + store_memory(settings))
     effect = f", so `auto` starts only {workers}" if workers < wanted else ""

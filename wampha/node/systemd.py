@@ -43,7 +43,8 @@ class ServiceManager:
     def of(cls, environment: MutableMapping[str, str], pid: int) -> ServiceManager | None:
         """Return the manager at NOTIFY_SOCKET, or None. Remove systemd's variables, so children don't see them."""
         address = environment.pop("NOTIFY_SOCKET", "")
-        watchdog_us, watched = environment.pop("WATCHDOG_USEC", ""), environment.pop("WATCHDOG_PID", str(pid))
+        watchdog_us = environment.pop("WATCHDOG_USEC", "")
+        watched = environment.pop("WATCHDOG_PID", str(pid))
         if not address.startswith(("/", "@")):
             return None
         return cls(address, int(watchdog_us) / 1e6 if watchdog_us.isdecimal() and watched == str(pid) else None)

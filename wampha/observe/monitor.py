@@ -265,7 +265,8 @@ class Monitor:
 
     def _list_routes(self, *, private: bool) -> Routes:
         """Return the routes that name clients. They are `private` behind a login and on the admin socket."""
-        failures, settings = self._failures.routes(private=private), self._settings.routes(private=private)
+        failures = self._failures.routes(private=private)
+        settings = self._settings.routes(private=private)
         return {**self._lists.routes(), **failures, **settings, **self._job_list.routes(private=private)}
 
     def _private_routes(self) -> Routes:
@@ -286,11 +287,13 @@ class Monitor:
 
     def protect(self, guard: PortGuard, proxies: TrustedProxies | None) -> None:
         """Let `guard` decide on the port's routes, and trust the reverse `proxies`. Call this before `listen`."""
-        self._guard, self._proxies = guard, proxies
+        self._guard = guard
+        self._proxies = proxies
 
     def port_routes(self) -> Routes:
         """Return the routes of the monitoring port. Without a guard, it changes nothing and has no private route."""
-        public, overview = self._public_routes(), self._overview_routes()
+        public = self._public_routes()
+        overview = self._overview_routes()
         if self._guard is not None:
             return self._guard.port_routes(public=public, overview=overview, private=self._private_routes())
         if self._needs_login:  # never serve more because the guard is missing
@@ -325,7 +328,8 @@ class Monitor:
         if self._server is None:
             return defer.succeed(None)
         self._server.force_close()
-        port, self._port = self._port, None
+        port = self._port
+        self._port = None
         return stop_listening(port) if port else defer.succeed(None)
 
     def _on_metrics(self, request: HttpRequest, respond: Respond) -> None:
@@ -336,7 +340,8 @@ class Monitor:
 
     def _read(self) -> None:
         self._read_at = self._clock.now()
-        scrapes, self._scrapes = self._scrapes, []
+        scrapes = self._scrapes
+        self._scrapes = []
         self.read(lambda reading: self.gather(reading, partial(self._expose, scrapes)))
 
     def read(self, callback: Callable[[Reading], None]) -> None:

@@ -63,7 +63,8 @@ class SessionCounts:
         if done < len(sessions):
             self._clock.call_later(0, self._count_batch, sessions, done, counts)
             return
-        callbacks, self._callbacks[:] = list(self._callbacks), []
+        callbacks = list(self._callbacks)
+        self._callbacks[:] = []
         for callback in callbacks:
             callback(counts)
 

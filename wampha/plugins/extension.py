@@ -157,7 +157,8 @@ class PluginsExtension(Extension):
 
     def _report(self, plugin: Plugin, function: str, call: CallProcedure, reason: str) -> None:
         """Record a failure. Only the log gets the reason, because a plug-in's text may contain any client's data."""
-        name, subject = plugin.settings.name, call.args[2 if len(call.args) == len(_AUTHENTICATOR) else 0]
+        name = plugin.settings.name
+        subject = call.args[2 if len(call.args) == len(_AUTHENTICATOR) else 0]
         fields = {"plugin": name, "function": function, "realm": call.realm, "session": subject.get("session")}
         self.host.audit.record("plugin_failed", {**fields, "why": reason})
         problem = f"the plug-in {name} has failed, so a request was refused; see plugin_failed in the audit log"

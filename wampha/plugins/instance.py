@@ -86,7 +86,8 @@ class Instance(Sandbox):
     def __init__(self, module: wasmtime.Module, settings: PluginSettings, log: Log) -> None:
         """Link and start the module. Raises PluginFailed."""
         super().__init__(settings, log)
-        store, host = self._store, self._host
+        store = self._store
+        host = self._host
         with self._limited(_SCHEMAS_FUEL if settings.module.startswith(BUILT_IN) else 0):
             host.kernel = wasmtime.Instance(store, compiler().kernel, []).exports(store)
             self._view = self._blocks(0)
@@ -113,7 +114,8 @@ class Instance(Sandbox):
         return super()._reason(error)
 
     def _link(self, wanted: wasmtime.ImportType) -> Any:
-        host, name = self._host, wanted.name or ""
+        host = self._host
+        name = wanted.name or ""
         if wanted.module == _EXTISM and name != "memory" and name in host.kernel:
             return host.kernel[name]
         if isinstance(wanted.type, FuncType) and (function := host.find(wanted.module, name)):
@@ -130,7 +132,8 @@ class Instance(Sandbox):
         return memoryview(memory.get_buffer_ptr(self._store)).cast("B")
 
     def _write_input(self, data: bytes) -> None:
-        length, end = len(data), _CELLS.size + len(data)
+        length = len(data)
+        end = _CELLS.size + len(data)
         if end + 8 > len(self._view):
             self._view = self._blocks(end + 8)
         self._view[:end] = _CELLS.pack((end + 7) & -8, _CELLS.size, length, 0, 0, 0, length) + data

@@ -47,11 +47,13 @@ class Lane:
             self._run(job, in_time=True)
 
     def _run(self, job: Job, *, in_time: bool) -> None:
-        began, self._is_running = self._clock.now(), True
+        began = self._clock.now()
+        self._is_running = True
         try:
             job(in_time)
         finally:
-            spent_s, self._is_running = self._clock.now() - began, False
+            spent_s = self._clock.now() - began
+            self._is_running = False
             self._spent_s += min(spent_s, _DEBT_MAX_S)
             self._counters.add("plugin_microseconds", round(spent_s * 1e6))
             self._schedule()

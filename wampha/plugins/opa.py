@@ -43,7 +43,9 @@ class Policy(Sandbox):
 
     def call(self, function: str, data: bytes) -> bytes:
         """Evaluate an entry point with the input `data`. An undefined result is `false`. Raises PluginFailed."""
-        store, memory, end = self._store, self._memory, self._heap + len(data)
+        store = self._store
+        memory = self._memory
+        end = self._heap + len(data)
         with self._limited():
             if (missing := end - memory.data_len(store)) > 0:
                 memory.grow(store, (missing + 0xFFFF) >> 16)

@@ -115,7 +115,8 @@ def result_of(output: bytes, limits: Limits, *, checks_payload: bool) -> Procedu
     except _INVALID as error:
         raise PluginFailed(f"its answer is not valid JSON: {error}" if output else "it has set no output") from None
     if type(answer) is dict and answer.get("error") is not None:
-        uri, text = answer["error"], answer.get("text")
+        uri = answer["error"]
+        text = answer.get("text")
         if type(uri) is not str or len(uri) > _ERROR_URI_MAX or not _URI.fullmatch(uri):
             raise PluginFailed("the `error` in its answer is not a URI, such as com.example.too_long")
         return ProcedureResult(error=uri, text=None if text is None else printable(str(text)))

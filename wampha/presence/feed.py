@@ -41,7 +41,8 @@ def pieces(names: Iterable[str]) -> Iterator[tuple[list[str], bool]]:
         name_bytes = len(name.encode()) + _NAME_OVERHEAD_BYTES
         if size + name_bytes > _EVENT_NAME_BYTES_MAX:
             yield piece, True
-            piece, size = [], 0
+            piece = []
+            size = 0
         piece.append(name)
         size += name_bytes
     yield piece, False
@@ -84,7 +85,8 @@ class Feeds:
         self._due[feed] = None
 
     def send(self, table: Table) -> None:
-        due, self._due = self._due, {}
+        due = self._due
+        self._due = {}
         if due:
             self.topics.start(self._start(due, table))
 
@@ -156,7 +158,8 @@ class Feed:
             return
         self._stop_sending(session)
         if not self._is_allowed:
-            self._subscription, self._changes = None, {}
+            self._subscription = None
+            self._changes = {}
             del self._feeds.watched[self._place]
 
     def _stop_sending(self, session: Session) -> None:
@@ -209,9 +212,13 @@ class Feed:
     def _send_batch(self, table: Table) -> Steps:
         if self._subscription is None:
             return
-        feeds, subscription, now = self._feeds, self._subscription.id, self._feeds.clock.now()
-        changes, self._changes = self._changes, {}
-        current, earlier = tuple(self._current) if changes else (), tuple(self._listings)
+        feeds = self._feeds
+        subscription = self._subscription.id
+        now = self._feeds.clock.now()
+        changes = self._changes
+        self._changes = {}
+        current = tuple(self._current) if changes else ()
+        earlier = tuple(self._listings)
         listing = _Listing([], self._take_waiting(), now + _PACED_S)
         names = tuple(table.names(self._place)) if listing.positions else None
         self._batch_at = now + len(current) / _WATCHERS_PER_S + len(names or ()) / _NAMES_PER_S
@@ -219,7 +226,8 @@ class Feed:
             self._listings.append(listing)
             feeds.counters.add("presence_lists", len(listing.positions))
         for piece, more in pieces(changes) if changes else ():
-            joined, left = [each for each in piece if changes[each]], [each for each in piece if not changes[each]]
+            joined = [each for each in piece if changes[each]]
+            left = [each for each in piece if not changes[each]]
             event = feeds.event(subscription, {"reset": False, "joined": joined, "left": left, "more": more})
             for each in earlier:
                 each.events.append(event)

@@ -76,8 +76,11 @@ class _Peer:
     new_until: float = -math.inf
 
     def restart(self) -> None:
-        self.stage, self.sending, self.sending_since = _Stage.RESTARTING, [], -math.inf
-        self.unsent, self.unsent_since = {}, math.inf
+        self.stage = _Stage.RESTARTING
+        self.sending = []
+        self.sending_since = -math.inf
+        self.unsent = {}
+        self.unsent_since = math.inf
 
     def mark(self, users: dict[User, None], since: float) -> None:
         if self.stage is _Stage.SENDING:
@@ -145,7 +148,8 @@ class Peers:
 
     def _follow_members(self) -> None:
         """Compare the peers with the replicated table, and pass the latest changes to each."""
-        up, own = self._ledger.tables.up, self._ledger.owner
+        up = self._ledger.tables.up
+        own = self._ledger.owner
         for owner in [each for each in self._peers if each not in up]:
             self._last_death = self._clock.now()
             self._release(self._peers.pop(owner), is_dead=True)
@@ -154,11 +158,13 @@ class Peers:
         if self._changed:
             for peer in self._peers.values():
                 peer.mark(self._changed, self._changed_since)
-            self._changed, self._changed_since = {}, math.inf
+            self._changed = {}
+            self._changed_since = math.inf
 
     def _release(self, peer: _Peer, *, is_dead: bool) -> None:
         """Treat the users of a node as if their sessions there had just ended."""
-        users, peer.users = peer.users, {}
+        users = peer.users
+        peer.users = {}
         if users:
             self._releases += 1
             self._topics.start(self._releasing(users, is_dead))
@@ -201,10 +207,12 @@ class Peers:
             return
         if not peer.sending and peer.unsent:
             peer.sending, peer.sending_since = list(peer.unsent), peer.unsent_since
-            peer.unsent, peer.unsent_since = {}, math.inf
+            peer.unsent = {}
+            peer.unsent_since = math.inf
         now = self._clock.now()
         update = PresenceUpdate(self._ledger.owner, peer.stage is _Stage.RESTARTING, self._take(peer.sending, now))
-        peer.is_asked, peer.ask_at = True, now + _PROBE_S
+        peer.is_asked = True
+        peer.ask_at = now + _PROBE_S
         with suppress(Unavailable):
             answered = partial(self._answered, peer, now)
             self._cluster_queries.ask(update, answered, nodes=(peer.owner,), extra_s=SLOW_LINK_S)
@@ -265,7 +273,8 @@ class Peers:
     def receive(self, update: PresenceUpdate) -> PresenceReceipt:
         self._follow_members()
         self._topics.wake()
-        peer, now = self._peers.get(update.sender), self._clock.now()
+        peer = self._peers.get(update.sender)
+        now = self._clock.now()
         if peer is not None and update.restarts:
             self._release(peer, is_dead=False)
             if peer.stage is _Stage.WITHOUT_PRESENCE:
@@ -279,7 +288,8 @@ class Peers:
         return PresenceReceipt(True, now - since, max(0.0, min(_NEW_S, self._complete_since + _NEW_S - now)))
 
     def _apply(self, topic: TopicUsers, users: dict[User, None], now: float) -> None:
-        place, table = Place(topic.realm, topic.topic), self._table
+        place = Place(topic.realm, topic.topic)
+        table = self._table
         for name in topic.present:
             user = table.enter(place, name)
             if user not in users:

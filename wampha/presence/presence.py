@@ -113,7 +113,8 @@ class Presence:
         self._is_checking = False
 
     def _replace_observer(self, subscription: Subscription) -> Steps:
-        old, new = subscription.observer, self.observer_for(subscription.key)
+        old = subscription.observer
+        new = self.observer_for(subscription.key)
         if isinstance(old, Feed) or (isinstance(old, Attendance) and old.same_as(new)):
             return
         subscription.observer = new
@@ -162,7 +163,8 @@ class Presence:
             self._beat_at, self._timer = at, self._clock.call_later(delay_s, self._beat)
 
     def _beat(self) -> None:
-        self._beat_at, self._timer = math.inf, None
+        self._beat_at = math.inf
+        self._timer = None
         self.wake(_IDLE_S)
         self.peers.send()  # first, so that a watcher rarely knows a user that only this node knows
         horizon = self.peers.horizon()
@@ -200,7 +202,8 @@ class Attendance:
         return isinstance(other, Attendance) and self._settings == other._settings
 
     def _counts(self, session: Session) -> bool:
-        roles, client = self._settings.roles, session.client
+        roles = self._settings.roles
+        client = session.client
         if isinstance(client, Unconnected) and client.is_offline:
             return False
         return session.grant.verified and (roles is None or session.authrole in roles) and _fits(session.authid)

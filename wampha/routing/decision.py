@@ -20,6 +20,7 @@ class Decision:
 
     def make(self) -> None:
         self.made = True
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for call in waiting:
             call()

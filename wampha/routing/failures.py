@@ -75,7 +75,8 @@ class RecentFailures:
 
     def add(self, group: str, key: FailureKey, cause: str, *, authid: str = "", peer: str = "") -> None:
         """Count a failure. Operators see `cause`, so it must contain no payload or secret."""
-        failures, now_ms = self._groups[group], self._wall_ms()
+        failures = self._groups[group]
+        now_ms = self._wall_ms()
         failure = failures.pop(key, None)
         if failure is None:
             key = FailureKey(*map(shortened, msgspec.structs.astuple(key)))

@@ -29,7 +29,9 @@ class Gaps(Part):
     def ticked(self) -> None:
         """Report a gap when an outage has become a lasting one, and again if it ends with that node's death."""
         if self.unlinked or self._since:
-            now, up, former = self._clock.now(), self._ledger.tables.up, self._lasting
+            now = self._clock.now()
+            up = self._ledger.tables.up
+            former = self._lasting
             self._since = {owner: self._since.get(owner, now) for owner in self.unlinked if owner in up}
             self._lasting = {owner for owner, since in self._since.items() if now > since + LINK_DECIDED_S}
             if self._lasting - former or former - up.keys():

@@ -70,7 +70,9 @@ class SessionParts(Group):
         self.registry: Final = manager.session_registry
         self.auth_calls: Final = manager.authentication.questions
         self.manager: Final = manager
-        realms, sessions, updates = self.realms.by_name, manager.sessions, self.registry.session_updates
+        realms = self.realms.by_name
+        sessions = manager.sessions
+        updates = self.registry.session_updates
         self.holders: Final = Holders(ports, queries, order, sessions=sessions)
         self.read_index: Final = ReadIndex(ports, cluster_queries=queries, order=order, session_updates=updates)
         self.former_sessions: Final = FormerSessions(

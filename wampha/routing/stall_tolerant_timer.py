@@ -37,14 +37,17 @@ class StallTolerantTimer:
             self._timer.cancel()
         # The callback's owner often references this timer. Break that cycle, or both would wait for the garbage
         # collector.
-        self._timer, self._on_timeout, self._args = None, _do_nothing, ()
+        self._timer = None
+        self._on_timeout = _do_nothing
+        self._args = ()
 
     def _step(self) -> None:
         self._since = self._clock.now()
         self._timer = self._clock.call_later(min(self._step_s, self._left_s), self._stepped)
 
     def _stepped(self) -> None:
-        passed_s, max_s = self._clock.now() - self._since, min(self._step_s, self._left_s) + _LATE_S
+        passed_s = self._clock.now() - self._since
+        max_s = min(self._step_s, self._left_s) + _LATE_S
         self._left_s -= min(passed_s, max_s)
         if self._left_s > _ROUNDING_S:
             self._step()
@@ -54,7 +57,8 @@ class StallTolerantTimer:
             self._end()
 
     def _end(self) -> None:
-        on_timeout, args = self._on_timeout, self._args
+        on_timeout = self._on_timeout
+        args = self._args
         self.cancel()
         on_timeout(*args)
 

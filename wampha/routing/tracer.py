@@ -65,13 +65,16 @@ class Trace:
     def __init__(self, selection: Selection, ends_at: float, clock: Clock, slower_than_s: float | None = None) -> None:
         self.slower_than_s: Final = slower_than_s  # if set, the trace has only the calls that took longer
         self.receivers: Final[dict[int, tuple[str, str]]] = {}  # session id -> authid and topic of recent receivers
-        self.selection, self.ends_at, self._clock = selection, ends_at, clock
+        self.selection = selection
+        self.ends_at = ends_at
+        self._clock = clock
         self.matches: Final = matcher(selection.match if selection.uri else PREFIX, selection.uri)
         self.entries: list[Entry] = []
         self.skipped = 0
         self.unchecked: list[Subscription] = []  # the rest of the current search for mistaken subscriptions
         self.mistaken: Final[set[int]] = set()  # the ids of those that it has found
-        self._second, self._counts = 0.0, Counter[str]()
+        self._second = 0.0
+        self._counts = Counter[str]()
 
     def selects(self, uri: str, *users: str) -> bool:
         """Return True for a message between these users whose URI is the traced one, or a misspelling of it."""
@@ -96,8 +99,12 @@ class Tracer:
     def __init__(self, ports: Ports, realms: Mapping[str, Realm], sessions: Mapping[int, Session], calls: Calls):
         self.traces: Final[dict[str, Trace]] = {}  # by id, oldest first
         self._running: list[Trace] = []
-        self._realms, self._sessions, self._calls = realms, sessions, calls
-        self._clock, self._ledger, self._failures = ports.clock, ports.ledger, ports.failures
+        self._realms = realms
+        self._sessions = sessions
+        self._calls = calls
+        self._clock = ports.clock
+        self._ledger = ports.ledger
+        self._failures = ports.failures
 
     def start(self, trace_id: str, selection: Selection, seconds: float, slower_than_s: float | None = None) -> None:
         """Start a trace. It begins with the recent failures, since a subscription is often refused long before."""
@@ -137,7 +144,9 @@ class Tracer:
             trace.unchecked = [*chain(*(realm.subscriptions.by_id.values() for realm in realms))]
         for _ in range(min(_EXPLAINED_MAX, len(trace.unchecked))):
             _check_subscription(trace, trace.unchecked.pop())
-        taken, trace.entries, trace.skipped = (trace.entries, trace.skipped), [], 0
+        taken = (trace.entries, trace.skipped)
+        trace.entries = []
+        trace.skipped = 0
         return taken
 
     # ---- failures and calls
@@ -154,7 +163,9 @@ class Tracer:
                 trace.add("publish", request.realm, request.event.topic, user, note)
 
     def call_ended(self, pending: PendingCall, duration_s: float, answer: str | None) -> None:
-        caller, target, uri = pending.caller, pending.target, pending.call.procedure
+        caller = pending.caller
+        target = pending.target
+        uri = pending.call.procedure
         callee = self._authid(caller.realm, target.session) if target else ""
         outcome = "no answer" if answer is None else "an error" if answer else "a result"
         for trace in self._of(caller.realm, duration_s):
@@ -183,7 +194,9 @@ class Tracer:
                 self._add_event(trace, realm, event, unsendable)
 
     def _add_event(self, trace: Trace, realm: str, event: Delivered, unsendable: int) -> None:
-        topic, publisher, tables = event.topic, event.publisher, self._ledger.tables
+        topic = event.topic
+        publisher = event.publisher
+        tables = self._ledger.tables
         author = publisher.authid if isinstance(publisher, Originator) else self._authid(realm, publisher)
         user = "" if trace.selection.user == author else trace.selection.user  # the only receiver to show
         routes = tables.routes[realm].match(topic) if realm in tables.routes else ()
@@ -208,7 +221,8 @@ class Tracer:
         self, trace: Trace, event: Delivered, local: list[Subscription], user: str, unsendable: int
     ) -> Iterator[str]:
         """Yield a sentence for each outcome among the local subscribers, or among those of one `user`."""
-        node, wanted = node_of(self._ledger.owner.name), event.receiver_filter or ReceiverFilter({})
+        node = node_of(self._ledger.owner.name)
+        wanted = event.receiver_filter or ReceiverFilter({})
         found: dict[str, list[Session]] = {}  # outcome -> sessions
         if len(trace.receivers) > 10 * _EXPLAINED_MAX:
             trace.receivers.clear()
@@ -258,7 +272,8 @@ def _add_loss(trace: Trace, realm: str, event: Delivered) -> None:
 
 
 def _add_failure(trace: Trace, failure: Failure, prefix: str = "") -> None:
-    key, note = failure.key, f"{prefix}{failure.key.error} {failure.cause}"
+    key = failure.key
+    note = f"{prefix}{failure.key.error} {failure.cause}"
     is_selected = trace.selects(key.subject, failure.authid or key.subject)  # the subject of a login is its user
     is_pattern = key.request == "subscribe" and _may_cover(key.subject, trace.selection.uri)
     is_selected = is_selected or (is_pattern and trace.selection.user in ("", failure.authid))
@@ -268,7 +283,9 @@ def _add_failure(trace: Trace, failure: Failure, prefix: str = "") -> None:
 
 def _check_subscription(trace: Trace, subscription: Subscription) -> None:
     """Record, once, an exact subscription that misses the traced topic because of a `*` or a misspelling."""
-    key, uri, user = subscription.key, trace.selection.uri, trace.selection.user
+    key = subscription.key
+    uri = trace.selection.uri
+    user = trace.selection.user
     if key.match != EXACT or subscription.id in trace.mistaken:
         return
     if "*" in key.uri and (trace.matches(key.uri) or _may_cover(key.uri, uri)):

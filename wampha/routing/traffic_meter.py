@@ -71,7 +71,8 @@ class TrafficMeter:
 
         Return True if rates are available. The first ones are ready `WINDOW_S` after the start.
         """
-        was_idle, self._asked_at = self._asked_at is None, self._clock.now()
+        was_idle = self._asked_at is None
+        self._asked_at = self._clock.now()
         if was_idle:
             self._start_window()
         return self.has_rates()
@@ -148,7 +149,8 @@ class TrafficMeter:
     def _resolve(self, kind: str, realm: str) -> None:
         """Add the counted messages to their sessions, and to the subscriptions or registrations that they match."""
         counts = self._unresolved[kind, realm]
-        by_session, by_row = self._current[kind], self._current[TOPICS if kind == PUBLICATIONS else PROCEDURES]
+        by_session = self._current[kind]
+        by_row = self._current[TOPICS if kind == PUBLICATIONS else PROCEDURES]
         for (session, uri), count in counts.items():
             if kind == CALLS and is_reserved(uri):  # not the application's traffic
                 continue

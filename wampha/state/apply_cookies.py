@@ -31,7 +31,8 @@ class CookieRules:
         """Keep all cookies, because they belong to the cluster and not to a node."""
 
     def _remember(self, index: int, command: RememberCookie) -> Outcome:
-        context, cookies = self._apply_context, self._apply_context.tables.cookies
+        context = self._apply_context
+        cookies = self._apply_context.tables.cookies
         if command.owner not in context.tables.up:
             return context.dead()
         if cookies.get(command.digest) is not None:
@@ -41,7 +42,8 @@ class CookieRules:
 
     def _forget(self, index: int, command: ForgetCookie) -> Outcome:
         """Mark the cookie as logged out. It stays until it expires or is evicted, to block a late `RememberCookie`."""
-        context, cookies = self._apply_context, self._apply_context.tables.cookies
+        context = self._apply_context
+        cookies = self._apply_context.tables.cookies
         if command.owner not in context.tables.up:
             return context.dead()
         void = Cookie(command.digest, command.identity, cookies.period + command.periods, True)
@@ -50,7 +52,8 @@ class CookieRules:
         return Outcome.OK
 
     def _end_period(self, index: int, command: EndPeriod) -> Outcome:
-        context, cookies = self._apply_context, self._apply_context.tables.cookies
+        context = self._apply_context
+        cookies = self._apply_context.tables.cookies
         if command.owner not in context.tables.up:
             return context.dead()
         if command.period != cookies.period:

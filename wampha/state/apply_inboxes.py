@@ -50,7 +50,8 @@ def cost_of(kept: EventTable, request: InboxRequest | Posted) -> int:
 
 def _posting_cost(table: InboxTable, request: Posted) -> int:
     """Count a reference for each target. In a full queue, the event also pushes out smaller ones of its own size."""
-    cost, nearly_full = 0, table.limits.queue_bytes_max - _PENDING_BYTES
+    cost = 0
+    nearly_full = table.limits.queue_bytes_max - _PENDING_BYTES
     for members in table.index.match(request.event.topic):
         cost += len(members)
         if len(members) > 1 and max(map(_bytes_of, members.values())) > nearly_full:

@@ -35,7 +35,9 @@ class NodeRules:
             return Outcome.OK
         if lead.term <= tables.term:
             return Outcome.REFUSED
-        tables.previous_leader, tables.leader, tables.term = tables.leader, lead.name, lead.term
+        tables.previous_leader = tables.leader
+        tables.leader = lead.name
+        tables.term = lead.term
         self._apply_context.changes.append(LeaderChanged(lead.term, lead.name))
         return Outcome.OK
 

@@ -65,7 +65,8 @@ class RegistrationRules:
     def _report_removed(
         self, realm: str, row: Registration, removed: list[Callee], *, all_gone: bool, reason: str = ""
     ) -> None:
-        context, key = self._apply_context, (realm, row.match, row.procedure, row.id)
+        context = self._apply_context
+        key = (realm, row.match, row.procedure, row.id)
         for callee in removed:
             if reason or context.reports(callee.owner, realm):  # callers' nodes must hold calls to a revoked callee
                 last = all_gone and callee is removed[-1]

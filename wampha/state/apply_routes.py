@@ -24,7 +24,8 @@ class RouteRules:
 
     def remove_node(self, owner: Owner) -> None:
         context = self._apply_context
-        tables, is_own = context.tables, context.local_name in (None, owner.name)
+        tables = context.tables
+        is_own = context.local_name in (None, owner.name)
         removed: dict[str, list[RouteRemoved]] = {realm: [] for realm in tables.watched}
         abandoned = {}
         for sole in () if is_own else tables.sole_routes_of(owner):
@@ -73,7 +74,9 @@ class RouteRules:
 
         The caller must have validated the command. With `report`, also add a `RouteAdded` to the pending changes.
         """
-        context, owner, created = self._apply_context, add.owner, None
+        context = self._apply_context
+        owner = add.owner
+        created = None
         tables = context.tables
         route = tables.route(add.realm, add.match, add.topic)
         if route is None:
@@ -94,7 +97,8 @@ class RouteRules:
 
         The caller must have validated the command. With `report`, also add a `RouteRemoved` to the pending changes.
         """
-        context, owner = self._apply_context, remove.owner
+        context = self._apply_context
+        owner = remove.owner
         route = context.tables.route(remove.realm, remove.match, remove.topic)
         if route is not None and owner in route.owners:
             if context.encoders:
@@ -117,5 +121,6 @@ def _removed(route: Route, owner: Owner, session: int) -> RouteRemoved:
 
     `session` was that node's last subscriber, or 0 if the node died.
     """
-    last, added = len(route.owners) == 1, route.id + route.owners[owner]
+    last = len(route.owners) == 1
+    added = route.id + route.owners[owner]
     return RouteRemoved(owner, route.realm, route.match, route.topic, route.id, session, last, added)

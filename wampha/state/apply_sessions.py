@@ -90,11 +90,13 @@ class SessionRules:
     def remove_node(self, owner: Owner) -> None:
         """End all sessions of a dead incarnation (protocol rule 28). Remember the resumable ones for a later resume."""
         table = self._session_table
-        rows, locks = table.owned(owner), table.locks.active()
+        rows = table.owned(owner)
+        locks = table.locks.active()
         for session in filter(locks.__contains__, rows):
             table.locks.add_lost(_lost(rows[session], locks[session]))
             table.locks.unlock(session)
-        context, due = self._apply_context, table.remove_node(owner)
+        context = self._apply_context
+        due = table.remove_node(owner)
         context.changes += map(SessionLeft, map(rows.__getitem__, due), due.values())
         if others := deque(map(rows.__getitem__, filterfalse(due.__contains__, rows))):
             context.changes.append(SessionsLeft(others))
@@ -103,7 +105,8 @@ class SessionRules:
     def _report(self, index: int, report: Report) -> Outcome:
         context = self._apply_context
         tables = context.tables
-        table, first = tables.session_table, len(context.changes)
+        table = tables.session_table
+        first = len(context.changes)
         if report.owner not in tables.up:
             return context.dead()
         last = table.reported(report.owner).number
@@ -127,7 +130,8 @@ class SessionRules:
         return Outcome.OK
 
     def _join(self, report: Report, place: int, join: Join) -> None:
-        table, owner = self._session_table, report.owner
+        table = self._session_table
+        owner = report.owner
         if table.has(join.session):
             self._apply_context.changes.append(SessionIdTaken(owner, join.session))
             return
@@ -168,7 +172,8 @@ class SessionRules:
         self._apply_context.changes.append(SessionsMatched(report.owner, report.number, place, matched))
 
     def _end(self, report: Report, place: int, end: End) -> None:
-        table, owner = self._session_table, report.owner
+        table = self._session_table
+        owner = report.owner
         row = table.owned(owner).get(end.session)
         if row is None:
             table.release_id(owner, end.session)
@@ -201,7 +206,8 @@ class SessionRules:
         return current.of(scope)
 
     def _kill(self, report: Report, place: int, kill: Kill) -> None:
-        table, changes = self._session_table, self._apply_context.changes
+        table = self._session_table
+        changes = self._apply_context.changes
         matched = [row for row in _matching(kill, table) if row.id != kill.spared]
         for row in matched:
             changes.append(SessionLeft(row, table.remove(row).all(), killed=kill))

@@ -34,16 +34,20 @@ def store_due(context: ApplyContext, index: int, owner: Owner, first: int) -> No
     The entry's changes start at position `first` of `context.changes`. The stored events go in front of them, so that
     `on_leave` follows the testaments (protocol rule 104).
     """
-    changes, tables = context.changes, context.tables
+    changes = context.changes
+    tables = context.tables
     events: list[tuple[str, StoredEvent]] = []
     effects: list[Entrusted | Clear] = []
-    refused, report, news = [], 0, News()
+    refused = []
+    report = 0
+    news = News()
     for position in range(first, len(changes)):
         change = changes[position]
         if not (isinstance(change, _DUE) and change.testaments and _takes_log(change)):
             continue
         changes[position] = msgspec.structs.replace(change, from_log=True)
-        realm, report = change.member.realm, max(report, change.report)
+        realm = change.member.realm
+        report = max(report, change.report)
         for testament in change.testaments:
             stored = StoredEvent(index, len(events), event_of(testament, change.member.id, tables.session_table.terms))
             events.append((realm, stored))
@@ -92,7 +96,9 @@ def _retain(
 
     The events that the testament would have replaced are then deleted, because they are outdated.
     """
-    archive, terms, event = tables.kept.in_realm(realm), tables.session_table.terms, stored.event
+    archive = tables.kept.in_realm(realm)
+    terms = tables.session_table.terms
+    event = stored.event
     clears = testament.details.get(CLEAR) is True
     # A standalone node's large events have a budget of their own.
     if not clears and archive.retain(stored, terms.topics_max, terms.bytes_max + archive.large_bytes):
@@ -105,7 +111,8 @@ def _retain(
 
 
 def event_of(testament: Testament, session: int, terms: Terms) -> KeptEvent:
-    options, payload = testament.options, testament.payload
+    options = testament.options
+    payload = testament.payload
     return KeptEvent(
         publication=testament.publication,
         topic=testament.topic,

@@ -191,7 +191,8 @@ class InboxTable:
             kept = RECEIPTS_MAX if self._has_room(own, _RECEIPT_BYTES) else max(_FEW_RECEIPTS, len(own.receipts))
             self._set_state(own, own.state, (*own.receipts, request.receipt)[-kept:])
         targets = self.targets(stored.event.topic, news)
-        size, size_max = weight(stored.event), self.limits.queue_bytes_max
+        size = weight(stored.event)
+        size_max = self.limits.queue_bytes_max
         self.serial += bool(targets) and size <= size_max  # also for a forbidden event, as in release 0.9
         if request is not None and (request.names or request.is_only):
             targets = self._permitted(targets, request, news)
@@ -235,9 +236,11 @@ class InboxTable:
         full = 0
         while group.count and full < len(seats):
             group.turn = (group.turn + 1) % len(seats)
-            seat, full = self.inboxes[seats[group.turn]], full + 1
+            seat = self.inboxes[seats[group.turn]]
+            full = full + 1
             if seat.count < seat.size:
-                full, serial = 0, group.queue[group.head]
+                full = 0
+                serial = group.queue[group.head]
                 seat.queue.append(serial)
                 seat.event_bytes += self._sizes[serial]
                 _advance(group, 1, self._sizes[serial])
@@ -245,7 +248,9 @@ class InboxTable:
 
     def _drop(self, inbox: Inbox, bytes_max: int, news: News, cause: str) -> int:
         """Drop the oldest events of a queue that exceeds `bytes_max`, and return their number."""
-        end, size, queue = inbox.head, inbox.event_bytes, inbox.queue
+        end = inbox.head
+        size = inbox.event_bytes
+        queue = inbox.queue
         while size > bytes_max and end < len(queue):
             end, size = end + 1, size - self._sizes[queue[end]]
         if count := end - inbox.head:
@@ -264,7 +269,8 @@ class InboxTable:
         front = queue[inbox.head : end]
         news.references += len(front) // 4
         if found := set(request.serials).intersection(front):
-            inbox.queue, inbox.head = array("q", filterfalse(found.__contains__, front)) + queue[end:], 0
+            inbox.queue = array("q", filterfalse(found.__contains__, front)) + queue[end:]
+            inbox.head = 0
             inbox.event_bytes -= self._free(found, news)
             self._report(inbox.name, len(found), request.cause, news)
             if inbox.size and inbox.holder:
@@ -275,7 +281,8 @@ class InboxTable:
 
     def _free(self, serials: Collection[int], news: News) -> int:
         """Remove one reference to each of these events, and return the sum of their sizes."""
-        copies, total = self._copies, sum(map(self._sizes.__getitem__, serials))
+        copies = self._copies
+        total = sum(map(self._sizes.__getitem__, serials))
         for serial in serials:
             copies[serial] = left = copies[serial] - 1
             if not left:
@@ -303,7 +310,9 @@ class InboxTable:
             self.add(inbox)
         self._charge(inbox, -(size := inbox.record_bytes))
         inbox.user = _compact(request.user, inbox.name)
-        inbox.holder, inbox.expiry_s, inbox.closed_ms = request.session, request.expiry_s, 0
+        inbox.holder = request.session
+        inbox.expiry_s = request.expiry_s
+        inbox.closed_ms = 0
         self._charge(inbox, size)
 
     def _set_limits(self, limits: InboxLimits) -> None:
@@ -345,7 +354,8 @@ class InboxTable:
         if (seat := self.inboxes.get(seat_name(request.shared, inbox.name))) is not None:
             queue = seat.queue[seat.head :]
             seat.event_bytes -= self._free(set(queue).intersection(request.serials), news)
-            seat.queue, seat.head = array("q", _without(queue, request.serials)), 0
+            seat.queue = array("q", _without(queue, request.serials))
+            seat.head = 0
             self._refill(seat, news)
 
     def _close(self, request: Close, inbox: Inbox, news: News) -> None:
@@ -380,7 +390,8 @@ class InboxTable:
         if (seat := self.inboxes.pop(seat_name(shared, inbox.name), None)) is not None:
             group = self.inboxes[group_name(shared)]
             group.seats = _without(group.seats, (seat.name,))
-            group.queue, group.head = seat.queue[seat.head :] + group.queue[group.head :], 0
+            group.queue = seat.queue[seat.head :] + group.queue[group.head :]
+            group.head = 0
             group.event_bytes += seat.event_bytes
             news.references += FREEING_COST * len(group.seats) + group.count // 100
             self._deal(group, group.seats, news)
@@ -411,7 +422,8 @@ class InboxTable:
         self.queue_bytes += REFERENCE_BYTES * inbox.count
         for serial in inbox.queue:
             self._copies[serial] += 1
-        size, inbox.record_bytes = inbox.record_bytes, 0
+        size = inbox.record_bytes
+        inbox.record_bytes = 0
         self._charge(inbox, size)
         for each in inbox.filters:
             if each.queues and not each.group:
@@ -420,7 +432,8 @@ class InboxTable:
     def _set_state(self, inbox: Inbox, state: bytes, receipts: tuple[int, ...]) -> None:
         if growth := len(state) - len(inbox.state) + _RECEIPT_BYTES * (len(receipts) - len(inbox.receipts)):
             self._charge(inbox, growth)
-        inbox.state, inbox.receipts = state, receipts
+        inbox.state = state
+        inbox.receipts = receipts
 
     def _charge(self, inbox: Inbox, size: int) -> None:
         inbox.record_bytes += size
@@ -449,7 +462,8 @@ def _advance(inbox: Inbox, count: int, size: int) -> None:
     inbox.head += count
     inbox.event_bytes -= size
     if 2 * inbox.head > len(inbox.queue):
-        inbox.queue, inbox.head = inbox.queue[inbox.head :], 0
+        inbox.queue = inbox.queue[inbox.head :]
+        inbox.head = 0
 
 
 def _compact(user: UserRow, name: str) -> UserRow:

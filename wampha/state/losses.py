@@ -79,7 +79,8 @@ class Losses:
             return False
         if position < self.floor:
             return True
-        matches, by_topic = matcher(match, pattern), self.by_topic
+        matches = matcher(match, pattern)
+        by_topic = self.by_topic
         if match == EXACT:
             return pattern in by_topic and by_topic[pattern].position > position
         topics = self._topics.beginning_with(beginning(match, pattern), _LOOKUPS_MAX)

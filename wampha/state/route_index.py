@@ -60,7 +60,8 @@ class _Shards:
 
     def __setitem__(self, topic: str, route: Route) -> None:
         """Add the route of a new topic."""
-        self._parts[hash(topic) & 31][topic], self._newest = route, route.id
+        self._parts[hash(topic) & 31][topic] = route
+        self._newest = route.id
 
     def __delitem__(self, topic: str) -> None:
         if self._parts[hash(topic) & 31].pop(topic, None) is None:

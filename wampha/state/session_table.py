@@ -246,7 +246,8 @@ class SessionTable:
         return former
 
     def _count(self, realm: str, removed: Sequence[Testament], added: Sequence[Testament]) -> None:
-        total, growth = self.load(realm), sum(map(_WEIGHT, added)) - sum(map(_WEIGHT, removed))
+        total = self.load(realm)
+        growth = sum(map(_WEIGHT, added)) - sum(map(_WEIGHT, removed))
         if count := total.count + len(added) - len(removed):
             self._loads[realm] = Load(count, total.bytes + growth)
         else:

@@ -161,7 +161,8 @@ class Tables:
 
     def add_route(self, route: Route, owner: Owner, index: int) -> None:
         """Add a route with the node that the log entry `index` gave it. Its id and pattern must be unused."""
-        realms, place = self._sole_routes[owner], index - route.id
+        realms = self._sole_routes[owner]
+        place = index - route.id
         sole = realms.get(route.realm)
         if sole is None:
             sole = realms[route.realm] = SoleRoutes(route.realm, {owner: place}, {})
@@ -226,7 +227,8 @@ class Tables:
 
     def abandon_routes(self, owner: Owner, realm: str) -> None:
         """Delete a dead node's `SoleRoutes` without visiting them."""
-        index, sole = self.routes[realm], self._sole_routes[owner].pop(realm)
+        index = self.routes[realm]
+        sole = self._sole_routes[owner].pop(realm)
         for watching in sole.routes.keys() & self.watched.get(realm, ()):
             self._unwatch(sole.routes[watching])
         DISPOSAL.run(index.abandon(sole))

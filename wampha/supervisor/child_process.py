@@ -131,7 +131,8 @@ class ProcessRun(ProcessProtocol):
         """
         if exclusive:
             self.make_exclusive()
-        self._output, self._on_exit = output, on_exit
+        self._output = output
+        self._on_exit = on_exit
         if stdin:
             self.transport.write(stdin.encode())
         self.transport.closeStdin()
@@ -293,7 +294,8 @@ class Guard(ProcessProtocol):
     def processEnded(self, reason: Failure) -> None:  # noqa: N802 - Twisted's name
         self._running = False
         if self._ended is not None:
-            ended, self._ended = self._ended, None
+            ended = self._ended
+            self._ended = None
             ended.callback(None)
         else:
             self._log.warn(

@@ -85,7 +85,8 @@ def main() -> None:
     os.setsid()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # a service manager signals all processes at once
         signal.signal(number, signal.SIG_IGN)
-    guard, rest = Guard(float(sys.argv[1]) if sys.argv[1:] else HEARTBEAT_TIMEOUT_S), ""
+    guard = Guard(float(sys.argv[1]) if sys.argv[1:] else HEARTBEAT_TIMEOUT_S)
+    rest = ""
     while True:
         if select.select([0], [], [], _POLL_S)[0]:
             data = os.read(0, 65536)

@@ -34,7 +34,8 @@ def memory_limits(groups: Path = GROUPS, own: Path = OWN, machine: Path = _MACHI
     """Yield each memory limit that applies to this process. All processes below a limit share it."""
     for directory in directories(groups, own):
         if limit := min(filter(None, (number(read(directory / f"memory.{n}")) for n in ("max", "high"))), default=0):
-            used, swap_max = _table(directory / "memory.stat"), read(directory / "memory.swap.max")
+            used = _table(directory / "memory.stat")
+            swap_max = read(directory / "memory.swap.max")
             swap = int(swap_max) - number(read(directory / "memory.swap.current")) if swap_max.isdecimal() else math.inf
             swap = 0 if read(machine.parent / "sys/vm/swappiness") == "0" else swap
             yield _memory(limit, sum(used.get(key, 0) for key in ("anon", "shmem", "sock")), swap, machine)

@@ -29,7 +29,8 @@ class _Timer:
 
     def cancel(self) -> None:
         # Drop the reference: a finished call still refers to its function, which would form a cycle with our owner.
-        call, self._call = self._call, None
+        call = self._call
+        self._call = None
         if call is not None and call.active():
             call.cancel()
 
@@ -70,7 +71,8 @@ class PostponedTimer:
         """Schedule the call in `wait_s` seconds, replacing any earlier schedule."""
         now = self._clock.now()
         next_set_at = now + _MARGIN * (now - self._set_at)
-        self._set_at, self._due = now, now + wait_s
+        self._set_at = now
+        self._due = now + wait_s
         if self._timer is None or not next_set_at < self._wakes <= self._due:
             self.cancel()
             self._wait(wait_s)

@@ -69,13 +69,15 @@ class FileWatch:
             return
         # A newly listed file is not a change: it was read together with the setting that names it.
         if all(self._known.get(file, fingerprint) == fingerprint for file, fingerprint in current.items()):
-            self._known, self._unconfirmed = current, None
+            self._known = current
+            self._unconfirmed = None
         elif current != self._unconfirmed:
             self._unconfirmed = current
             self._poll_later(SETTLE_S)
             return
         else:
-            self._known, self._unconfirmed = current, None
+            self._known = current
+            self._unconfirmed = None
             self._changed()
         self._poll_later(self._every_s)
 

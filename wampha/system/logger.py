@@ -39,6 +39,7 @@ class LogRateLimit:
         now = self._clock.now()
         if now < self._silent_until:
             return 0
-        count, self._unlogged = self._unlogged, 0
+        count = self._unlogged
+        self._unlogged = 0
         self._silent_until = now + self.EVERY_S
         return count

@@ -160,7 +160,8 @@ def read_certificates(paths: Iterable[str | Path]) -> list[x509.Certificate]:
 
 
 def _expiry(certificate: x509.Certificate, ca_of: str = "") -> Expiry:
-    begin, end = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
+    begin = certificate.not_valid_before_utc.timestamp()
+    end = certificate.not_valid_after_utc.timestamp()
     return Expiry(end, end - min(_OVERDUE_S, _OVERDUE_FRACTION * (end - begin)), ca_of)
 
 

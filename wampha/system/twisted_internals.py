@@ -87,7 +87,8 @@ def use_fast_polling(reactor: Any) -> bool:
     """
     if reflect.qual(reactor.__class__) != _EPOLL:  # by name, because only Linux can import the class
         return False
-    selectables, handle = reactor._selectables, reactor._doReadOrWrite
+    selectables = reactor._selectables
+    handle = reactor._doReadOrWrite
     soon = reactor.calls_soon = deque[Callable[[], None]]()
 
     def iterate(timeout: float | None) -> None:
@@ -307,7 +308,8 @@ def write_direct(transport: Any, data: bytes) -> None:
         if sent == len(data):
             return
         if len(data) - sent > transport.bufferSize:  # don't copy a large event for each receiver
-            transport.dataBuffer, transport.offset = data, sent
+            transport.dataBuffer = data
+            transport.offset = sent
             transport._maybePauseProducer()
             transport.startWriting()
             return
@@ -440,7 +442,9 @@ class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
             size, new, memory, install = lib.BIO_get_mem_data, lib.BIO_new, lib.BIO_s_mem(), lib.SSL_set_bio
             if not size(connection._into_ssl, null) and not size(connection._from_ssl, null):
                 install(connection._ssl, received := new(memory), unsent := new(memory))  # frees the old ones
-                connection._into_ssl, connection._from_ssl, self._has_grown = received, unsent, False
+                connection._into_ssl = received
+                connection._from_ssl = unsent
+                self._has_grown = False
 
 
 share_names(LeanTlsTransport, "heard_at _has_grown _is_urgent _handshakeDone _producer")

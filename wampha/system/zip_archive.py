@@ -63,7 +63,8 @@ class _Version(NamedTuple):
 
     def check(self, descriptor: int) -> None:
         """Raise OSError if the open archive was overwritten in place. Renaming or replacing the file is no error."""
-        before, now = self.status, os.fstat(descriptor)
+        before = self.status
+        now = os.fstat(descriptor)
         if (now.st_size, now.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
             raise OSError(errno.EIO, _DAMAGED)
         # `cp -p` restores the modification time, but not the change time. Renaming or replacing the file alters
@@ -263,7 +264,8 @@ class _Slice(io.RawIOBase):
         return position
 
     def close(self) -> None:
-        descriptor, self._descriptor = self._descriptor, -1
+        descriptor = self._descriptor
+        self._descriptor = -1
         super().close()
         if descriptor >= 0:
             os.close(descriptor)

@@ -94,7 +94,8 @@ class TokenChecker:
         if not issuer.is_signed_by(self._keys[name].current, token):
             issuer.expires_ms(token, self._wall_ms())  # an expired token's key may be retired; don't look for it
             yield from self._await_key(name, token)
-        expires_ms, authid = issuer.expires_ms(token, self._wall_ms()), issuer.authid(token)
+        expires_ms = issuer.expires_ms(token, self._wall_ms())
+        authid = issuer.authid(token)
         if problem := self._name_problem(issuer, authid):
             raise refused(f"claims the name {shown(authid)}, which {problem}")
         issuer.check_claims(token, realm)
@@ -137,7 +138,9 @@ class TokenChecker:
 
     def _await_key(self, name: str, token: Token) -> Generator[Step, Any, None]:
         """Wait until the issuer's keys verify the token. Refuse it for good only if its key surely does not exist."""
-        issuer, keys, arrived_ms = self._issuers[name], self._keys[name], self._wall_ms()
+        issuer = self._issuers[name]
+        keys = self._keys[name]
+        arrived_ms = self._wall_ms()
         for _ in range(_KEY_WAITS_MAX):
             if not keys.refresh():
                 break

@@ -70,7 +70,8 @@ def _fixed_tickets(settings: Settings) -> Iterator[Problem]:
 def _dashboard_problems(settings: Settings) -> Iterator[Problem]:
     auth = settings.monitoring.auth if settings.monitoring else None
     for name, access in auth.tokens.items() if auth else ():
-        path, section = ("monitoring", "auth", "tokens", name), settings.tokens.get(name)
+        path = ("monitoring", "auth", "tokens", name)
+        section = settings.tokens.get(name)
         if section is not None and (section.realm or section.realm_claim):
             yield path, "is limited to a realm, but the dashboard shows all; give operators their own entry of tokens"
         for role in access:

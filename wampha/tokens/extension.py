@@ -52,7 +52,8 @@ class TokensExtension(Extension):
         return apply
 
     def _use_sources(self, by_source: Mapping[Source, FetchedKeys]) -> None:
-        before, self._by_source = self._by_source, by_source
+        before = self._by_source
+        self._by_source = by_source
         for source, keys in before.items():
             if source not in by_source:
                 keys.stop()
@@ -61,7 +62,8 @@ class TokensExtension(Extension):
                 keys.search()
 
     def _use_checker(self, checker: TokenChecker) -> None:
-        before, router = self._checker, self.host.router
+        before = self._checker
+        router = self.host.router
         self._checker = self.host.signed_tickets.checker = checker
         if before is None:
             router.cluster_queries.answer(TokenKeysOf, self._known, answers=KnownKeys | None)

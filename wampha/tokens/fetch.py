@@ -54,7 +54,8 @@ class Fetched(NamedTuple):
 
 def fetch(source: Source) -> Fetched:
     """Return the issuer's current keys. Raises KeysUnusable."""
-    deadline, url = time.monotonic() + FETCH_S, source.jwks_url
+    deadline = time.monotonic() + FETCH_S
+    url = source.jwks_url
     if url is None:
         url = _discover(source, deadline)
     document, cache_control = _get(source, url, deadline)
@@ -101,7 +102,8 @@ def _get(source: Source, url: str, deadline: float) -> tuple[Any, str]:
 
 def _opener(source: Source, url: str) -> urllib.request.OpenerDirector:
     """Build an HTTP client that follows no redirect, and knows no other scheme such as `file:`."""
-    parts, opener = urlsplit(url), urllib.request.OpenerDirector()
+    parts = urlsplit(url)
+    opener = urllib.request.OpenerDirector()
     if source.proxy is not None:
         opener.add_handler(urllib.request.ProxyHandler({parts.scheme: source.proxy}))
     elif not is_loopback(parts.hostname or ""):

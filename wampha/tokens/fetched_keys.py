@@ -163,7 +163,8 @@ class FetchedKeys:
     def _succeeded(self, refresh_s: float) -> None:
         if self._error:
             _log.info("fetched the keys of {issuer} again", issuer=self._source.issuer)
-        self._error, self._retry_s = "", 1.0
+        self._error = ""
+        self._retry_s = 1.0
         self._host.counters.problems.clear(_PROBLEM, self._source.issuer)
         self._end_search(refresh_s)
 
@@ -205,7 +206,8 @@ class FetchedKeys:
 
     def _adopt(self, jwks: list[Jwk], confirmed_at: float) -> None:
         if jwks != self._jwks:
-            self._keys, self._jwks = keys_of(jwks), jwks
+            self._keys = keys_of(jwks)
+            self._jwks = jwks
         self._confirmed_at = confirmed_at
 
     def _answered(self, search: _Search, who: str) -> None:
@@ -219,7 +221,8 @@ class FetchedKeys:
         self._retry_later()
 
     def _retry_later(self) -> None:
-        delay_s, self._retry_s = self._retry_s, min(2 * self._retry_s, _FETCH_RETRY_S_MAX)
+        delay_s = self._retry_s
+        self._retry_s = min(2 * self._retry_s, _FETCH_RETRY_S_MAX)
         self._end_search(delay_s)
 
     def _end_search(self, next_s: float) -> None:
@@ -233,7 +236,8 @@ class FetchedKeys:
         self._timer = timer
 
     def _wake(self) -> None:
-        waiting, self._waiting = self._waiting, deque()
+        waiting = self._waiting
+        self._waiting = deque()
         if waiting:
             self._clock.call_later(0, self._wake_some, waiting)
 

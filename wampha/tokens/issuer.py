@@ -35,7 +35,8 @@ class Issuer:
         self._digests: Final[dict[tuple[str, str | None], bytes]] = {}  # (audience, key of `roles`) -> digest
         for audience in listed(section.audience):
             for value, role, digest in _logins(section, audience):
-                self._digests[audience, value], self.roles[digest] = digest, role
+                self._digests[audience, value] = digest
+                self.roles[digest] = role
 
     def audience(self, token: Token) -> str | None:
         """Return the first accepted audience that the token has, or None."""
@@ -59,7 +60,8 @@ class Issuer:
 
     def check_kind(self, token: Token) -> None:
         """Refuse a token that is meant for something other than a login (RFC 8725, sections 3.11 and 3.12)."""
-        kind, accepted = token.header.get("typ"), listed(self.section.types)
+        kind = token.header.get("typ")
+        accepted = listed(self.section.types)
         if accepted and _media_type(kind) not in map(_media_type, accepted):
             raise refused(f"has the type {shown(kind)}, which `types` does not accept")
         if not accepted and _media_type(kind) in _OTHER_TYPES:
@@ -83,7 +85,8 @@ class Issuer:
 
     def expires_ms(self, token: Token, now_ms: int) -> int:
         """Check the token's times, and return its expiry. The leeway does not apply to that: the session ends then."""
-        expires_s, now_s = time_of(token, "exp"), now_ms / 1000
+        expires_s = time_of(token, "exp")
+        now_s = now_ms / 1000
         if expires_s is None:
             raise refused("has no exp claim, so it would never expire")
         if int(expires_s * 1000) <= now_ms:

@@ -118,7 +118,8 @@ def _from_jwk(jwk: Jwk) -> Key | None:
         material = jwt.get_algorithm_by_name(_READERS[jwk["kty"]]).from_jwk(jwk)
     except (jwt.PyJWTError, LookupError, ValueError, TypeError, OverflowError, UnsupportedAlgorithm):
         return None
-    algorithms, named = _algorithms(material), jwk.get("alg")
+    algorithms = _algorithms(material)
+    named = jwk.get("alg")
     if named is not None and not ("EdDSA" in algorithms and named in algorithms):
         algorithms &= {named}
     return Key(jwk.get("kid"), algorithms, material)

@@ -70,7 +70,8 @@ class Channel(HttpChannel):
 
     def finish(self) -> None:
         """Close after the current response, if any. The client has `goodbye_timeout_s` to read buffered data."""
-        self._closing, self.persistent = True, False
+        self._closing = True
+        self.persistent = False
         if self._stage is Stage.IDLE or self._write_paused:
             self._since = self._service.reactor.seconds()
         if self._stage is Stage.IDLE:
@@ -136,7 +137,8 @@ class Channel(HttpChannel):
     def forward_input_to(self, protocol: Any) -> None:
         """Pass input that arrived after the WebSocket handshake request to `protocol`, which now owns the transport."""
         self._upgraded = protocol
-        early, self._dataBuffer = b"".join(self._dataBuffer), []
+        early = b"".join(self._dataBuffer)
+        self._dataBuffer = []
         if early:
             protocol.dataReceived(early)
 
@@ -171,7 +173,8 @@ class Channel(HttpChannel):
             self._notify_drained()
 
     def _notify_drained(self) -> None:
-        callbacks, self._drain_callbacks = self._drain_callbacks, []
+        callbacks = self._drain_callbacks
+        self._drain_callbacks = []
         for callback in callbacks:
             callback()
 

@@ -45,7 +45,8 @@ class WebExtension(Extension):
         from wampha.web.context import SharedByPaths
         from wampha.web.server import WebServer
 
-        self._shared, self._is_built = SharedByPaths(self.host, settings), True
+        self._shared = SharedByPaths(self.host, settings)
+        self._is_built = True
         for section, listener in zip(settings.listeners, self.host.listeners.configured, strict=True):
             if section.paths:
                 server = WebServer(section, listener.service, listener.path_services, self._shared)

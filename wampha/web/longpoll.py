@@ -171,7 +171,9 @@ class LongPoll(Resource):
 
     def _open(self, request: Any) -> None:
         name = self._choose_subprotocol(request.content.read())
-        service, subprotocol, client = self._service, self._subprotocols[name], request.forwarded_client
+        service = self._service
+        subprotocol = self._subprotocols[name]
+        client = request.forwarded_client
         if service.lease_gate.rejecting:
             service.counters.add("connections_refused_suspended")
             raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, SUSPENDED)

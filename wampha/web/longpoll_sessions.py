@@ -93,7 +93,8 @@ class LongPollSessions:
 
     def __init__(self, *, ledger: Ledger, router: Router, outbox: Outbox, reactor: Reactor) -> None:
         self._ledger: Final = ledger
-        self._cluster_queries, self._unlinked = router.cluster_queries, router.gaps.unlinked
+        self._cluster_queries = router.cluster_queries
+        self._unlinked = router.gaps.unlinked
         self._outbox: Final = outbox
         self._reactor: Final = reactor
         self._sessions: Final[dict[str, tuple[str, LongPollSession]]] = {}  # by id, with their path
@@ -124,7 +125,8 @@ class LongPollSessions:
 
     def may_appear(self, session_id: str) -> bool:
         """Return True if the id may be from a member that is so new that this node has not applied its `Up` yet."""
-        tables, incarnation = self._ledger.tables, session_id.partition("-")[0]
+        tables = self._ledger.tables
+        incarnation = session_id.partition("-")[0]
         known = map(str, (*tables.dead, *(owner.incarnation for owner in tables.up)))
         return len(tables.up) > 1 and incarnation.isdecimal() and incarnation not in known
 
@@ -136,7 +138,8 @@ class LongPollSessions:
     def forward(self, request: _ForwardedRequest) -> None:
         """Send a request to the node that holds its session. `request.on_reply` gets the reply or an error."""
         self._number += 1
-        request.number, request.asker = self._number, self._ledger.owner
+        request.number = self._number
+        request.asker = self._ledger.owner
         self._requests[request.number] = request
         self._schedule_check()
         session = request.session

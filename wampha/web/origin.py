@@ -36,7 +36,8 @@ class RequestOrigin(NamedTuple):
 
 def origin_of(request: Any) -> RequestOrigin:
     """Return a request's client address, scheme and host. Always use this function: it honors trusted proxies."""
-    peer, local = request.getClientAddress(), request.getHost()
+    peer = request.getClientAddress()
+    local = request.getHost()
     forwarded = request.forwarded_client
     host = (forwarded and forwarded.host) or (request.getHeader("host") or "").strip()
     if HOST.fullmatch(host) is None:

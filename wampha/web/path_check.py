@@ -41,7 +41,8 @@ def check_below(
         depth += (pieces[0] not in _NO_NAMES) - pieces.count(b"..")
         if depth < 0:
             raise Refused(HTTPStatus.BAD_REQUEST, "The path leaves its configured prefix. Send it without `..`.")
-    pieces, names = _pieces(segments), _names(segments)
+    pieces = _pieces(segments)
+    names = _names(segments)
     # A server may also skip names: before `..`, within a parameter, or as the host in `//host/path`.
     skips = b".." in pieces or pieces[:1] == [b""] or any(map(_PARAMETER_WITH_SEPARATOR.match, segments))
     for paths, covers_below in ((sections, True), (exact, False)):

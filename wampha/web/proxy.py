@@ -126,7 +126,8 @@ class ReverseProxy(Resource):
 
     def headers_for(self, request: Any) -> Headers:
         """Return the headers for the backend. Replace any forwarding headers with this node's view of the client."""
-        headers, origin = request_headers(request, _HOP_BY_HOP | _FORWARDING), origin_of(request)
+        headers = request_headers(request, _HOP_BY_HOP | _FORWARDING)
+        origin = origin_of(request)
         hop = request.clientproto.removeprefix(b"HTTP/") + _VIA_NAME
         headers.setRawHeaders(b"Via", [b", ".join([*headers.getRawHeaders(b"Via", []), hop])])
         headers.setRawHeaders("X-Forwarded-For", [origin.address or "unknown"])
@@ -159,7 +160,8 @@ class ProxiedRequest(Protocol):
     _paused = _ended = _timed_out = False
 
     def start(self) -> None:
-        proxy, request = self._proxy, self._request
+        proxy = self._proxy
+        request = self._request
         request.notifyFinish().addErrback(self._on_client_lost)
         body = request.content if isinstance(request.content, IncomingBody) else None
         if body is not None:
@@ -174,7 +176,8 @@ class ProxiedRequest(Protocol):
 
     def _on_switched(self, server: ServerEnd) -> None:
         """Open the tunnel after the backend's 101, unless the client has left or has too many connections."""
-        proxy, request = self._proxy, self._request
+        proxy = self._proxy
+        request = self._request
         if self._ended:
             server.transport.abortConnection()
         elif (refusal := request.assign_connection()) is not None:

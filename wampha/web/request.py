@@ -64,7 +64,8 @@ class Request(BaseRequest, server.Request):
         bytes_max = getattr(resource, "body_bytes_max", None)
         streams = length != 0 and getattr(resource, "streams_bodies", False)
         if bytes_max is not None:
-            self._bytes_max, self._buffered = bytes_max, 0
+            self._bytes_max = bytes_max
+            self._buffered = 0
         if channel.refusal is not None and not self._belongs_to_session(resource):
             self.refuse(HTTPStatus.SERVICE_UNAVAILABLE, channel.refusal)
         elif length is not None and length > self._bytes_max * (1 if streams else _DROPPED_TIMES_MAX):
@@ -174,7 +175,9 @@ class Request(BaseRequest, server.Request):
         if self._streaming or self.refused or self._disconnected:
             return
         self._streaming = True
-        self.method, self.uri, self.clientproto = command, path, version
+        self.method = command
+        self.uri = path
+        self.clientproto = version
         self.path = path.partition(b"?")[0]
         self.args = {}
         self.process()
@@ -199,7 +202,8 @@ class Request(BaseRequest, server.Request):
         """Answer 404 to a handshake at the wrong path. Also audit it, because client libraries rarely show the body."""
         others = ", ".join(self.site.listener.websocket_paths) or "none"
         message = f"This path does not accept WebSocket. WebSocket paths on this port: {others}."
-        peer, path = getattr(self.getClientAddress(), "host", "unix"), self.path.decode("latin-1")
+        peer = getattr(self.getClientAddress(), "host", "unix")
+        path = self.path.decode("latin-1")
         self.site.service.audit.record("handshake_refused", {"peer": peer, "path": path, "cause": message})
         self.send_text(HTTPStatus.NOT_FOUND, message)
 

@@ -53,7 +53,8 @@ class _End(Protocol):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
         """Close the tunnel's other connection once the data buffered for it is sent."""
-        other, self.other = self.other, None
+        other = self.other
+        self.other = None
         if other is not None:
             other.other = None
             other.transport.unregisterProducer()

@@ -34,7 +34,8 @@ class Login:
 
     def offer(self) -> dict[str, Any]:
         """Return the authentication arguments for HELLO."""
-        method, authid = self._credentials.method, self._credentials.authid
+        method = self._credentials.method
+        authid = self._credentials.authid
         if method == "anonymous":
             offered = {"authmethods": ["anonymous", "tls"]} if self._credentials.certificate else {}
             return {**offered, "authid": authid} if authid else offered
@@ -108,7 +109,8 @@ class Login:
 
     def _salted(self, extra: Mapping[str, Any]) -> bytes:
         assert self._credentials.secret is not None
-        password, salt = self._credentials.secret.encode(), base64.b64decode(extra["salt"], validate=True)
+        password = self._credentials.secret.encode()
+        salt = base64.b64decode(extra["salt"], validate=True)
         rounds = _check_range(extra["iterations"], ITERATIONS_MAX)
         if extra["kdf"] == "pbkdf2":
             return hashlib.pbkdf2_hmac("sha256", password, salt, rounds)

@@ -91,7 +91,8 @@ class Benchmark:
 
     def figures(self) -> dict[str, Any]:
         """Return the count, the duration, the rate per second, and latency percentiles in milliseconds."""
-        latencies, seconds = sorted(self._latencies), self._ended - self._began
+        latencies = sorted(self._latencies)
+        seconds = self._ended - self._began
         latency = {
             name: round(1000 * latencies[max(0, round(part * len(latencies)) - 1)], 3) for name, part in _PERCENTILES
         }
@@ -104,7 +105,8 @@ class Benchmark:
         self._filling = True  # prevents recursion if a message arrives before `send` returns
         try:
             while self._next < self._count and len(self._sent_at) < self._window:
-                number, self._next = self._next, self._next + 1
+                number = self._next
+                self._next = self._next + 1
                 self._missing[number] = self._receivers
                 self._sent_at[number] = perf_counter()
                 assert self._send is not None
@@ -155,7 +157,8 @@ def pub(target: Target, *, count: int, size: int, window: int, subscribers: int)
         wampha bench pub
         wampha bench pub --count 1000 --subscribers 10 --size 1000
     """
-    topic, text = f"com.example.bench.{secrets.token_hex(4)}", "x" * size
+    topic = f"com.example.bench.{secrets.token_hex(4)}"
+    text = "x" * size
     benchmark = Benchmark("events", count, window, receivers=subscribers, progress=is_terminal(sys.stderr))
 
     def subscribe(subscriber: Session) -> defer.Deferred[Any]:
@@ -182,7 +185,8 @@ def call(target: Target, *, count: int, size: int, window: int, procedure: str |
         wampha bench call
         wampha bench call --window 1 --count 1000
     """
-    name, text = procedure or f"com.example.bench.{secrets.token_hex(4)}", "x" * size
+    name = procedure or f"com.example.bench.{secrets.token_hex(4)}"
+    text = "x" * size
     benchmark = Benchmark("calls", count, window, progress=is_terminal(sys.stderr))
 
     def register(callee: Session) -> defer.Deferred[Any]:

@@ -52,7 +52,8 @@ def call(
         wampha call --timeout 5 com.example.search --kwarg 'query=red shoes'
         wampha call --raw wamp.session.count
     """
-    positional, named = parse_args(args), parse_kwargs(kwargs)
+    positional = parse_args(args)
+    named = parse_kwargs(kwargs)
     show = _print_raw if raw else _print_result
     warn_about_wildcards(procedure, None)
 
@@ -72,7 +73,8 @@ def call(
 
 
 def _print_result(printer: Printer, result: Any) -> None:
-    args, kwargs = result.args or [], result.kwargs or {}
+    args = result.args or []
+    kwargs = result.kwargs or {}
     more = {"progress": True} if result.progress else {}
     printer.record({"args": args, "kwargs": kwargs, **more}, format_payload(args, kwargs))
 

@@ -105,9 +105,12 @@ def _parse(text: str, variable: str) -> ForwardProxy:
     url = text if "://" in text else f"http://{text}"
     try:
         parts = urlsplit(url)
-        host, port = parts.hostname, parts.port
+        host = parts.hostname
+        port = parts.port
     except ValueError:
-        host, port, parts = None, None, urlsplit(url.partition("://")[0] + "://")
+        host = None
+        port = None
+        parts = urlsplit(url.partition("://")[0] + "://")
     if parts.scheme.startswith("socks"):
         raise ProxyFailed(f"{variable} names a SOCKS proxy, which is not supported; {_ADVICE}")
     if parts.scheme not in _PORTS or not host:  # don't print the value: it may contain a password

@@ -64,5 +64,6 @@ class Lines:
             try:
                 chunk = os.read(self._file, _CHUNK_BYTES)
             except OSError as error:  # for example, the terminal was closed
-                self._error, chunk = error.strerror, b""
+                self._error = error.strerror
+                chunk = b""
             self._reactor.callFromThread(self._chunks.put, chunk)

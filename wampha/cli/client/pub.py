@@ -61,7 +61,8 @@ def pub(
         wampha pub -- com.example.temperature -12
         echo 21.5 | wampha pub --lines com.example.reading
     """
-    positional, named = parse_args(args), parse_kwargs(kwargs)
+    positional = parse_args(args)
+    named = parse_kwargs(kwargs)
     options = {"retain": True} if retain else {}
     warn_about_wildcards(topic, None)
     if lines and count > 1:

@@ -28,7 +28,8 @@ class Backoff:
 
     def next_s(self) -> float:
         """Return a random 50 to 100 % of the current delay in seconds, then double the delay, up to 15 s."""
-        pause, self._next_s = self._next_s, min(self._next_s * _GROWTH, LONGEST_DELAY_S)
+        pause = self._next_s
+        self._next_s = min(self._next_s * _GROWTH, LONGEST_DELAY_S)
         return pause * (1 + random.random()) / 2
 
     def reset(self) -> None:

@@ -198,7 +198,8 @@ class _Callee:
             job.kill("the callee is shutting down")
 
     def _invoked(self, session: Session, invocation: Any) -> None:
-        args, kwargs = invocation.args or [], invocation.kwargs or {}
+        args = invocation.args or []
+        kwargs = invocation.kwargs or {}
         name = invocation.procedure or self._procedure
         self._printer.record(
             {"procedure": name, "args": args, "kwargs": kwargs}, f"{escaped(name)}  {format_payload(args, kwargs)}"

@@ -129,7 +129,8 @@ class Session:
     # ---- called by Autobahn's transports
 
     def onOpen(self, transport: Any) -> None:  # noqa: N802 - Autobahn's name
-        self._transport, self.opened = transport, True
+        self._transport = transport
+        self.opened = True
         transport.send(wamp.Hello(self._target.realm, _roles(), **self._login.offer()))
 
     def onMessage(self, message: Any) -> None:  # noqa: N802 - Autobahn's name
@@ -157,7 +158,8 @@ class Session:
         """Fail pending requests with SessionLost and fire `until_ended`. Called when the connection has closed."""
         self._transport = None
         self._end_reason = self._end_reason or one_line(reason)
-        pending, lost = list(self._pending.values()), SessionLost(self._end_reason)
+        pending = list(self._pending.values())
+        lost = SessionLost(self._end_reason)
         self._pending.clear()
         for each in (*pending, self.joined):
             if not each.called:
@@ -328,7 +330,8 @@ class Session:
         except LoginError as error:
             self._abort_login(error)
             return
-        self._session_id, self._authid = welcome.session, welcome.authid
+        self._session_id = welcome.session
+        self._authid = welcome.authid
         self.joined.callback(welcome)
 
     def _challenge(self, challenge: Any) -> None:

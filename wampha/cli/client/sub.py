@@ -69,7 +69,9 @@ class _Events:
     def on_event(self, event: Any) -> None:
         if self._left == 0:
             return
-        topic, args, kwargs = event.topic or self._topic, event.args or [], event.kwargs or {}
+        topic = event.topic or self._topic
+        args = event.args or []
+        kwargs = event.kwargs or {}
         details = {name: value for name in _DETAILS if (value := getattr(event, name)) is not None}
         fields = {"topic": topic, "publication": event.publication, "args": args, "kwargs": kwargs, **details}
         self._printer.record(fields, f"{time.strftime('%H:%M:%S')}  {escaped(topic)}  {format_payload(args, kwargs)}")

@@ -53,7 +53,8 @@ class Url:
         redacted = shown_url(text)
         try:
             parts = urlsplit(text)
-            host, port = parts.hostname, parts.port
+            host = parts.hostname
+            port = parts.port
         except ValueError as error:
             raise ValueError(
                 f'"{redacted}" is not a valid URL: {error if redacted == text else "check its host and port"}'
@@ -255,7 +256,8 @@ def _credentials(options: dict[str, Any]) -> Credentials:
 
 
 def secret_value(options: dict[str, Any], name: str, option: str) -> str | None:
-    value, path = options[name], options[f"{name}_file"]
+    value = options[name]
+    path = options[f"{name}_file"]
     if value is not None and path is not None:
         raise click.UsageError(f"{option} and {option}-file cannot be used together")
     if value == "":

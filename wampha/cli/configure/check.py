@@ -228,7 +228,8 @@ def describe(settings: Settings) -> str:
 
 
 def _describe_membership(settings: Settings) -> str:
-    name, cluster = settings.node.name, settings.cluster
+    name = settings.node.name
+    cluster = settings.cluster
     if cluster is None:
         return f"standalone node {name}"
     voters = [voter.name for voter in cluster.voters]

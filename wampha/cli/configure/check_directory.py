@@ -20,7 +20,8 @@ def check_directory(settings: Settings, config: Path) -> list[str]:
 
     That is only a warning while a node runs in the directory, because the file may be meant for another machine.
     """
-    node, cluster = settings.node, settings.cluster
+    node = settings.node
+    cluster = settings.cluster
     if not node.data_dir or (cluster and node.name not in (voter.name for voter in cluster.voters)):
         return []
     directory = DataDirectory(Path(node.data_dir))

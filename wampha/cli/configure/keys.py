@@ -38,7 +38,8 @@ def keygen(kind: str, file: Path | None) -> None:
         output = secret if file is None else f"Wrote the secret to {file}. Set cluster.secret to {{file: {file}}}"
     else:
         key = Ed25519PrivateKey.generate()
-        secret, public = key.private_bytes_raw().hex(), key.public_key().public_bytes_raw().hex()
+        secret = key.private_bytes_raw().hex()
+        public = key.public_key().public_bytes_raw().hex()
         output = public if file else f"private: {secret}\npublic: {public}"
     if file is not None:
         create_private_file(file, f"{secret}\n")
@@ -119,7 +120,8 @@ def _checked_host(host: str) -> str:
 
 def _check_lifetime(authority: Authority, folder: Path, days: int) -> None:
     """Warn if the CA expires within `days`. Raises click.ClickException if it has expired."""
-    ca, end = f"the {'node ' if authority.for_nodes else ''}CA in {folder}", f"{authority.expires_at:%Y-%m-%d}"
+    ca = f"the {'node ' if authority.for_nodes else ''}CA in {folder}"
+    end = f"{authority.expires_at:%Y-%m-%d}"
     if authority.expires_at <= in_days(0):
         raise click.ClickException(f"{ca} expired on {end}, so its certificates are rejected. {_NEW_CA}")
     if authority.expires_at < in_days(days):

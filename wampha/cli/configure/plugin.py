@@ -80,7 +80,8 @@ def _settings(
                 raise CommandFailed(
                     Exit.USAGE, f'{path} has no plug-in "{module}"; it has: {", ".join(named) or "none"}'
                 )
-            fields, limits = dict(named[module]), settings.limits
+            fields = dict(named[module])
+            limits = settings.limits
         fields["config"] = fields["config"] | dict(each.split("=", 1) for each in values)
         return PluginSettings.model_validate(fields if fuel is None else {**fields, "fuel": fuel}), limits
     except ConfigError as error:

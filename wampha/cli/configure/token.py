@@ -54,7 +54,8 @@ def token(*, file: str, path: Path, realm: str | None, user: str | None, **signi
         return
     if user is not None or any(signing.values()):
         raise click.UsageError("--issuer, --role and --seconds need --sign, and --sign takes no FILE")
-    settings, ticket = _load(path), _read(file)
+    settings = _load(path)
+    ticket = _read(file)
     checker = _checker(settings, {})
     try:
         parsed = parse(ticket)
@@ -82,7 +83,8 @@ def _sign(
     if not names:
         where = f"tokens.{issuer} does not exist or has no" if issuer else "no entry of tokens has a"
         raise CommandFailed(Exit.USAGE, f"{where} secret to sign with; get a token from the provider, or add a secret")
-    section, now = settings.tokens[names[0]], int(time.time())
+    section = settings.tokens[names[0]]
+    now = int(time.time())
     realm = realm or section.realm or settings.realms[0].name
     values = {given: value for value, given in reversed(section.roles.items())}  # role -> the claim that gives it
     role = role or section.role or next(iter(section.roles.values()))

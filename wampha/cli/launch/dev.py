@@ -97,7 +97,9 @@ class Console:
 
     def __init__(self, files: LocalCluster, directory: Path, *, as_json: bool) -> None:
         self._children: Final[dict[str, Child]] = {}  # name -> a node or program
-        self._files, self._directory, self._as_json = files, directory, as_json
+        self._files = files
+        self._directory = directory
+        self._as_json = as_json
         self._parent: Final = os.getppid()
 
     def run(self, programs: list[list[str]]) -> None:
@@ -163,7 +165,8 @@ class Console:
 
     def _input(self) -> Iterator[str]:
         """Yield the lines of standard input, and watch the children and the files meanwhile."""
-        sources, pending = [0], b""
+        sources = [0]
+        pending = b""
         while sources or not self._as_json:
             self._watch()
             self._reload()

@@ -119,7 +119,8 @@ def _cookie(part: Part, transport: Part, result: Mapping[str, Any]) -> dict[str,
 def _anonymous(part: Part, known: Known) -> dict[str, Any] | None:
     if (dynamic := _dynamic(part, known)) is not None:
         return dynamic or None
-    role, authid = part.take("role", str, "anonymous"), part.take("authid", str)
+    role = part.take("role", str, "anonymous")
+    authid = part.take("authid", str)
     part.ignore("realm")  # Crossbar ignores it too: the client chooses the realm
     part.close()
     if role in known.roles:
@@ -135,7 +136,8 @@ def _dynamic(part: Part, known: Known) -> dict[str, Any] | None:
         return None
     if kind == "function":
         return known.functions.method(part)
-    procedure, realm = part.take("authenticator", str), part.take("authenticator-realm", str)
+    procedure = part.take("authenticator", str)
+    realm = part.take("authenticator-realm", str)
     part.ignore("authenticator-role")  # the router may call every procedure
     if kind != "dynamic":
         part.note(f'an authenticator of type "{kind}" is not supported; use type dynamic and name a procedure')
@@ -166,7 +168,8 @@ def _listed(principals: str, convert: Callable[[Part], dict[str, Any] | None]) -
 
 
 def _principal(part: Part, convert: Callable[[Part], dict[str, Any] | None], known: Known) -> dict[str, Any] | None:
-    role, realm = part.take("role", str), part.take("realm", str)
+    role = part.take("role", str)
+    realm = part.take("realm", str)
     credentials = convert(part)
     part.close()
     if role not in known.roles:
@@ -203,7 +206,8 @@ def _scram(part: Part) -> dict[str, Any] | None:
     kdf = _KDFS.get(part.take("kdf", str, "argon2id-13"))
     keys = ("salt", "stored-key", "server-key")
     result = {key: part.take(key, str) for key in keys}
-    iterations, memory = part.take("iterations", int), part.take("memory", int)
+    iterations = part.take("iterations", int)
+    memory = part.take("memory", int)
     if kdf is None or iterations is None or not all(result.values()) or (kdf != "pbkdf2" and memory is None):
         return None
     # Crossbar requires `memory` even for pbkdf2, which does not use it.

@@ -85,10 +85,12 @@ class Components:
         worker.close()
 
     def _class(self, part: Part, *, hosted: bool) -> dict[str, Any] | None:
-        kind, realm = part.take("type", str, "class"), part.take("realm", str)
+        kind = part.take("type", str, "class")
+        realm = part.take("realm", str)
         package = part.take("package", str, "") if kind == "wamplet" else None
         code = _callbacks(part) if kind == "function" else _classname(part, kind, package)
-        identity, extra = part.take("id", str, package), part.take("extra", Mapping)
+        identity = part.take("id", str, package)
+        extra = part.take("extra", Mapping)
         role = part.take("role", str, None if hosted else "anonymous")
         login = {"role": role} if role else self._login(part.section("transport"))
         part.ignore("auth", "references", "classname", "callbacks")
@@ -116,10 +118,12 @@ class Components:
         place = transport.part("endpoint")
         if place is None:
             return None
-        raw, url = transport.take("type", str) == "rawsocket", urlsplit(transport.take("url", str, ""))
+        raw = transport.take("type", str) == "rawsocket"
+        url = urlsplit(transport.take("url", str, ""))
         for key in ("serializer", "serializers", "options"):
             transport.skip(key, "is ignored; the component connects with Wampha's defaults")
-        by_path, host = self._access.get(endpoint_key(place), {}), place.take("host", str, "localhost")
+        by_path = self._access.get(endpoint_key(place), {})
+        host = place.take("host", str, "localhost")
         if host.startswith(_THIS_MACHINE):
             access = by_path.get(None) if raw else _access_at(joined("", url.path), by_path)
             if access is not None and access.role is not None and access.only_method:
@@ -127,7 +131,9 @@ class Components:
         return {"router": self._router(place, "rs" if raw else "ws", host, "" if raw else url.path)}
 
     def _router(self, place: Part, scheme: str, host: str, path: str) -> dict[str, Any]:
-        socket, port, tls = place.take("path", str), place.take("port", (int, str)), place.part("tls")
+        socket = place.take("path", str)
+        port = place.take("port", (int, str))
+        tls = place.part("tls")
         result: dict[str, Any] = {}
         name = host
         if tls is not None:
@@ -143,7 +149,8 @@ class Components:
         return {"url": f"{scheme}{'s' if tls is not None else ''}://{own}{path}", **elsewhere, **result}
 
     def _guest(self, part: Part, options: Part) -> dict[str, Any] | None:
-        program, arguments = part.take("executable", str), part.strings("arguments")
+        program = part.take("executable", str)
+        arguments = part.strings("arguments")
         identity = part.take("id", str)
         directory = self._relocation.apply(options.take("workdir", str, "."))
         watched = [self._relocation.apply(each) for each in options.section("watch").strings("directories")]

@@ -53,8 +53,10 @@ def endpoint(part: Part, relocation: Relocation, *, is_optional: bool = False) -
 
 
 def _tcp(part: Part, relocation: Relocation) -> dict[str, Any] | None:
-    port, version = _port(part), part.take("version", int, 4)
-    interface, backlog = part.take("interface", str, "").strip(), part.take("backlog", int)
+    port = _port(part)
+    version = part.take("version", int, 4)
+    interface = part.take("interface", str, "").strip()
+    backlog = part.take("backlog", int)
     part.ignore("shared")  # only needed to share a port between Crossbar workers
     for key in ("user_timeout", "user-timeout"):
         part.skip(key, "is ignored; limits.ping_timeout_s disconnects unresponsive clients")
@@ -123,7 +125,8 @@ def _tls(part: Part | None, relocation: Relocation) -> dict[str, Any] | None:
     if part is None:
         return None
     files = {key: part.take(key, str) for key in ("certificate", "key")}
-    chain, ca_files = part.strings("chain_certificates"), part.strings("ca_certificates")
+    chain = part.strings("chain_certificates")
+    ca_files = part.strings("ca_certificates")
     version = part.take("min_version", str)
     part.ignore("dhparam")  # key exchange uses elliptic curves
     part.skip("ciphers", "is ignored; Wampha uses TLS 1.3, or TLS 1.2 with forward secrecy, unless you set tls.ciphers")

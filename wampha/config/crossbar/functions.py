@@ -42,7 +42,8 @@ class Functions:
 
     def method(self, part: Part) -> dict[str, Any]:
         """Convert a function authenticator and add its component. Return {} if the function's name is malformed."""
-        create, config = part.take("create", str), part.take("config", Mapping, {})
+        create = part.take("create", str)
+        config = part.take("config", Mapping, {})
         try:
             check_function(create or "")
         except ValueError as error:

@@ -240,7 +240,8 @@ class Transports:
 
 def endpoint_key(source: Part) -> str:
     """Return `tcp:PORT` or `unix:PATH`, to match a component's client endpoint to a listener. Ignore the host."""
-    port, path = source.take("port", (int, str)), source.take("path", str)
+    port = source.take("port", (int, str))
+    path = source.take("path", str)
     return f"unix:{path}" if path is not None else f"tcp:{port}"
 
 
@@ -295,7 +296,8 @@ def _check_serializers(part: Part) -> None:
 
 def _origins(options: Part) -> list[str]:
     """Convert the allowed origins. By default, Crossbar allows all hosts and the null origin."""
-    allowed, null = options.take("allowed_origins", (list, tuple), (ANY,)), options.take("allow_null_origin", bool)
+    allowed = options.take("allowed_origins", (list, tuple), (ANY,))
+    null = options.take("allow_null_origin", bool)
     result = []
     for index, origin in enumerate(allowed):
         try:

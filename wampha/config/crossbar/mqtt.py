@@ -38,7 +38,8 @@ class MqttEndpoint:
         """
         others = [] if is_alone else listener.get("protocols", ["websocket", "rawsocket"])
         listener |= {"protocols": [*others, MQTT], MQTT: self.settings}
-        source, origins = self.options.path, self.options.notes.origins
+        source = self.options.path
+        origins = self.options.notes.origins
         origins.add(self.settings, source, {"payloads": (*source, "payload_mapping")})
         origins.add(self.auth, (*source, "auth"), {"tls": (*source, "auth", "tls")})  # not the endpoint's `tls`
         if is_alone:
@@ -52,7 +53,8 @@ class MqttEndpoint:
 
 def convert(options: Part, known: Known) -> MqttEndpoint | None:
     """Convert a transport's options for MQTT. Return None, with a note, if no client could connect."""
-    auth, realm = _auth(options, known), options.take("realm", str)
+    auth = _auth(options, known)
+    realm = options.take("realm", str)
     is_wrong = realm is not None and realm not in known.realms
     if is_wrong:  # Crossbar requires the key, but its value does not matter to a login that assigns the realm
         options.skip("realm", f'there is no realm "{realm}"; only logins that assign a realm work')
@@ -91,7 +93,8 @@ def _assigns_realm(method: Mapping[str, Any]) -> bool:
 
 def _auth(options: Part, known: Known) -> dict[str, Any]:
     """Convert the logins that MQTT clients can use: `auth`, or else anonymous access with `role`."""
-    section, role = options.section("auth"), options.take("role", str, _ANONYMOUS)
+    section = options.section("auth")
+    role = options.take("role", str, _ANONYMOUS)
     if list(section):
         for name in section:
             if name not in METHODS:

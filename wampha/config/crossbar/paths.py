@@ -101,7 +101,8 @@ def _cross_origin(allowed: bool) -> dict[str, bool]:
 
 def _static(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     directory = part.take("directory", str)
-    package, resource = part.take("package", str), part.take("resource", str)
+    package = part.take("package", str)
+    resource = part.take("resource", str)
     if directory is None and package is not None:
         found = importlib.util.find_spec(package.partition(".")[0])
         if found is None or not found.submodule_search_locations:
@@ -128,7 +129,8 @@ def _static(part: Part, relocation: Relocation) -> dict[str, Any] | None:
 def _archive(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     """Convert an archive service. `cache` is ignored, because the operating system caches the file."""
     part.ignore("cache")
-    archive, origin = part.take("archive", str), part.take("origin", str)
+    archive = part.take("archive", str)
+    origin = part.take("origin", str)
     result = {
         "folder": part.take("object_prefix", str),
         "index": part.take("default_object", str),
@@ -163,7 +165,9 @@ def _info(part: Part, _: Relocation) -> dict[str, Any] | None:
 
 
 def _proxy(part: Part, _: Relocation) -> dict[str, Any] | None:
-    host, port, path = part.take("host", str), part.take("port", int, 80), part.take("path", str, "")
+    host = part.take("host", str)
+    port = part.take("port", int, 80)
+    path = part.take("path", str, "")
     part.skip("forwarded_port", "is not sent; X-Forwarded-Host has the port")
     part.skip(
         "forwarded_proto",
@@ -181,7 +185,8 @@ def _websocket_proxy(part: Part, _: Relocation) -> dict[str, Any] | None:
     part.skip("options", "are ignored; the backend must check origins and sizes")
     backend = part.section("backend")
     place = backend.section("endpoint")
-    host, port = place.take("host", str), place.take("port", int)
+    host = place.take("host", str)
+    port = place.take("port", int)
     if place.take("type", str) != "tcp" or None in (host, port):
         part.note("has no backend with a host and a port")
         return None
@@ -218,7 +223,9 @@ def _networks(options: Part) -> list[str]:
 
 
 def _wsgi(part: Part, _: Relocation) -> dict[str, Any] | None:
-    module, name, threads = part.take("module", str), part.take("object", str), part.take("maxthreads", int)
+    module = part.take("module", str)
+    name = part.take("object", str)
+    threads = part.take("maxthreads", int)
     part.ignore("minthreads")
     return {"module": module, **({"object": name} if name else {}), **({"threads": threads} if threads else {})}
 

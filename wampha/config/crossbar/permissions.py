@@ -183,7 +183,8 @@ def _difference(rules: _Rules, permissions: Permissions, result: Sequence[Permis
         before = rules.allowed(uri)
         now = frozenset(action for action in ACTIONS if permissions.judge(action, EXACT, uri)[0])
         if before != now:
-            more, less = ", ".join(sorted(now - before)), ", ".join(sorted(before - now))
+            more = ", ".join(sorted(now - before))
+            less = ", ".join(sorted(before - now))
             what = " and ".join(
                 filter(None, (f"allowed here: {more}" if more else "", f"refused here: {less}" if less else ""))
             )

@@ -120,7 +120,8 @@ def _default_history_limit(store: Part) -> int:
 
 
 def _history(part: Part, default_limit: int) -> dict[str, Any] | None:
-    uri, match = part.take("uri", str), part.take("match", str)
+    uri = part.take("uri", str)
+    match = part.take("match", str)
     limit = part.take("limit", int, default_limit)
     part.close()
     if uri is None:
@@ -139,7 +140,8 @@ def _queue(part: Part) -> int | None:
 
 def role(part: Part, *, has_meta_api: bool = True) -> tuple[dict[str, Any] | None, bool]:
     """Return the converted role (None if unnamed), and True if its realm needs `pattern_subscriptions: filtered`."""
-    name, authorizer = part.take("name", str), part.take("authorizer", str)
+    name = part.take("name", str)
+    authorizer = part.take("authorizer", str)
     part.ignore("id")
     permissions = _permissions(part)
     if part.take("allow-by-default", bool) and "permissions" not in part:  # `permissions` overrides it
@@ -167,7 +169,8 @@ def _permissions(part: Part) -> list[dict[str, Any]]:
 
 def _permission(part: Part) -> dict[str, Any] | None:
     """Convert a permission, with its actions either under `allow` or, in the older format, next to `uri`."""
-    uri, match = part.take("uri", str), part.take("match", str)
+    uri = part.take("uri", str)
+    match = part.take("match", str)
     flat = {action: True for action in ACTIONS if part.take(action, bool)}
     allow = _flags(part.section("allow"), ACTIONS) | flat
     disclose = _flags(part.section("disclose"), ("caller", "publisher"))

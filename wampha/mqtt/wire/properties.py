@@ -47,7 +47,9 @@ def _read_pair(data: bytes, at: int) -> tuple[list[str], int]:
     return [name, value], at
 
 
-_BYTE, _SHORT, _LONG = _fixed(1), _fixed(2), _fixed(4)
+_BYTE = _fixed(1)
+_SHORT = _fixed(2)
+_LONG = _fixed(4)
 _INTEGER: Final = _Type(read_integer, integer)
 _BINARY: Final = _Type(read_binary, binary)
 _TEXT: Final = _Type(read_text, lambda value: binary(value.encode()))

@@ -48,7 +48,13 @@ from wampha.mqtt.wire.strings import check_filter, read_binary, read_text, topic
 FILTERS_MAX: Final = 10_000  # per packet; parsing them takes about 15 ms
 _PROTOCOLS: Final = {b"\0\4MQTT": (V4, V5), b"\0\6MQIsdp": (V3,)}
 _BRIDGE: Final = 0x80  # a bridge of Mosquitto adds this to the protocol level, except in MQTT 5.0
-_RESERVED, _CLEAN, _HAS_WILL, _WILL_QOS, _WILL_RETAIN, _HAS_PASSWORD, _HAS_USERNAME = 1, 2, 4, 0x18, 0x20, 0x40, 0x80
+_RESERVED = 1
+_CLEAN = 2
+_HAS_WILL = 4
+_WILL_QOS = 0x18
+_WILL_RETAIN = 0x20
+_HAS_PASSWORD = 0x40
+_HAS_USERNAME = 0x80
 _DUPLICATE: Final = 8
 _ID_BYTES: Final = 2
 _RETAIN_HANDLING_MAX: Final = 2
@@ -115,7 +121,9 @@ def _check_end(data: bytes, at: int) -> None:
 
 def _connect(data: bytes, version: int) -> Connect:
     at = data[1] + 3  # after the protocol's name and level
-    is_bridge, flags, keep_alive_s = data[at - 1] != version, data[at], data[at + 1] << 8 | data[at + 2]
+    is_bridge = data[at - 1] != version
+    flags = data[at]
+    keep_alive_s = data[at + 1] << 8 | data[at + 2]
     will_flags = flags & (_WILL_QOS | _WILL_RETAIN)
     lacks_username = version < V5 and flags & _HAS_PASSWORD and not flags & _HAS_USERNAME
     is_reserved = version != V3 and flags & _RESERVED
@@ -153,12 +161,15 @@ def _will(data: bytes, at: int, flags: int, version: int) -> tuple[Publish, int]
 
 
 def _publish(head: int, data: bytes, version: int) -> Publish | Unfit:
-    qos, packet_id, properties = head >> 1 & 3, 0, NO_PROPERTIES
+    qos = head >> 1 & 3
+    packet_id = 0
+    properties = NO_PROPERTIES
     topic, at = read_binary(data, 0)
     if qos > EXACTLY_ONCE or (head & _DUPLICATE and not qos):
         raise Violation("PUBLISH has invalid flags")
     if qos:
-        packet_id, at = _packet_id(PUBLISH, data, at), at + 2
+        packet_id = _packet_id(PUBLISH, data, at)
+        at = at + 2
     if version == V5:
         try:
             properties, at = read_properties(data, at, PUBLISH)
@@ -171,9 +182,11 @@ def _publish(head: int, data: bytes, version: int) -> Publish | Unfit:
 
 def _reason(kind: int, data: bytes, at: int, version: int) -> tuple[int, Properties]:
     """Read the optional reason code and properties at the end of a packet."""
-    reason, properties = 0, NO_PROPERTIES
+    reason = 0
+    properties = NO_PROPERTIES
     if version == V5 and at < len(data):
-        reason, at = data[at], at + 1
+        reason = data[at]
+        at = at + 1
         if reason not in _REASONS[kind]:
             raise Violation(f"a packet of type {kind} cannot have the reason {reason:#04x}", Reason.PROTOCOL_ERROR)
         if at < len(data):
@@ -191,13 +204,16 @@ def _disconnect(data: bytes, version: int) -> Disconnect:
 
 
 def _subscribe(data: bytes, version: int) -> Subscribe:
-    packet_id, filters = _packet_id(SUBSCRIBE, data), list[Filter]()
+    packet_id = _packet_id(SUBSCRIBE, data)
+    filters = list[Filter]()
     properties, at = _properties(data, 2, SUBSCRIBE, version)
     identifier = properties.get("subscription_id", 0)
     while at < len(data) or not filters:
         text, at = _filter(data, at, len(filters))
-        options, at = data[at], at + 1
-        qos, handling = options & 3, options >> 4 & 3
+        options = data[at]
+        at = at + 1
+        qos = options & 3
+        handling = options >> 4 & 3
         if options & (0xC0 if version == V5 else 0xFC) or qos > EXACTLY_ONCE or handling > _RETAIN_HANDLING_MAX:
             raise Violation(f"the options of the filter {text!r} are invalid: {options:#04x}")
         if version == V5 and text.startswith("$share/") and (options & 4 or not _SHARED.match(text)):
@@ -207,7 +223,8 @@ def _subscribe(data: bytes, version: int) -> Subscribe:
 
 
 def _unsubscribe(data: bytes, version: int) -> Unsubscribe:
-    packet_id, filters = _packet_id(UNSUBSCRIBE, data), list[str]()
+    packet_id = _packet_id(UNSUBSCRIBE, data)
+    filters = list[str]()
     _, at = _properties(data, 2, UNSUBSCRIBE, version)
     while at < len(data) or not filters:
         text, at = _filter(data, at, len(filters))

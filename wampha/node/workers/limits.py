@@ -85,7 +85,8 @@ class CommonLimits:
         self._failed: list[tuple[bytes | None, str, Callable[[], None]]] = []
         self._succeeded: dict[tuple[bytes | None, str], None] = {}
         connections.shared = logins.shared = counts
-        logins.report_failure, logins.report_success = self._note_failed, self._note_succeeded
+        logins.report_failure = self._note_failed
+        logins.report_success = self._note_succeeded
         cluster_queries.answer(FailedLogins, self._on_failed, answers=bool)
         cluster_queries.answer(SuccessfulLogins, self._on_successful, answers=bool)
         clock.call_later(REPORT_S, self._report)
@@ -102,7 +103,8 @@ class CommonLimits:
         self._clock.call_later(REPORT_S, self._report)
         if self._failed:
             self._report_failed()
-        succeeded, self._succeeded = list(self._succeeded), {}
+        succeeded = list(self._succeeded)
+        self._succeeded = {}
         if succeeded:
             with suppress(Unavailable):  # too many requests are pending; the next login is reported again
                 self._cluster_queries.ask(

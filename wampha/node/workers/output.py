@@ -67,7 +67,9 @@ class WorkerOutput:
         """
         whole, end, rest = (self._unfinished.pop(descriptor, b"") + data).rpartition(b"\n")
         if len(rest) > LINE_BYTES_MAX:
-            whole, end, rest = whole + end + rest, b"\n", b""
+            whole = whole + end + rest
+            end = b"\n"
+            rest = b""
         if end:
             self._write(whole)
         if rest:

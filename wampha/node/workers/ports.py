@@ -46,7 +46,8 @@ def share(reactor: Any, endpoints: Iterable[str], paths: Mapping[str, int]) -> N
         made.startListening()
         return made
 
-    reactor.listenTCP, reactor.listenUNIX = listen, listen_at_path
+    reactor.listenTCP = listen
+    reactor.listenUNIX = listen_at_path
 
 
 class _PathPort(unix.Port):

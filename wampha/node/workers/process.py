@@ -112,7 +112,9 @@ class WorkerProcess:
 
         `reload` reloads this process only. A worker that only votes ignores SIGINT and SIGTERM from now on.
         """
-        monitor, queries, clock = node.monitor, node.router.cluster_queries, ReactorClock(reactor)
+        monitor = node.monitor
+        queries = node.router.cluster_queries
+        clock = ReactorClock(reactor)
         monitor.workers = self.worker.count
         node.reloader.show_pending(self._restart, self._ignored)
         metrics = NodeMetrics(

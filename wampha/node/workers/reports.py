@@ -109,11 +109,17 @@ class WorkerReports:
         return {"NOTIFY_SOCKET": self._path, "WATCHDOG_USEC": str(SILENCE_S * _MICROSECONDS)}
 
     def on_start(self) -> None:
-        self.ready, self.heard, self.condition = False, False, "it is starting"
-        self._ticks, self._running = 0, True
+        self.ready = False
+        self.heard = False
+        self.condition = "it is starting"
+        self._ticks = 0
+        self._running = True
 
     def on_exit(self) -> None:
-        self.ready, self.heard, self._running, self.condition = False, False, False, "it has exited"
+        self.ready = False
+        self.heard = False
+        self._running = False
+        self.condition = "it has exited"
 
     # ---- IReadDescriptor
 
@@ -132,7 +138,8 @@ class WorkerReports:
             datagram = self._socket.recv(_MESSAGE_BYTES_MAX)
         except OSError:
             return
-        self._ticks, self.heard = 0, True
+        self._ticks = 0
+        self.heard = True
         for line in datagram.decode("utf-8", "replace").splitlines():
             key, _, value = line.partition("=")
             if key == "READY":

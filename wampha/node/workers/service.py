@@ -182,7 +182,8 @@ class WorkersService(Service):
             self._log.critical("wampha cannot start: {error}", error=error)
             raise SystemExit(1) from None
         total = processes(self._count, standalone=self.settings.cluster is None)
-        counts, losses = create_tables(total), self.logs.share_losses()
+        counts = create_tables(total)
+        losses = self.logs.share_losses()
         files = [counts, losses, *(each.fileno() for each in self._paths.values())]
         self._children = ChildProcesses(reactor, files=files)
         self.disk = Threads(reactor=reactor, counters=Counters())

@@ -161,7 +161,8 @@ class Admin:
         if self._check_timer is not None and self._check_timer.active():
             self._check_timer.cancel()
         self._server.force_close()
-        port, self._port = self._port, None
+        port = self._port
+        self._port = None
         if port is None:
             return defer.succeed(None)
         with contextlib.suppress(OSError):  # already deleted, or no longer writable

@@ -201,7 +201,8 @@ class _Request(BaseRequest):
 
         Behind a trusted proxy, use the address and protocol that the proxy reports for its client.
         """
-        transport, proxies = self.channel.transport, self.channel.factory.proxies
+        transport = self.channel.transport
+        proxies = self.channel.factory.proxies
         if proxies is not None:
             names = (name.decode("latin-1").lower() for name, _ in self.requestHeaders.getAllRawHeaders())
             try:

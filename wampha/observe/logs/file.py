@@ -46,7 +46,8 @@ class LogFile(logfile.LogFile):
 
     def rotate(self) -> None:
         """Start a new file, unless the log is a pipe or device. On failure, keep the current file and warn once."""
-        current, at_path = os.fstat(self.fileno()), None
+        current = os.fstat(self.fileno())
+        at_path = None
         if not stat.S_ISREG(current.st_mode) or self._is_descriptor_link():
             return
         with suppress(OSError):

@@ -92,7 +92,10 @@ class LogQueue(Generic[_Item]):
             with _start_lock:
                 if self._pid != os.getpid():
                     self._queue: SimpleQueue[tuple[_Item, int] | Event] = SimpleQueue()
-                    self._lock, self._size, self._error, self._flushed = RLock(), 0, None, None
+                    self._lock = RLock()
+                    self._size = 0
+                    self._error = None
+                    self._flushed = None
                     Thread(target=self._run, args=(self._queue,), name="log", daemon=True).start()
                     self._pid = os.getpid()
                     _reactor().addSystemEventTrigger("after", "shutdown", self._wait_until_written, _FLUSH_TIMEOUT_S)
@@ -113,7 +116,8 @@ class LogQueue(Generic[_Item]):
         """Write all of `item`. After an error, retry without end, because a named pipe can get a new reader."""
         while item is not None:
             try:
-                item, self._error = self._write(item), None
+                item = self._write(item)
+                self._error = None
             except BlockingIOError:  # another process has made the shared descriptor non-blocking
                 time.sleep(_RETRY_S)
             except OSError as error:

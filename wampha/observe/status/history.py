@@ -120,7 +120,8 @@ class History:
 
         Unless `sample_ms` is None, also add each node's chart values, as a sample for that Unix time.
         """
-        timeline, now_ms = self._timeline, self._clock.wall_ms()
+        timeline = self._timeline
+        now_ms = self._clock.wall_ms()
         for node in status["nodes"]:
             record = timeline.node(node["name"])
             record.seen_ms = status["at_ms"]
@@ -171,7 +172,8 @@ class History:
         }
 
     def _on_history(self, request: HttpRequest, respond: Respond) -> None:
-        given, most = request.query.get("minutes", str(_DEFAULT_MINUTES)), DAY_MS // _MINUTE_MS
+        given = request.query.get("minutes", str(_DEFAULT_MINUTES))
+        most = DAY_MS // _MINUTE_MS
         if given.isdecimal() and len(given) <= len(str(most)) and 1 <= int(given) <= most:
             respond(json({"nodes": self._samples(int(given))}))
         else:
@@ -223,5 +225,6 @@ def _sample(node: NodeStatus, at_ms: int) -> Sample:
 
 
 def _key_and_text(problem: Mapping[str, Any]) -> tuple[str, str]:
-    node, message = problem["node"], problem["message"]
+    node = problem["node"]
+    message = problem["message"]
     return f"{node} {problem['kind']} {problem['subject']}", message if node is None else f"{node}: {message}"

@@ -103,7 +103,8 @@ class Timeline(msgspec.Struct):
         for name, record in other.nodes.items():
             self.node(name).merge(record)
         theirs = [msgspec.structs.replace(problem, ongoing=False) for problem in other.problems]
-        ours, self.problems = self.problems, []
+        ours = self.problems
+        self.problems = []
         latest: dict[str, PastProblem] = {}  # by key
         for problem in sorted((*ours, *theirs), key=lambda each: each.start_ms):
             before = latest.get(problem.key)

@@ -19,12 +19,14 @@ def merge_cluster_status(found: ClusterReport) -> ClusterReport:
 
     If all voters are workers of this node, the result describes a standalone node.
     """
-    voters, local_name = found["voters"], found["node"]
+    voters = found["voters"]
+    local_name = found["node"]
     alone = has_workers(voters) and nodes_in(voters) == [node_of(local_name)]
     groups: dict[str, list[NodeStatus]] = {}
     for status in found["nodes"]:
         groups.setdefault(node_of(status["name"]), []).append(status)
-    leader, linked = found.get("leader"), linked_nodes(found)
+    leader = found.get("leader")
+    linked = linked_nodes(found)
     return {
         **found,
         "node": node_of(local_name),

@@ -129,7 +129,8 @@ class SessionDrain:
             if connection.session is not None:
                 self._begin(connection.session)
         self._components_wait = not self._closes and any(each.is_waiting() for each in self._retirements.values())
-        leaving, self._leaving = self._leaving, []
+        leaving = self._leaving
+        self._leaving = []
         yield from in_steps(leaving, self._visit, _STEP_SESSIONS)
         if self._waiting or self._leaving:
             self._linger(0.0)
@@ -210,7 +211,8 @@ class SessionDrain:
         This is step 1 of the drain. It removes the registrations of a session that cannot migrate. When it ends, step 2
         begins, and the session's rate limit is lifted.
         """
-        realm, now = self._realms[session.realm], self._clock.now()
+        realm = self._realms[session.realm]
+        now = self._clock.now()
         moves = self._resumes.may_move(session)
         if session in self._moving_workers and not moves:
             realm.dealer.callees.let_jobs_move(session)

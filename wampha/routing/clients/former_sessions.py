@@ -111,7 +111,8 @@ class FormerSessions(Part):
 
     def _ask(self, owner: Owner, waits: _Waits, deadline: float) -> None:
         question = FormersSettled([former for former, _ in waits], owner == self._ledger.owner)
-        nodes, answered = (owner,) if self._may_run(owner) else (), partial(self._answered, owner, waits, deadline)
+        nodes = (owner,) if self._may_run(owner) else ()
+        answered = partial(self._answered, owner, waits, deadline)
         try:
             self._cluster_queries.ask(question, answered, nodes=nodes, extra_s=deadline - self._ports.clock.now())
         except Unavailable:

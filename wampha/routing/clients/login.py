@@ -69,7 +69,9 @@ class Login:
 
     def _log_in(self) -> Generator[Step | AwaitLease | AwaitPlace | AwaitFormer, Any, None]:
         """Run all steps of the login in order. Each `yield` waits for something. Raises SessionRefused."""
-        hello, connection, session_manager = self._hello, self._connection, self._session_manager
+        hello = self._hello
+        connection = self._connection
+        session_manager = self._session_manager
         session_manager.check_open()
         self._request, method = self._authentication.begin(hello, connection.client, connection.listener_auth)
         # CHALLENGE and AUTHENTICATE, a slow hash, a call of the user's authenticator
@@ -82,7 +84,8 @@ class Login:
             if not is_serving:
                 yield _AWAIT_LEASE  # rule 2
             else:
-                named, unsettled = session_manager.former_sessions.named(unsettled), ""
+                named = session_manager.former_sessions.named(unsettled)
+                unsettled = ""
                 if named is not None:
                     yield AwaitFormer(partial(session_manager.former_sessions.settle, *named))
             self._authentication.check_expiry(grant)
@@ -104,7 +107,9 @@ class Login:
         elif step.is_signed is None:
             self._limits.check(*self._authentication.origin(request))
         while isinstance(step, SendChallenge):
-            answer, is_signed, is_ticket = (yield step), step.is_signed, step.method == TICKET
+            answer = yield step
+            is_signed = step.is_signed
+            is_ticket = step.method == TICKET
             step = next_step(method, answer)
             if is_signed is not None and is_signed(answer.signature):  # no guess, so no limits
                 while isinstance(step, CallProcedure):
@@ -128,7 +133,8 @@ class Login:
         authenticator = f"{step.realm} {step.procedure}" if isinstance(step, CallProcedure) else ""
         attempt = Attempt(*self._authentication.origin(request), authenticator.encode(errors="replace"))
         self._limits.check(attempt.identity, attempt.address)
-        self._attempt, failed = attempt, False
+        self._attempt = attempt
+        failed = False
         try:
             self._limits.admit(attempt, self._on_admission)
             if credentials is not None and (refusal := self._limits.repeated_refusal(attempt, credentials)):
@@ -202,7 +208,8 @@ class Login:
         client could avoid the limit on failed logins by leaving whenever the answer is slow.
         """
         self._finished = True
-        question, attempt = self._question, self._attempt
+        question = self._question
+        attempt = self._attempt
         calls = [call for call in (question, self._hash) if call is not None]
         for call in calls:
             call.is_abandoned = True
@@ -219,7 +226,8 @@ class Login:
         if not self._finished and self._connection.client.has_left():
             self._connection.lost()
             self._finished = True
-        question, self._question = self._question, None
+        question = self._question
+        self._question = None
         if self._finished:
             if question is not None:  # see `stop`
                 with suppress(StopIteration, SessionRefused):

@@ -503,7 +503,8 @@ class SessionManager(Part):
 
         `answers` has, for each session, a function that sends ERROR for the pending calls that the session made.
         """
-        ending, notifications = fenced(reason), list[Notify]()
+        ending = fenced(reason)
+        notifications = list[Notify]()
         for connection in list(self._connections):
             session = connection.session
             if session is not None and session in answers:

@@ -38,7 +38,9 @@ class Expiring:
     def search(self, table: InboxTable, now_ms: Callable[[float], int]) -> Iterator[Trim | None]:
         """Yield the removals that are due, and None after each step. `now_ms` gets an event's lifetime in seconds."""
         yield from self._note_new(table)
-        due, news, step = defaultdict[str, list[int]](list), News(), 0
+        due = defaultdict[str, list[int]](list)
+        news = News()
+        step = 0
         while self._heap and news.references < _PORTION:
             expires_ms, serial = self._heap[0]
             stored = table.events.get(serial)
@@ -56,9 +58,11 @@ class Expiring:
             yield from removals(table.realm, name, [each for each in serials if each > after], "expired")
 
     def _note_new(self, table: InboxTable) -> Iterator[None]:
-        events, first = table.events, self._serial + 1
+        events = table.events
+        first = self._serial + 1
         if len(self._heap) > 2 * len(events) + _STEP:  # most were delivered
-            self._heap, first = [], 0
+            self._heap = []
+            first = 0
         serials = range(first, table.serial + 1) if table.serial - first < len(events) else list(events)
         last = table.serial
         for number, serial in enumerate(serials, 1):

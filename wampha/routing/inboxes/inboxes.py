@@ -148,7 +148,8 @@ class Inboxes(Part):
         )
 
         def decided(request: Open) -> None:
-            inbox, epoch = self.find(session.realm, name), self._ledger.tables.kept.inbox_epoch
+            inbox = self.find(session.realm, name)
+            epoch = self._ledger.tables.kept.inbox_epoch
             if inbox is None and not request.holder:
                 self._ports.counters.add("inboxes_refused")
                 self._ports.counters.problems.report("inboxes_full", _FULL, for_s=_PROBLEM_S)
@@ -173,7 +174,8 @@ class Inboxes(Part):
             present = (
                 former is not None and not (clean or former.has_expired(now_ms)) and user.is_same(_user_of(former))
             )
-            holder, row = former.holder if former else 0, (user.authid, user.role, user.kind.value, user.is_anonymous)
+            holder = former.holder if former else 0
+            row = (user.authid, user.role, user.kind.value, user.is_anonymous)
             usable = self._usable(session.realm, widest(limits, declared_limits(self._ports.stores)))
             request = Open(session.realm, name, holder, session.id, row, expiry_s, not present, usable)
             self.write(request, partial(decided, request))
@@ -235,7 +237,8 @@ class Inboxes(Part):
         """Note the news of log entries. Call this before their events are delivered."""
         for entry in entries:
             if (news := entry.news) is not None:
-                tables, own = self._ledger.tables, self._ledger.owner
+                tables = self._ledger.tables
+                own = self._ledger.owner
                 if news.dropped and (
                     entry.owner == own or (entry.owner not in tables.up and tables.leader == own.name)
                 ):
@@ -249,7 +252,8 @@ class Inboxes(Part):
 
     def adopt_tables(self) -> None:
         """Notify all holders of a snapshot. Those whose inbox has a skipped event must ignore its recovered copy."""
-        news, tables = News(), self._ledger.tables
+        news = News()
+        tables = self._ledger.tables
         for realm, table in tables.kept.inboxes.items() if tables.session_table.owned(self._ledger.owner) else ():
             skipped = takewhile(lambda item: item[1].index > self.index, reversed(table.events.items()))
             targets = cache(partial(table.targets, news=news))

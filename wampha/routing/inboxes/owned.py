@@ -195,7 +195,8 @@ class OwnedInbox:
 
 def _parts(filters: Sequence[Filter]) -> list[tuple[Filter, ...]]:
     """Divide filters among few requests, because applying one copies all filters of the inbox."""
-    parts, room = list[list[Filter]](), 0
+    parts = list[list[Filter]]()
+    room = 0
     for each in filters:
         if (size := len(msgspec.msgpack.encode(each))) <= _FILTER_BYTES_MAX:
             if size > room:

@@ -126,11 +126,14 @@ class Sweep:
 
 def _filling(table: InboxTable) -> str:
     """Return a warning if a queue or the realm will soon drop events, or else an empty string."""
-    longest, realm = table.longest(), f"realm {table.realm!r}"
+    longest = table.longest()
+    realm = f"realm {table.realm!r}"
     if (part := longest.event_bytes / table.limits.queue_bytes_max) > 0.5:
-        what, limit = f"the queue of {shown_name(longest.name)!r} in {realm} is", "limits.client_queue_bytes_max"
+        what = f"the queue of {shown_name(longest.name)!r} in {realm} is"
+        limit = "limits.client_queue_bytes_max"
     elif (part := table.queue_bytes / table.queue_bytes_max) > 0.8:
-        what, limit = f"the queues of {realm} are", "mqtt.queues_bytes_max"
+        what = f"the queues of {realm} are"
+        limit = "mqtt.queues_bytes_max"
     else:
         return ""
     return f"{what} {part:.0%} full; reconnect or delete the clients in `wampha sessions offline`, or raise {limit}"
@@ -148,11 +151,13 @@ def _trims(table: InboxTable) -> _Search:
             yield None
     accounts = list(zip(totals.values(), totals, strict=True))
     heapq.heapify(accounts)
-    excess, sizes = table.queue_bytes - _TRIMMED * table.queue_bytes_max, dict[str, int]()
+    excess = table.queue_bytes - _TRIMMED * table.queue_bytes_max
+    sizes = dict[str, int]()
     while excess > 0 and accounts:
         total, account = heapq.heappop(accounts)
         memory, name, size = heapq.heappop(queues[account])
-        excess, sizes[name] = excess + memory / 2, size // 2
+        excess = excess + memory / 2
+        sizes[name] = size // 2
         if size:
             heapq.heappush(queues[account], (memory / 2, name, size // 2))
         if queues[account]:

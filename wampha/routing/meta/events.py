@@ -52,8 +52,11 @@ class HistoryApi:
 
     def get_events(self, call: MetaCall, *, is_current: bool = False) -> None:
         """Answer with the past events that the caller may see, and with `more` if the router's limits omit some."""
-        realm, tables, subscription = self._realm, self._ports.ledger.tables, call.id(0, "subscription")
-        route, archive = tables.subscription(realm.name, subscription), tables.kept.of(realm.name)
+        realm = self._realm
+        tables = self._ports.ledger.tables
+        subscription = call.id(0, "subscription")
+        route = tables.subscription(realm.name, subscription)
+        archive = tables.kept.of(realm.name)
         if route is None:
             raise NoSuchSubscription(f"There is no subscription {subscription} in this realm.")
         call.caller.permissions.require_pattern("subscribe", route.match, route.topic)
@@ -61,11 +64,13 @@ class HistoryApi:
             raise HistoryUnavailable(f"No history is configured for topics that match {route.match} {route.topic!r}.")
         patterns = archive.event_histories() if archive else ()
         histories = [each for each in patterns if overlap(*each, route.match, route.topic)]
-        search, call.missing = Search(self._ports, call, route, histories), ()
+        search = Search(self._ports, call, route, histories)
+        call.missing = ()
         search.run(self._search(call, search, is_current=is_current))
 
     def _search(self, call: MetaCall, search: Search, *, is_current: bool) -> Iterator[None]:
-        after, before = FIRST, LAST
+        after = FIRST
+        before = LAST
         try:
             for name, narrow in _PUBLICATIONS.items():
                 if (publication := call.kwargs.get(name)) is None:
@@ -82,8 +87,10 @@ class HistoryApi:
             call.refuse(error)
 
     def _answer(self, call: MetaCall, search: Search, after: Order, before: Order) -> Iterator[None]:
-        as_list, family = self._realm.rules.history_as_list, call.payload.family
-        reverse, topic = call.optional(-1, "reverse", bool, "true or false"), call.optional(-1, "topic", str, "a topic")
+        as_list = self._realm.rules.history_as_list
+        family = call.payload.family
+        reverse = call.optional(-1, "reverse", bool, "true or false")
+        topic = call.optional(-1, "topic", str, "a topic")
         limit = limit_of(call, 1) or (_CROSSBAR_LIMIT if as_list else None)
         times = [(test, _instant(call, name)) for name, test in _TIMES.items() if call.kwargs.get(name) is not None]
         # An event of a removed history counts only if a configured history has its topic, as after a change of pattern.
@@ -137,7 +144,9 @@ def _instant(call: MetaCall, name: str) -> float:
 
 def describe(route: Route, stored: StoredEvent, family: Family, *, as_crossbar: bool = False) -> msgspec.Raw:
     """Serialize one event of a result. Crossbar's clients expect `args` and `kwargs` even if they are empty."""
-    event, details, in_cbor = stored.event, details_of(stored.event), family is Family.CBOR
+    event = stored.event
+    details = details_of(stored.event)
+    in_cbor = family is Family.CBOR
     if route.match != EXACT:
         details["topic"] = event.topic
     described: dict[str, Any] = {

@@ -44,7 +44,9 @@ def offer(realm: Realm, erasures: Erasures, audit: Audit) -> None:
 
 def _clear(realm: Realm, erasures: Erasures, audit: Audit, call: MetaCall) -> None:
     """Delete the events that the call names. Answer once all serving nodes have applied that."""
-    match, topic, is_partial = match_of(call), call.text(0, "topic"), call.procedure == DELETE
+    match = match_of(call)
+    topic = call.text(0, "topic")
+    is_partial = call.procedure == DELETE
     realm.uris.check_pattern(match, topic)
     options = deletion_options(call, audit)
     target = Target(realm.name, match, topic, rewrites=options.get("erase") is not False)
@@ -61,7 +63,8 @@ def _clear(realm: Realm, erasures: Erasures, audit: Audit, call: MetaCall) -> No
 
 def deletion_options(call: MetaCall, audit: Audit) -> dict[str, Any]:
     """Return a deletion's options. Refuse an unknown one that may be meant to delete less, and log the others."""
-    options, is_strict = call.given(1, "options") or {}, call.procedure == DELETE
+    options = call.given(1, "options") or {}
+    is_strict = call.procedure == DELETE
     known = ("match", "erase", "publication") if is_strict else ("match", "erase")
     unknown = " ".join(sorted(map(str, options.keys() - known | call.kwargs.keys() - {"topic", "topic_id", "options"})))
     has_further_argument = any(each not in (None, {}) for each in call.args[2:])

@@ -98,7 +98,8 @@ class ResumeApi:
                 if covers(ring.match, ring.topic, EXACT, _BEAT_TOPIC):
                     return None
             return _UNORDERED
-        ordering, index = self._ledger.tables.kept.ordering, self._ledger.applied
+        ordering = self._ledger.tables.kept.ordering
+        index = self._ledger.applied
         if payload.data not in _NO_ARGUMENTS or all(map(ordering.since.keys().isdisjoint, ordered.values())):
             return None
         if not self._log_delivery.is_settled(position := position_at(index)):
@@ -144,7 +145,8 @@ class ResumeApi:
             raise NoSuchSubscription(
                 f"This session has no subscription {subscription}. Subscribe first, and pass the id from SUBSCRIBED."
             )
-        after, limit = _after(call), limit_of(call, 3)
+        after = _after(call)
+        limit = limit_of(call, 3)
         rewinds = bool(call.optional(4, "rewind", bool, "true or false"))
         remaining = bool(call.optional(-1, "remaining", bool, "true or false"))
         deadline = self._clock.now() + self._ports.limits.decide_timeout_s
@@ -157,7 +159,8 @@ class ResumeApi:
         complete = self._complete(realm, _covering(realm, request.route), request.deadline)
         if request.epoch in self._ledger.tables.kept.epochs():
             request.epoch = self._epoch
-        after, now = request.after, position_at(self._ledger.applied)
+        after = request.after
+        now = position_at(self._ledger.applied)
         if not complete or (after is not None and after > now and request.epoch == self._epoch):
             if complete:
                 self._catch_up(request, call)
@@ -169,9 +172,12 @@ class ResumeApi:
         search.run(self._answer(call, request, search, complete))
 
     def _answer(self, call: MetaCall, request: _Request, search: Search, rings: _Named) -> Iterator[None]:
-        after, epoch, position = request.after, self._epoch, position_at(search.index)
+        after = request.after
+        epoch = self._epoch
+        position = position_at(search.index)
         missed = after is not None and request.epoch != epoch
-        found, omitted = list[StoredEvent](), None
+        found = list[StoredEvent]()
+        omitted = None
         if request.rewinds and not missed:
             position = after or position
             events = search.candidates(FIRST, order_at(position + 1), backwards=True)
@@ -185,7 +191,8 @@ class ResumeApi:
             # An event has no number if its node accepted it before the history became ordered.
             missed = missed or not (self._is_intact(request.route, rings, after) and all(map(_is_numbered, found)))
             if missed and not request.takes_remaining:
-                found, omitted = [], None
+                found = []
+                omitted = None
             position = position_at(*omitted.order) - 1 if omitted else position
         described = []
         for stored in filter(_is_numbered, found):
@@ -209,7 +216,8 @@ class ResumeApi:
 
     def _check_origin(self, epoch: str) -> None:
         """Raise ForeignPosition if the epoch is from a cluster with another name. A standalone node has no name."""
-        theirs, own = epoch.partition("-")[0], (self._epoch.partition("-")[0], self._declarations.origin())
+        theirs = epoch.partition("-")[0]
+        own = (self._epoch.partition("-")[0], self._declarations.origin())
         if theirs not in (*own, STANDALONE) and own[1] != STANDALONE:
             raise ForeignPosition(
                 f"This position is from a cluster with another name. Check the router's address, or else: {_START_OVER}"
@@ -226,7 +234,8 @@ class ResumeApi:
 
         Return none if the call should wait for the nodes' declarations. Raise Unavailable if waiting is useless.
         """
-        since, ids = self._ledger.tables.kept.ordering.since, realm.retention.ordered
+        since = self._ledger.tables.kept.ordering.since
+        ids = realm.retention.ordered
         complete = {ring: ids[ring] for ring in rings if not since.keys().isdisjoint(ids[ring])}
         if not complete:
             if (obstacle := self._declarations.obstacle(ids[ring] for ring in rings)) is not None:
@@ -246,7 +255,9 @@ class ResumeApi:
             raise Unavailable("This node has not caught up with that position yet. Try again, or try another node.")
 
         def on_read(_: MetaCall) -> None:
-            request.is_reading, request.is_current, call.missing = False, not call.missing, ()
+            request.is_reading = False
+            request.is_current = not call.missing
+            call.missing = ()
 
         if not request.is_reading:
             request.is_reading = True
@@ -258,7 +269,8 @@ class ResumeApi:
             self._clock.call_later(_RETRY_S, self._retry_all)
 
     def _retry_all(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         steps = starmap(MetaCall.handle, (each for each in waiting if not each[0].ended))
         self._ports.work.run(self, Job(steps, needs_lease=False))  # a call's deadline also passes without a lease
 

@@ -35,7 +35,8 @@ class Search:
 
     def run(self, steps: Iterator[None]) -> None:
         """Run the steps that answer the call. Long searches take turns in their own lane, so that short ones pass."""
-        call, work = self._call, self._ports.work
+        call = self._call
+        work = self._ports.work
         job = Job(steps, lambda: not call.ended, call.caller.client.failed)
 
         def begin() -> Iterator[None]:
@@ -50,7 +51,8 @@ class Search:
     ) -> Iterator[StoredEvent]:
         """Iterate like `History.candidates`, but while the tables change. `topic` replaces the subscription's."""
         pattern = (self.route.match, self.route.topic) if topic is None else (EXACT, topic)
-        before, size = min(before, (self.index, PLACES)), _FIRST_PART
+        before = min(before, (self.index, PLACES))
+        size = _FIRST_PART
         while archive := self._ports.ledger.tables.kept.of(self.route.realm):
             histories = filter(None, map(archive.histories.get, self._histories))
             found = [history.candidates(*pattern, after, before, backwards=backwards) for history in histories]
@@ -67,8 +69,11 @@ class Search:
         self, events: Iterator[StoredEvent], wants: Callable[[StoredEvent], bool], limit: int | None
     ) -> Generator[None, None, tuple[list[StoredEvent], StoredEvent | None]]:
         """Return up to `limit` events for the caller, and the first one that the router's limits omit, if any."""
-        limits, found, size = self._ports.limits, list[StoredEvent](), 0
-        count_max, counts_details = limits.history_events_answered_max, self._call.procedure == HISTORY_RESUME
+        limits = self._ports.limits
+        found = list[StoredEvent]()
+        size = 0
+        count_max = limits.history_events_answered_max
+        counts_details = self._call.procedure == HISTORY_RESUME
         ages = self._former_ages()
         for stored in events:
             is_overdue = ages is not None and ages.is_overdue(stored)
@@ -92,6 +97,7 @@ class Search:
 
     def _may_see(self, stored: StoredEvent) -> bool:
         """Return True if the caller's permissions and the event's lists of authids and roles let it see the event."""
-        caller, lists = self._call.caller, lists_of(stored.event)
+        caller = self._call.caller
+        lists = lists_of(stored.event)
         is_listed = lists is None or bool(ReceiverFilter(lists).select((caller,)))
         return is_listed and caller.permissions.may_receive(stored.event.topic)

@@ -127,7 +127,8 @@ class OrderedTestaments(Part):
         self.when_delivered(self._let_stop)
 
     def _let_stop(self) -> None:
-        done, self._stopping = self._stopping, None
+        done = self._stopping
+        self._stopping = None
         if done is not None:
             done()
 
@@ -202,7 +203,8 @@ class OrderedTestaments(Part):
 
         A node of release 0.10 cannot, and declares no settings.
         """
-        tables, own = self._ledger.tables, self._ledger.owner
+        tables = self._ledger.tables
+        own = self._ledger.owner
         declared = tables.kept.ordering.declared
         members = dict.fromkeys((home, *tables.up, own))
         return [each for each in members if each == own or (each in declared and has_settings(declared[each]))]
@@ -213,7 +215,8 @@ class OrderedTestaments(Part):
             self._let_stop()
         if not self.pending:
             return
-        oldest, now = self._oldest(), self._clock.now()
+        oldest = self._oldest()
+        now = self._clock.now()
         if oldest.number != self._watched[0] or not self._ledger.serving():
             self._watched = (oldest.number, now)
         home = oldest.member.owner
@@ -240,7 +243,8 @@ class OrderedTestaments(Part):
         self._is_scheduled = False
         if self._declarations.holds or not self._ledger.serving():
             return
-        count, size = len(self._writing), sum(self._writing.values())
+        count = len(self._writing)
+        size = sum(self._writing.values())
         while self._unsent and count < _WRITING_MAX and size < _WRITING_BYTES_MAX:
             due = self._unsent.popleft()
             if not due.is_stored:
@@ -265,7 +269,8 @@ class OrderedTestaments(Part):
 
     def _requests(self, due: _Due) -> list[Entrusted | Clear]:
         """Return the requests that publish a testament with the histories and limits in effect."""
-        realm, testament = due.member.realm, due.testament
+        realm = due.member.realm
+        testament = due.testament
         retains = posts = False  # the log has done both for a testament from before its topic was ordered
         if is_sealed(testament):
             options, details = testament.options[_SEALED]
@@ -283,7 +288,8 @@ class OrderedTestaments(Part):
 
     def _limited(self, realm: str, topic: str) -> tuple[ExtendedRing, ...]:
         """Return a topic's histories with the limits for its next event, as `Retention` does."""
-        archive, rings = self._ledger.tables.kept.of(realm), self.histories(realm, topic)
+        archive = self._ledger.tables.kept.of(realm)
+        rings = self.histories(realm, topic)
         if self._stores.unknown:
             return tuple(ExtendedRing.of(without_exceeded(self._stores, archive, each, topic)) for each in rings)
         return tuple(ExtendedRing.of(next_step(archive, each)) for each in rings)

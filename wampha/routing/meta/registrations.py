@@ -119,7 +119,8 @@ class RegistrationApi:
         """
         if change.moved:
             return
-        registration, session = change.registration, change.session
+        registration = change.registration
+        session = change.session
         if change.created is not None:
             details = _details(registration, change.created, change.procedure, change.match, change.policy)
             self._publish(change, ON_CREATE, registration, session, details)
@@ -132,7 +133,8 @@ class RegistrationApi:
         """
         if change.reason == MOVED:
             return
-        registration, session = change.registration, change.session
+        registration = change.registration
+        session = change.session
         self._publish(change, ON_UNREGISTER, change.added, session, registration)
         if change.last:
             self._publish(change, ON_DELETE, registration, session, registration)

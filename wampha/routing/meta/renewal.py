@@ -47,8 +47,10 @@ class RenewalApi:
         realm.procedures.add(SESSION_RENEW, self._renew)
 
     def _renew(self, call: MetaCall) -> None:
-        session, ticket = call.caller, call.text(0, "token")
-        proved, listener_auth = session.grant.proved, session.listener_auth
+        session = call.caller
+        ticket = call.text(0, "token")
+        proved = session.grant.proved
+        listener_auth = session.listener_auth
         if proved is None or listener_auth is None or proved.method != TICKET or not proved.expires_ms:
             raise InvalidArgument("Only a ticket login that expires can be renewed, and this session has none.")
         if session in self._renewing:
@@ -122,7 +124,8 @@ class RenewalApi:
 
 def _difference(session: Session, grant: Grant) -> str:
     """Return why `grant` cannot extend the session's login, for the log, or "" if it can."""
-    old, new = session.grant.proved, grant.proved
+    old = session.grant.proved
+    new = grant.proved
     assert old is not None and new is not None and session.listener_auth is not None, "both are ticket logins"
     if (grant.authid, grant.authrole) != (session.authid, session.authrole):
         return f"the new ticket is for authid {grant.authid!r} with role {grant.authrole!r}"

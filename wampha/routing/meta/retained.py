@@ -49,8 +49,10 @@ class RetainedApi:
 
     def _list(self, call: MetaCall, match: str, pattern: str) -> Iterator[None]:
         """List the topics as they are at the first step. Serializing 100,000 of them at once would take 70 ms."""
-        archive, count_max = self._ports.ledger.tables.kept.of(self._realm.name), self._ports.limits.meta_list_max
-        family, count = call.payload.family, 0
+        archive = self._ports.ledger.tables.kept.of(self._realm.name)
+        count_max = self._ports.limits.meta_list_max
+        family = call.payload.family
+        count = 0
         pieces: list[bytes] = []
         for part, *search in archive.retained.view(match, pattern).searches() if archive else ():
             found = part.topics(*search)
@@ -88,7 +90,8 @@ class RetainedApi:
         self._realm.event_store_writer.keep_all((Entrusted(ERASURES, mark, True, ()),), call.answer)
 
     def _pattern(self, call: MetaCall) -> tuple[str, str]:
-        match, topic = match_of(call), call.text(0, "topic")
+        match = match_of(call)
+        topic = call.text(0, "topic")
         self._realm.uris.check_pattern(match, topic)
         return match, topic
 

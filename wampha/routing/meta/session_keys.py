@@ -150,7 +150,8 @@ class SessionKeys(Part):
     # ---- the steps of a request
 
     def _begin(self, request: _Request) -> None:
-        holder, propose = self.holder(request.session.realm, request.fact.key), partial(self._propose, request)
+        holder = self.holder(request.session.realm, request.fact.key)
+        propose = partial(self._propose, request)
         if holder is not None and holder.owner != self._ledger.owner and self._node.is_linked(holder.owner.name):
             self._read_index.read(lambda _: propose())  # the holder may have left, or flushed its testaments
         else:
@@ -158,7 +159,8 @@ class SessionKeys(Part):
 
     def _propose(self, request: _Request) -> None:
         """Check the holder's user, and propose the fact. The log's own test knows less about users (rule 166)."""
-        session, fact = request.session, request.fact
+        session = request.session
+        fact = request.fact
         if not session.open:
             return
         try:
@@ -166,7 +168,8 @@ class SessionKeys(Part):
         except WampError as error:
             request.done(error)
             return
-        holder, user = self.holder(session.realm, fact.key), User.of(session.grant)
+        holder = self.holder(session.realm, fact.key)
+        user = User.of(session.grant)
         if DETACHED not in session.testaments:  # it may have flushed the testament meanwhile
             fact = msgspec.structs.replace(fact, testament=None)
         if holder is not None and not holder.yields_to(session.authid, session.authrole, session.grant.authmethod):

@@ -139,7 +139,8 @@ class SessionApi:
 
         Answer with their ids for an authid, and with their number for a role. Crossbar's format has the ids for both.
         """
-        kill, ids = _kill_command(realm, call, of, call.text(0, of)), of == AUTHID or realm.rules.sessions_like_crossbar
+        kill = _kill_command(realm, call, of, call.text(0, of))
+        ids = of == AUTHID or realm.rules.sessions_like_crossbar
         self._kill_many(call, kill, lambda affected: call.answer([*affected] if ids else len(affected)))
 
     def kill_all(self, realm: Realm, call: MetaCall) -> None:

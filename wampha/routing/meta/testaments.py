@@ -82,8 +82,11 @@ class TestamentApi:
 
         Answer once all serving nodes have stored it. Raise Unavailable if it exceeds a limit on testaments.
         """
-        session, scope = call.caller, _scope(call, 4)
-        topic, payload, options = call.text(0, "topic"), _payload(call), self._publish_options(call)
+        session = call.caller
+        scope = _scope(call, 4)
+        topic = call.text(0, "topic")
+        payload = _payload(call)
+        options = self._publish_options(call)
         if not realm.rules.retained_testaments:
             options = {name: value for name, value in options.items() if name != "retain"}
         testament = self._build(call, session, topic, payload, options)
@@ -149,7 +152,8 @@ class TestamentApi:
 
     def _build(self, message: object, session: Session, topic: str, payload: Payload, options: Options) -> Testament:
         """`message` identifies the request while a payload check decides."""
-        realm, retain = self._realms[session.realm], options.get("retain") is True
+        realm = self._realms[session.realm]
+        retain = options.get("retain") is True
         realm.uris.check(topic)
         check_not_reserved(topic)
         verdict = session.permissions.require("publish", topic, options if retain else NO_OPTIONS)
@@ -195,7 +199,8 @@ class TestamentApi:
         return options
 
     def _check_limits(self, session: Session, testament: Testament) -> None:
-        limits, weight = self._limits, testament.weight
+        limits = self._limits
+        weight = testament.weight
         bytes_max = limits.testament_bytes_max
         if testament.is_retained:
             bytes_max = min(bytes_max, limits.kept_event_bytes_max - OVERHEAD_BYTES)

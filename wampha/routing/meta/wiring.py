@@ -184,7 +184,8 @@ class MetaApis(Part):
             topics = _TOPICS.get(kind)
             if topics is not None:
                 if previous is None or type(previous) is not kind or previous.realm != change.realm:
-                    previous, wanted = change, self._has_subscribers(change.realm, topics)
+                    previous = change
+                    wanted = self._has_subscribers(change.realm, topics)
                 if wanted:
                     self._queue_behind_gate(change, change.owner)
                 elif kind is RegistrationAdded and self._follows_revocation():

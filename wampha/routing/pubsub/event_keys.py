@@ -59,7 +59,8 @@ def _identity(session: Session) -> tuple[object, ...]:
     Anonymous clients prove nothing, and may share or choose their authid. So each such session is its own publisher.
     A path of the HTTP bridge is one publisher on all nodes.
     """
-    grant, listener_auth = session.grant, session.listener_auth
+    grant = session.grant
+    listener_auth = session.listener_auth
     if listener_auth is not None and listener_auth.bridge_path is not None:
         return listener_auth.bridge_path, session.authrole, ANONYMOUS
     method = grant.authmethod if grant.proved is None else grant.proved.method  # for a cookie, the original method

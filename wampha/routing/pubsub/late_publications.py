@@ -89,7 +89,8 @@ class LatePublications:
             if publication.requests:
                 publication.outcome = None
         self._counts["publications"] += 1
-        requests, pipeline = publication.requests, publisher.pipeline
+        requests = publication.requests
+        pipeline = publisher.pipeline
         publication.blocks = not requests or type(requests[-1]) is Clear
         if pipeline is not None and pipeline.early is not None:
             self._start_early(publication, pipeline.early)
@@ -123,7 +124,8 @@ class LatePublications:
 
     def _start_early(self, publication: Publication, step: Step) -> None:
         """Store a publication now, although earlier messages wait in its session's pipeline. Queue it in its turn."""
-        publication.is_early, publication.blocks = not publication.blocks, True
+        publication.is_early = not publication.blocks
+        publication.blocks = True
         if publication.requests:
             self._store(publication)
         if not step.postpones(self._line_up, publication, step):
@@ -163,7 +165,8 @@ class LatePublications:
         requests = publication.requests
         has_turn = partial(self._has_turn, publication) if publication.is_early else None
         is_optional = publication.retained and publication.publisher.features.publisher_retains_if_room
-        on_stored, condition = partial(self._on_stored, publication), _IF_ROOM if is_optional else None
+        on_stored = partial(self._on_stored, publication)
+        condition = _IF_ROOM if is_optional else None
         self._event_store_writer.keep(requests[-1], on_stored, has_turn, requests[:-1], condition)
 
     def _on_stored(
@@ -177,10 +180,12 @@ class LatePublications:
             publication.outcome = refusal
         elif kept is None:
             publication.outcome = no_room(self._store_limits)
-            publish, publisher = publication.publish, publication.publisher
+            publish = publication.publish
+            publisher = publication.publisher
             report_no_room(self._ports, publisher.realm, publish.topic, publisher.id)
         elif self._limits.acknowledge_on_disk and not waited and publication.publish.options.get("acknowledge") is True:
-            publisher, done = publication.publisher, partial(self._on_stored, publication, kept, True)
+            publisher = publication.publisher
+            done = partial(self._on_stored, publication, kept, True)
             is_mqtt = publisher.features.publisher_retains_if_room  # its errors all mean "not published"
             self._disk_waits.add(publisher, kept.index if kept.delivered else 0, done, times_out=not is_mqtt)
         else:

@@ -51,7 +51,8 @@ class RetainedSearch:
         step = _CHANGES_PER_STEP
         yield from self._search(self._view())
         while searched != self._ledger.applied:
-            after, searched = searched, self._ledger.applied
+            after = searched
+            searched = self._ledger.applied
             yield from self._add_changes(self._view(), after, step)
             step *= 2
         if searched != began and not may_be_deleted:
@@ -106,7 +107,8 @@ class RetainedSearch:
 
     def _add_changes(self, view: View, after: int, step: int) -> Iterator[None]:
         """Add the topics that got an event after the log index `after`. Yield after each `step` topics."""
-        matches, looked_at = matcher(self._match, self._pattern), 0
+        matches = matcher(self._match, self._pattern)
+        looked_at = 0
         for part in view.parts:
             looked_at += 0 if part.is_ordered else len(part.last)
             part.put_in_order()

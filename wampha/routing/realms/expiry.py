@@ -49,7 +49,8 @@ class _Expiry:
 
     def ticked(self) -> None:
         if self._search is None and (now := self._ports.clock.now()) >= self._search_at and self._may_write():
-            self._search, self._search_at = self._searching(), now + _INTERVAL_S
+            self._search = self._searching()
+            self._search_at = now + _INTERVAL_S
             self._ports.work.run(self, Job(self._steps(self._search)))
 
     def reset(self) -> None:
@@ -82,7 +83,8 @@ class _Expiry:
 
 class RetainedExpiry(_Expiry):
     def _searching(self) -> _Search:
-        now_ms, archives = self._ports.ledger.time.now_ms(), self._ports.ledger.tables.kept.archives
+        now_ms = self._ports.ledger.time.now_ms()
+        archives = self._ports.ledger.tables.kept.archives
         due = [each for each in archives.items() if each[1].retained.expires_ms <= now_ms]
         parts = ((realm, events) for realm, archive in due for events in archive.retained.expired(now_ms))
         while portion := list(islice(parts, _PARTS_MAX)):

@@ -178,7 +178,8 @@ class Realm:
         self, publish: Callable[[Session, Any], None], call: Callable[[Session, Any], None]
     ) -> None:
         """Replace the handlers of PUBLISH and CALL. `TrafficMeter` does so while it measures."""
-        self._handlers[Publish], self._handlers[Call] = publish, call
+        self._handlers[Publish] = publish
+        self._handlers[Call] = call
 
     @property
     def timeout_unit_s(self) -> float:
@@ -196,7 +197,8 @@ class Realm:
         roles = {name: _reuse_if_unchanged(before.get(name), role) for name, role in rules.roles.items()}
         self.rules = replace(rules, roles=roles)
         self.open = True
-        former_limits, self._role_limits = self._role_limits, self._limits_by_role(rules)
+        former_limits = self._role_limits
+        self._role_limits = self._limits_by_role(rules)
         if former_limits != self._role_limits:
             self._work.begin(NEW_RULES, in_steps(list(self.sessions), self._apply_limits, 200))
         self.uris.adapt(strict=rules.strict_uris)
@@ -380,7 +382,8 @@ class Realm:
 
     def _refuse_payload(self, session: Session, uncarried: Uncarried) -> None:
         """Reject a message whose payload the router cannot pass on. If it is part of a call, the caller gets ERROR."""
-        message, error = uncarried.message, uncarried.error
+        message = uncarried.message
+        error = uncarried.error
         names = {name: getattr(message, name) for name in _URI_FIELDS if hasattr(message, name)}
         fields = {**audit_fields(session), "request": type(message).__name__.upper(), **names, "why": str(error)}
         self._audit.record("payload_refused", fields)

@@ -211,7 +211,8 @@ class Realms(Part):
         Lookups follow it at once, and so do the first `_STEP_REALMS` open realms. Exhaust the result for the rest.
         It yields batches of realms with the names of their changed roles. For a closed realm, these are all its roles.
         """
-        rules, templates = tuple(rules), tuple(templates)
+        rules = tuple(rules)
+        templates = tuple(templates)
         self.needs_connection_details = any(
             each.sessions_like_crossbar or any(isinstance(role, Authorizer) for role in each.roles.values())
             for each in (*rules, *(template.rules for template in templates))

@@ -28,7 +28,8 @@ def may_have_skipped(former: Tables, tables: Tables, after: int) -> bool:
 
 def still_stored(tables: Tables, realm: str, after: int) -> Iterable[StoredEvent]:
     """Return the realm's events after a log index, each once."""
-    archive, inboxes = tables.kept.of(realm) or Archive(), tables.kept.inboxes.get(realm)
+    archive = tables.kept.of(realm) or Archive()
+    inboxes = tables.kept.inboxes.get(realm)
     queued = takewhile(lambda stored: stored.index > after, reversed(inboxes.events.values())) if inboxes else ()
     found = {stored.order: stored for stored in queued}
     for history in archive.event_histories().values():
@@ -45,14 +46,16 @@ def missing_ordered(realm: Realm, tables: Tables, after: int) -> Iterator[Sessio
         if losses.newest <= position:
             continue
         for subscription in realm.subscriptions.by_id.values():
-            match, topic = subscription.key.match, subscription.key.uri
+            match = subscription.key.match
+            topic = subscription.key.uri
             if overlap(ring.match, ring.topic, match, topic) and losses.any_after(position, match, topic):
                 yield from subscription.members
 
 
 def missing_deletions(realm: Realm, former: Tables, tables: Tables) -> Iterator[Iterable[Session]]:
     """Yield, in small steps, the guests that subscribe to a retained topic that is gone. They get no `on_gap`."""
-    unchecked, routes = dict(realm.subscriptions.by_id), tables.routes.get(realm.name)
+    unchecked = dict(realm.subscriptions.by_id)
+    routes = tables.routes.get(realm.name)
     retained = (tables.kept.of(realm.name) or Archive()).retained
     for topic in (former.kept.of(realm.name) or Archive()).retained:
         for route in routes.match(topic) if routes and not retained.of(topic) else ():

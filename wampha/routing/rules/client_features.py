@@ -76,8 +76,10 @@ def _derive_features(
         return not roles.get(role, frozenset()).isdisjoint(names)
 
     known = {} if agent else roles
-    python, javascript = _is_autobahn_python(known), _is_autobahn_js(known)
-    may_use, assume_all = undeclared is not Undeclared.REFUSED, undeclared is Undeclared.ACCEPTED
+    python = _is_autobahn_python(known)
+    javascript = _is_autobahn_js(known)
+    may_use = undeclared is not Undeclared.REFUSED
+    assume_all = undeclared is Undeclared.ACCEPTED
     # Two chapters of the advanced profile spell this feature differently.
     cancels = has("callee", "call_canceling", "call_cancelling")
     shared = _shared(

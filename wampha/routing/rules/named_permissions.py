@@ -97,7 +97,8 @@ def _combine(literal: Sequence[Permission], matching: dict[_Rule, _Names], names
 
 def _for_anybody(verdicts: Sequence[Verdict]) -> Verdict:
     """Combine the verdicts of all names. The first one is for those that the URI does not contain."""
-    first, checks = verdicts[0], tuple(sorted({check for each in verdicts for check in each.checks}))
+    first = verdicts[0]
+    checks = tuple(sorted({check for each in verdicts for check in each.checks}))
     if REFUSED in verdicts:
         return REFUSED
     return first if checks == first.checks else Verdict(True, first.disclose, first.trustlevel, checks)

@@ -24,7 +24,8 @@ class Rounds(Generic[_Waiter]):
         """Add waiters to the next round. That round begins now, unless another one is pending."""
         self.next += waiters
         if self.next and self.current is None:
-            self.current, self.next = self.next, []
+            self.current = self.next
+            self.next = []
             self._begin(self.current)
 
     def end(self, waiters: list[_Waiter], notify: Callable[[_Waiter], object] | None = None) -> None:
@@ -43,4 +44,5 @@ class Rounds(Generic[_Waiter]):
 
     def clear(self) -> None:
         """Drop all waiters without notifying them."""
-        self.current, self.next = None, []
+        self.current = None
+        self.next = []

@@ -32,7 +32,8 @@ def in_steps(items: Iterable[_Item], handle: Callable[[_Item], int | None], size
 
     The first exception is raised only after the last item. A bug in one killed session must not spare the others.
     """
-    count, failure = 0, None
+    count = 0
+    failure = None
     for item in items:
         if count >= size:  # never after the last item, so that a short job ends in its first step
             count = 0
@@ -40,7 +41,8 @@ def in_steps(items: Iterable[_Item], handle: Callable[[_Item], int | None], size
         try:
             count += 1 + (handle(item) or 0)
         except Exception as error:
-            count, failure = count + 1, failure or error
+            count = count + 1
+            failure = failure or error
     if failure is not None:
         raise failure
 
@@ -200,7 +202,8 @@ class Work(Part):
 
     def _advance(self, job: Job, until_s: float) -> bool:
         """Run at least one step of a job, and stop once `until_s` of the slice are spent. Return True if it ended."""
-        was_running, self._is_running = self._is_running, True
+        was_running = self._is_running
+        self._is_running = True
         if not was_running:
             self._measured_at = self._clock.now()
         try:

@@ -125,7 +125,8 @@ class Bridge(JsonPost):
 
     def with_context(self, options: dict[str, Any], request: Any, size: int) -> dict[str, Any]:
         """Add the trace context of a request's headers to the options of its message, which has `size` bytes."""
-        headers, limits = request.requestHeaders, self.service.limits
+        headers = request.requestHeaders
+        limits = self.service.limits
         fields = [
             (name, value.decode("latin-1"))
             for name in trace_context.FIELDS

@@ -37,7 +37,8 @@ class JsonPost(Resource):
 
     def __init__(self, context: WebContext[BridgePath]) -> None:
         super().__init__()
-        settings, service = context.settings, context.service
+        settings = context.settings
+        service = context.service
         self.service: Final = service
         self.body_bytes_max: Final[int] = min(settings.body_bytes_max, service.limits.message_bytes_max)
         self._origins: Final = service.origins

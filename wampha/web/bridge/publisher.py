@@ -42,7 +42,8 @@ class Publisher(Bridge):
     _has_warned = False
 
     def _options(self, requested: Mapping[str, Any]) -> dict[str, Any]:
-        options, key = {**super()._options(requested), "acknowledge": True}, requested.get("key")
+        options = {**super()._options(requested), "acknowledge": True}
+        key = requested.get("key")
         if type(key) is str and 0 < len(key.encode()) <= KEY_BYTES_MAX:
             options["_key"] = key
         elif key is not None and not self._has_warned:

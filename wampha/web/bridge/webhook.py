@@ -46,7 +46,8 @@ class Webhook(Publisher):
 
     def send_reply(self, request: Any, reply: Reply) -> None:
         """Respond with 202 and `success_response` for PUBLISHED, or with 500 and `error_response` for an ERROR."""
-        settings, published = self.settings, isinstance(reply, Published)
+        settings = self.settings
+        published = isinstance(reply, Published)
         body = (settings.success_response if published else settings.error_response).encode()
         request.setResponseCode(int(HTTPStatus.ACCEPTED if published else HTTPStatus.INTERNAL_SERVER_ERROR))
         request.send(body, "text/plain; charset=utf-8")

@@ -18,7 +18,8 @@ _LOOPBACK: Final = "127.0.0.1"  # replaces a Unix socket's address, because WSGI
 
 def encode_connection(request: Any, origin: RequestOrigin) -> bytes:
     """Build the header's value: the scheme, the client's address and port, and the listener's address and port."""
-    client, local = request.getClientAddress(), request.getHost()
+    client = request.getClientAddress()
+    local = request.getHost()
     port = client.port if getattr(client, "host", None) == origin.address else 0
     host = f"{local.host} {local.port}" if isinstance(local, IPv4Address | IPv6Address) else f"{_LOOPBACK} 0"
     return f"{'https' if origin.encrypted else 'http'} {origin.address or _LOOPBACK} {port} {host}".encode()

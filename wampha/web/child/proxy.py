@@ -29,7 +29,8 @@ class ProgramProxy(ReverseProxy):
 
     def backend_url(self, request: Any) -> bytes:
         """Return the URL with the host, path and query that the client asked for. The scheme is always `http`."""
-        host, uri = origin_of(request).host.encode(), request.uri
+        host = origin_of(request).host.encode()
+        uri = request.uri
         return b"http://%b%b" % (host, uri if uri.startswith(b"/") else b"/" + uri)
 
     def headers_for(self, request: Any) -> Headers:

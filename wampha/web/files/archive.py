@@ -85,7 +85,8 @@ class ArchivedFiles:
 
         At most 1 GiB per archive is unpacked. Above that, or if unpacking fails, range requests get the whole file.
         """
-        path, member = entry.path, self.archive.files[entry.path]
+        path = entry.path
+        member = self.archive.files[entry.path]
         if path in self._waiting:
             self._waiting[path].append(callback)
             return
@@ -173,13 +174,15 @@ class ArchiveLoader:
 
     def _on_loaded(self, result: _LoadResult) -> None:
         """Store the loaded archive or the error, log it if it is new, and call the callbacks of `get_files`."""
-        before, self._current = self._current, result
+        before = self._current
+        self._current = result
         if result.failure and result.failure != before.failure:
             self._log.warn("{failure}; requests get 503 until you fix this", failure=result.failure)
         elif result.files is not None and before.files is not result.files:
             self._log.info("serving {file} at {path}", file=str(self._path), path=self._settings.path)
         self._retry_at = self._reactor.seconds() + _RETRY_S
-        waiting, self._waiting = self._waiting or [], None
+        waiting = self._waiting or []
+        self._waiting = None
         for callback in waiting:
             self._reactor.callLater(0, lambda callback=callback: callback(self._current.files))
 

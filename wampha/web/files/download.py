@@ -89,7 +89,8 @@ def _is_same_file(path: str, file: IO[bytes]) -> bool:
 
 
 def _copy(response: Any, file: IO[bytes]) -> None:
-    deadline, size = time.monotonic() + _DOWNLOAD_S, 0
+    deadline = time.monotonic() + _DOWNLOAD_S
+    size = 0
     announced = response.headers.get("Content-Length", "")
     expected = int(announced) if announced.isdecimal() else None
     # `read1` returns what has arrived. `read` could pass the deadline if the server sends bytes very slowly.

@@ -70,7 +70,8 @@ def parse_range(header: bytes | None, size: int) -> ByteRange | None:
     if not first:
         length = min(int(last), size)
         return ByteRange(size - length, length) if size or not int(last) else None  # 206 cannot be empty
-    start, end = int(first), min(int(last) if last else size - 1, size - 1)
+    start = int(first)
+    end = min(int(last) if last else size - 1, size - 1)
     if last and int(last) < start:
         return None
     return ByteRange(start, max(0, end - start + 1))
@@ -258,7 +259,8 @@ class FileResource(ReadOnlyResource):
             self._send_file(request, found.opened, found.is_html)
         elif found.lacks_slash:
             # The redirect is relative, because a proxy may expose the directory under another path.
-            name, query = request.path.rpartition(b"/")[2], b"".join(request.uri.partition(b"?")[1:])
+            name = request.path.rpartition(b"/")[2]
+            query = b"".join(request.uri.partition(b"?")[1:])
             request.redirect_to(HTTPStatus.MOVED_PERMANENTLY, b"./%b/%b" % (name, query))
         elif found.listing is not None:
             _send_listing(request, found.listing)
@@ -310,7 +312,8 @@ class FileResource(ReadOnlyResource):
         name = os.path.basename(opened.name).lower()
         is_gzipped = opened.is_gzipped or name.endswith(GZIP_SUFFIXES)
         if self._gzip_encoding and name.endswith(GZIPPED_ASSETS) and not _configured_type(name, self._types):
-            name, is_gzipped = name.removesuffix(".gz"), True
+            name = name.removesuffix(".gz")
+            is_gzipped = True
         media_type = _configured_type(name, self._types) or content_type(INDEX if is_page else name)
         if self._guess_types and media_type == UNKNOWN_TYPE and "." not in name and "" not in self._types:
             request.responseHeaders.removeHeader(b"X-Content-Type-Options")  # lets a page load the file as a script

@@ -13,7 +13,8 @@ _HEAD_START_S: Final = 0.25  # of each address before the next one
 
 async def connect_any(host: str, port: int) -> socket.socket:
     """Return a connected socket. Raises OSError with the reasons if all addresses fail."""
-    addresses, reasons = await _look_up(host, port), []
+    addresses = await _look_up(host, port)
+    reasons = []
     attempts: set[asyncio.Task[socket.socket]] = set()
     try:
         while addresses or attempts:

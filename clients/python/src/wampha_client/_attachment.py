@@ -89,7 +89,8 @@ class Attachment(Scope):
             return
         if is_retry:
             self.prepare(link)
-        self._link, self._is_revoked = link, False
+        self._link = link
+        self._is_revoked = False
         outcome = run(self._set_up(link))
         outcome.when_done(lambda: self._attached(link, outcome.error, is_retry=is_retry))
 
@@ -149,6 +150,7 @@ class Attachment(Scope):
         self.end(failure(CANCELED, f"{self.uri} was removed."))
 
     def _detach(self) -> None:
-        undo, self._undo = self._undo, None
+        undo = self._undo
+        self._undo = None
         if undo is not None:
             undo()

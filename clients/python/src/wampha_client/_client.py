@@ -129,7 +129,8 @@ class BaseClient:
         self._added_since: list[Attachment] = []  # after the end of this run
         self._tries_since_refusal = 0
         self._warn_at = math.inf
-        self._host.problem, self._host.running = None, set()
+        self._host.problem = None
+        self._host.running = set()
         self._requests = Requests(self._host, Replies(self._host, self._add))
         self._scope = Scope(self._loop)
         self._finished: Outcome[None] = Outcome()
@@ -446,13 +447,15 @@ class BaseClient:
         """Connect to one node after the other, until the client is closed."""
         attempts = failures = 0
         while not self._scope.error:
-            started, pause_max_s = time.monotonic(), _ROUND_MAX_S / len(self._urls)
+            started = time.monotonic()
+            pause_max_s = _ROUND_MAX_S / len(self._urls)
             try:
                 link = await self._open(self._urls[attempts % len(self._urls)])
             except Exception as error:
                 if self._scope.error:
                     return
-                self._host.problem, pause_max_s = error, _TOKEN_RETRY_MAX_S
+                self._host.problem = error
+                pause_max_s = _TOKEN_RETRY_MAX_S
                 self._host.report(error)
             else:
                 await self._serve(link)
@@ -466,7 +469,8 @@ class BaseClient:
                     failures = 0
             with suppress(WampError):
                 await self._scope.sleep(min(_RETRY_MIN_S * 2 ** (failures / 2), pause_max_s) * (0.5 + random.random()))
-            attempts, failures = attempts + 1, min(failures + 1, 20)
+            attempts = attempts + 1
+            failures = min(failures + 1, 20)
 
     async def _open(self, url: str) -> Link:
         method = await self._credentials.prepare(self._scope)
@@ -518,11 +522,13 @@ class BaseClient:
 
         So a first login fails after one round through all URLs, and a later one after a refusal at each.
         """
-        had_session, is_news = link.joined.value is not None, False
+        had_session = link.joined.value is not None
+        is_news = False
         if self._credentials.is_final(link.reason, had_session=had_session) and not self._outlasts_crash(link):
             if had_session:
                 return link.reason
-            is_news, self._refusals[link.url] = link.url not in self._refusals, link.reason
+            is_news = link.url not in self._refusals
+            self._refusals[link.url] = link.reason
         self._tries_since_refusal += bool(self._refusals)
         if self._refusals.keys() >= set(self._urls) or (
             not self._session and self._tries_since_refusal >= len(self._urls)
@@ -544,7 +550,9 @@ class BaseClient:
             self._report_refusal(url)
         self._refusals.clear()
         self._route.worked(link.tunnel)
-        self._session, self._host.problem, self._is_attached = link.joined.value, None, True
+        self._session = link.joined.value
+        self._host.problem = None
+        self._is_attached = True
         _attach_all(list(self._attachments), link)
         self._requests.joined(link)
         run(self._credentials.keep_alive(link)).when_failed(self._host.report)

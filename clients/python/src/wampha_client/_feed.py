@@ -100,9 +100,12 @@ class Feed(Attachment):
 
     async def _set_up(self, link: Link) -> None:
         """Subscribe and hold the live events. Deliver the stored ones, page by page, and then the held ones."""
-        held, had_begun = _Held(), self._has_begun
+        held = _Held()
+        had_begun = self._has_begun
         self._owes_missed |= had_begun and not self.cursor
-        self._has_begun, self._is_behind, self._before_beats = True, False, None
+        self._has_begun = True
+        self._is_behind = False
+        self._before_beats = None
         self._page_events = min(self._page_events, _FIRST_PAGE)  # this link may be slower than the last
 
         def on_event(event: RawEvent) -> None:
@@ -126,7 +129,9 @@ class Feed(Attachment):
         while self.cursor and not self.error and self._has_room():
             page = await self._fetch(link, subscription, self.cursor)
             if page is None:
-                self.cursor, self._unseen, self._owes_missed = None, 0, had_begun
+                self.cursor = None
+                self._unseen = 0
+                self._owes_missed = had_begun
             elif self._read(page, held) or held.has_overflowed:
                 held.events, held.has_overflowed = [], False  # the next pages include these events
             else:
@@ -134,7 +139,9 @@ class Feed(Attachment):
         self._report_missed(held.has_overflowed and not self._is_behind)
         for event in held.events if self.cursor else held.retained + held.events:
             self._offer(event)
-        held.events, held.retained, held.is_over = [], [], True
+        held.events = []
+        held.retained = []
+        held.is_over = True
 
     def _revoked(self) -> None:
         """Go back, because the router may have withdrawn events that preceded a heartbeat."""
@@ -143,7 +150,8 @@ class Feed(Attachment):
 
     async def _fetch(self, link: Link, subscription: int, cursor: Cursor, rewind: int = 0) -> Any:
         """Return the page after the cursor, or with up to `rewind` events before it. Fit the next one to the link."""
-        limit, started = min(self._page_events, rewind or self._page_events), time.monotonic()
+        limit = min(self._page_events, rewind or self._page_events)
+        started = time.monotonic()
         payload = encode_payload([subscription, *cursor, limit, bool(rewind)], self._keywords)
         try:
             page = await _if_ordered(link.start_call("wampha.history.resume", payload))
@@ -167,7 +175,9 @@ class Feed(Attachment):
             if not page or not page["events"]:
                 break
             self._earlier[:0] = page["events"]
-        earlier, self._earlier, self._rewind = self._earlier, [], 0
+        earlier = self._earlier
+        self._earlier = []
+        self._rewind = 0
         if earlier:
             self._unseen = earlier[0]["publication"] - 1
         for event in earlier:
@@ -176,7 +186,8 @@ class Feed(Attachment):
     def earlier(self, count: int = 50) -> Awaitable[list[Event]]:
         if type(count) is not int or count < 1:
             raise TypeError("`count` must be a positive number of events.")
-        host, found = self._host, Outcome[list[Event]]()
+        host = self._host
+        found = Outcome[list[Event]]()
         self.loop.check()
         result = self.guard(found, host.timeout_s, lambda: host.timed_out(f"Reading earlier events of {self.uri}"))
         result.cancel = result.settle
@@ -186,7 +197,10 @@ class Feed(Attachment):
 
     async def _scroll_back(self, count: int, result: Outcome[list[Event]]) -> list[Event]:
         """Start again after a loss or another call's result, so that no event is skipped or repeated."""
-        start, position, found, is_done = 0, 0, list[Event](), False
+        start = 0
+        position = 0
+        found = list[Event]()
+        is_done = False
         while True:
             await self.guard(self._live)
             if result.is_done:
@@ -194,7 +208,10 @@ class Feed(Attachment):
             if not self.cursor or self._link is None:
                 raise failure("wampha.error.history_not_ordered", f"`earlier` needs an ordered history for {self.uri}.")
             if start != self._unseen:
-                start, position, found, is_done = self._unseen, self._unseen, [], False
+                start = self._unseen
+                position = self._unseen
+                found = []
+                is_done = False
             if is_done:
                 self._unseen = position
                 return found
@@ -229,7 +246,9 @@ class Feed(Attachment):
     def _read_retained(self, held: _Held) -> None:
         """Deliver the retained events, except those that the history will bring."""
         assert self.cursor is not None
-        events, held.retained, self._owes_retained = held.retained, [], False
+        events = held.retained
+        held.retained = []
+        self._owes_retained = False
         for event in events:
             if event["details"].get("_publication", 0) > self.cursor.position:
                 held.retained.append(event)
@@ -248,7 +267,8 @@ class Feed(Attachment):
             self.cursor = max(self.cursor, Cursor(now["position"], now["epoch"]))
 
     def _report_missed(self, has_missed: bool) -> None:
-        has_missed, self._owes_missed = has_missed or self._owes_missed, False
+        has_missed = has_missed or self._owes_missed
+        self._owes_missed = False
         if has_missed and not self.error:
             self._reload()
 
@@ -279,13 +299,17 @@ class Feed(Attachment):
         if self.error or (self.cursor and event["publication"] <= self.cursor.position):
             return
         if self.cursor:
-            self.cursor, self._before_beats = Cursor(event["publication"], self.cursor.epoch), None
+            self.cursor = Cursor(event["publication"], self.cursor.epoch)
+            self._before_beats = None
         self._notify(event, self.cursor)
 
     def _event_of(self, event: RawEvent, cursor: Cursor | None) -> Event:
         details = event.get("details") or {}
-        topic, args, kwargs = event["topic"] or self.uri, event.get("args") or [], event.get("kwargs") or {}
-        authid, role = details.get("publisher_authid"), details.get("publisher_authrole")
+        topic = event["topic"] or self.uri
+        args = event.get("args") or []
+        kwargs = event.get("kwargs") or {}
+        authid = details.get("publisher_authid")
+        role = details.get("publisher_authrole")
         return Event(topic, args, kwargs, authid, cursor, role, "retained" in details, meta_of(details))
 
     def _notify(self, event: RawEvent, cursor: Cursor | None) -> None:

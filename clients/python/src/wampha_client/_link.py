@@ -16,10 +16,30 @@ from wampha_client._scope import Loop, Outcome, Scope, Undo
 from wampha_client._socket import Socket
 from wampha_client._values import UNAVAILABLE, Call, Session, WampError, failure, value_of, without_secrets
 
-_HELLO, _WELCOME, _ABORT, _CHALLENGE, _AUTHENTICATE, _GOODBYE, _ERROR = 1, 2, 3, 4, 5, 6, 8
-_PUBLISH, _PUBLISHED, _SUBSCRIBE, _SUBSCRIBED, _UNSUBSCRIBE, _UNSUBSCRIBED, _EVENT = 16, 17, 32, 33, 34, 35, 36
-_CALL, _CANCEL, _RESULT, _REGISTER, _REGISTERED, _UNREGISTER, _UNREGISTERED = 48, 49, 50, 64, 65, 66, 67
-_INVOCATION, _INTERRUPT, _YIELD = 68, 69, 70
+_HELLO = 1
+_WELCOME = 2
+_ABORT = 3
+_CHALLENGE = 4
+_AUTHENTICATE = 5
+_GOODBYE = 6
+_ERROR = 8
+_PUBLISH = 16
+_PUBLISHED = 17
+_SUBSCRIBE = 32
+_SUBSCRIBED = 33
+_UNSUBSCRIBE = 34
+_UNSUBSCRIBED = 35
+_EVENT = 36
+_CALL = 48
+_CANCEL = 49
+_RESULT = 50
+_REGISTER = 64
+_REGISTERED = 65
+_UNREGISTER = 66
+_UNREGISTERED = 67
+_INVOCATION = 68
+_INTERRUPT = 69
+_YIELD = 70
 _FEATURES: Final = {
     "caller": "call_canceling progressive_call_results",
     "callee": "call_canceling progressive_call_results caller_identification pattern_based_registration "
@@ -298,7 +318,8 @@ class Link(Scope):
 
         def add() -> None:
             if subscribed.error is None:
-                shared.id, shared.newest = subscribed.value, handler
+                shared.id = subscribed.value
+                shared.newest = handler
                 shared.handlers[handler] = on_revoked
                 self._subscriptions[subscribed.value] = shared
 
@@ -386,7 +407,9 @@ class Link(Scope):
 
     def _on_welcome(self, session: int, details: dict[str, Any]) -> None:
         self._method.check(details)
-        authid, role, extra = details["authid"], details["authrole"], details.get("authextra") or {}
+        authid = details["authid"]
+        role = details["authrole"]
+        extra = details.get("authextra") or {}
         self._handle = details.get("x_handle", "")
         self.can_delay = "x_job_delay" in details.get("roles", {}).get("broker", {}).get("features", {})
         if details.get("authmethod", "anonymous") != "anonymous":
@@ -412,7 +435,8 @@ class Link(Scope):
         if request:
             self._on_answer(request)
         elif shared := self._subscriptions.pop(details["subscription"], None):
-            revoked, shared.handlers = shared.handlers, {}
+            revoked = shared.handlers
+            shared.handlers = {}
             for on_revoked in revoked.values():
                 on_revoked()
 

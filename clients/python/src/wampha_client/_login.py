@@ -52,7 +52,8 @@ class Credentials:
         for name, value in given.items():
             if not isinstance(value, str):
                 raise TypeError(f"`{name}` must be a string.")
-            self._method, self._offered = _METHODS[name], value
+            self._method = _METHODS[name]
+            self._offered = value
             self._method(authid, value)  # checks both
         self._authid: Final = authid
         self._authmethods: Final = list(authmethods)
@@ -117,7 +118,9 @@ class Credentials:
 
     def _accepted(self, token: str, remaining_s: float) -> None:
         now = time.time()
-        self._offered, self._renew_at, self._expires_at = token, now + remaining_s * _RENEW_AFTER, now + remaining_s
+        self._offered = token
+        self._renew_at = now + remaining_s * _RENEW_AFTER
+        self._expires_at = now + remaining_s
 
     async def _fetch(self, function: TokenFunction, scope: Scope) -> str:
         """Run `token`, or join its unfinished run. Two runs at once could use a rotating refresh token twice."""

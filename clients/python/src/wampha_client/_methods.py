@@ -66,7 +66,9 @@ class Scram(Method):
         self.hello["authextra"] = {"nonce": self._nonce}
 
     def answer(self, challenge: dict[str, Any]) -> str:
-        nonce, salt, iterations = challenge["nonce"], challenge["salt"], challenge["iterations"]
+        nonce = challenge["nonce"]
+        salt = challenge["salt"]
+        iterations = challenge["iterations"]
         if not nonce.startswith(self._nonce):
             raise ValueError("The router has changed the client's nonce.")
         if challenge["kdf"] == "pbkdf2":

@@ -16,7 +16,8 @@ class Roster(Attachment):
 
     def renew(self) -> None:
         super().renew()
-        self.users, self._has_list = (), False
+        self.users = ()
+        self._has_list = False
 
     def unsubscribe(self) -> None:
         self._remove()

@@ -51,7 +51,8 @@ class Procedure(Attachment):
 
     def retire(self, reason: WampError) -> Undo:
         """Never register again, but keep answering calls. Return a function that unregisters."""
-        undo, self._undo = self._undo, None
+        undo = self._undo
+        self._undo = None
         self.end(reason)
         return undo or (lambda: None)
 

@@ -253,7 +253,8 @@ class Requests:
 
     def _confirmed(self, request: Request, command: Command) -> None:
         """Wait for the reply at least until the command has expired, which counts from its arrival at the router."""
-        request.sent_on, request.may_have_run = None, True
+        request.sent_on = None
+        request.may_have_run = True
         command.is_held = command.is_confirmed = True
         if not request.outcome.is_done:
             self._start_timer(request, max(command.left_s, command.expiry_s))
@@ -283,12 +284,15 @@ class Requests:
 
     def lost(self, link: Link) -> None:
         """Fail the requests that were sent on this connection and cannot be repeated."""
-        self._link, self._paused = None, set()
+        self._link = None
+        self._paused = set()
         sent = [request for request in self._pending if request.sent_on is link]
         if link.was_too_large:
             self._report_too_large(link.largest, sent)
         for request in sent:
-            request.sent_on, request.may_have_run, request.publisher = None, True, link.identity
+            request.sent_on = None
+            request.may_have_run = True
+            request.publisher = link.identity
             if not (link.identity if request.publish_options else request.repeatable):
                 request.give_up()
 
@@ -326,7 +330,9 @@ class Requests:
             return
         else:
             answer = link.start_call(request.uri, request.payload, request.on_part, request.meta)
-        request.sent_on, request.cancel, link.has_sent = link, answer.cancel, True
+        request.sent_on = link
+        request.cancel = answer.cancel
+        link.has_sent = True
         request.id = link.last_request
 
         def answered() -> None:

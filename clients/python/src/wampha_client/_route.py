@@ -63,7 +63,8 @@ class Route:
 
     def next(self, url: str) -> Tunnel | None:
         """Return the tunnel for the next attempt, if any."""
-        uri, is_due = parse_uri(url), self._attempts // self._round % 2
+        uri = parse_uri(url)
+        is_due = self._attempts // self._round % 2
         self._attempts += 1
         proxy = self._given or (_from_environment(uri) if is_due and self._uses_environment else None)
         return Tunnel(proxy, uri) if proxy else None

@@ -29,7 +29,9 @@ class Outcome(Generic[T]):
     def settle(self, value: Any = None, error: BaseException | None = None) -> None:
         """Set the outcome, unless it has one."""
         if not self.is_done:
-            self.is_done, self.value, self.error = True, value, error
+            self.is_done = True
+            self.value = value
+            self.error = error
             callbacks = list(self._callbacks)
             self._callbacks.clear()
             for callback in callbacks:
@@ -64,9 +66,11 @@ def run(coroutine: Coroutine[Any, None, T], context: Context | None = None) -> O
         try:
             awaited = coroutine.send(None) if context is None else context.run(coroutine.send, None)
         except StopIteration as stop:
-            value, error = stop.value, None
+            value = stop.value
+            error = None
         except Exception as raised:
-            value, error = None, raised
+            value = None
+            error = raised
         else:
             awaited.when_done(step)
             return

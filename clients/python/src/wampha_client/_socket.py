@@ -128,7 +128,9 @@ class Socket:
             self._flush()
 
     def abort(self) -> None:
-        transport, self._transport, self._is_aborted = self._transport, None, True
+        transport = self._transport
+        self._transport = None
+        self._is_aborted = True
         if transport:
             transport.abort()
 

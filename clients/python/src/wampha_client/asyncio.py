@@ -95,7 +95,8 @@ class _Loop(Loop):
         return on_stop_signal(lambda: loop.call_soon_threadsafe(action))
 
     async def connect(self, socket: Socket, tls: Any, tunnel: Tunnel | None) -> None:
-        uri, loop = socket.uri, self._loop
+        uri = socket.uri
+        loop = self._loop
         secure: dict[str, Any] = {"ssl": tls or True, "server_hostname": uri.host} if uri.secure else {}
         connection = await connect_any((tunnel or uri).host, (tunnel or uri).port)
         try:

@@ -120,7 +120,8 @@ class _Loop(Loop):
                 self._reactor.removeSystemEventTrigger(trigger)
 
     def connect(self, socket: Socket, tls: Any, tunnel: Tunnel | None) -> Awaitable[object]:
-        uri, options = socket.uri, None
+        uri = socket.uri
+        options = None
         endpoint: Any = HostnameEndpoint(self._reactor, (tunnel or uri).host, (tunnel or uri).port)
         if uri.secure:
             from twisted.internet.ssl import optionsForClientTLS  # noqa: PLC0415 - needs pyOpenSSL

@@ -146,7 +146,8 @@ class Conversion(Files):
 
     def _queues(self) -> dict[str, int]:
         """Return each listener's `mqtt`, and name the settings of queues that it lacks."""
-        options, room = self._general, Limits().client_queue_bytes_max
+        options = self._general
+        room = Limits().client_queue_bytes_max
         mqtt: dict[str, int] = dict.fromkeys(("durable_sessions", "extended_queues", "groups_across_roles"), True)
         mqtt["session_expiry_max_s"] = _NEVER_S
         if line := options.get("persistent_client_expiration"):
@@ -167,7 +168,8 @@ class Conversion(Files):
     def _opened(self, main: Line) -> list[_Options]:
         """Return the options of each listener that Mosquitto opens, each with a line `listener`."""
         default, *others = self._listeners
-        port, host = default.get("port"), default.get("bind_address")
+        port = default.get("port")
+        host = default.get("bind_address")
         if port or host:
             address = f"{port.text.split()[0] if port else 1883} {host.text if host else ''}"
             others.insert(0, {**default, "listener": (port or host or main)._replace(text=address)})
@@ -182,7 +184,8 @@ class Conversion(Files):
         return [{**self._general, **each} for each in others]
 
     def _listener(self, options: _Options) -> dict[str, Any] | None:
-        line, tls = options["listener"], self._tls(options)
+        line = options["listener"]
+        tls = self._tls(options)
         if not (auth := self._auth(options, tls)):
             self.note(line, "this listener admits no client, and is left out", is_missing=True)
             return None
@@ -206,7 +209,8 @@ class Conversion(Files):
         return tls
 
     def _auth(self, options: _Options, tls: dict[str, str]) -> dict[str, Any]:
-        acl, auth = self._acl(options.get("acl_file")), dict[str, Any]()
+        acl = self._acl(options.get("acl_file"))
+        auth = dict[str, Any]()
         if id_is_name := _is_on(options, "use_username_as_clientid"):
             message = "clients keep their own ids, so users cannot share one; %c is still the user's name"
             self.note(options["use_username_as_clientid"], message, is_missing=True)
@@ -231,7 +235,8 @@ class Conversion(Files):
 
     def _role(self, options: _Options, user: str | None) -> str:
         """Return the name of the role for a user, for anonymous clients (None), or for all ordinary users ("")."""
-        source, id_is_name = options.get("acl_file"), _is_on(options, "use_username_as_clientid")
+        source = options.get("acl_file")
+        id_is_name = _is_on(options, "use_username_as_clientid")
         start = self._policies.setdefault(
             (source, id_is_name), f"acl{len(self._policies) + 1}-" if self._policies else ""
         )
@@ -271,7 +276,8 @@ def _endpoint(line: Line) -> str:
     found = re.fullmatch(r"([0-9]{1,5})(?:[ \t]+([^\s#]+))?[ \t]*(?:(?<=\s)#.*)?", line.text)
     if found is None or not (int(found[1]) or found[2]):
         raise line.error("should have a port and optionally an address, or 0 and the path of a socket")
-    port, host = int(found[1]), re.sub(r"[\\:=]", r"\\\g<0>", found[2] or "")
+    port = int(found[1])
+    host = re.sub(r"[\\:=]", r"\\\g<0>", found[2] or "")
     if not port:
         return f"unix:{host}:mode=600"
     interface = f":interface={'127.0.0.1' if host == 'localhost' else host}" if host else ""

@@ -59,6 +59,20 @@ def realm_template(template: schema.RealmTemplate) -> RealmTemplate:
     return RealmTemplate(match, pattern, replace(realm_rules(template), linger_s=template.linger_s))
 
 
+def _procedure_rule(entry: schema.ProcedureSettings) -> ProcedureRule:
+    return ProcedureRule(
+        match=entry.match,
+        uri=entry.uri,
+        repeatable=entry.repeatable,
+        wait_s=entry.wait_s,
+        silence_s=entry.silence_s,
+        timeout_s=entry.timeout_s,
+        least_busy=entry.balance != "policy",
+        one_queue=entry.one_queue,
+        local=entry.balance == "local",
+    )
+
+
 def realm_rules(realm: schema.Realm) -> RealmRules:
     filtered = realm.pattern_subscriptions != "whole"
     any_pattern = realm.pattern_subscriptions == "any"
@@ -75,12 +89,7 @@ def realm_rules(realm: schema.Realm) -> RealmRules:
         sessions_like_crossbar=realm.session_details == "crossbar",
         undeclared=Undeclared(realm.undeclared_features),
         call_queue_max=realm.call_queue_max,
-        procedures=tuple(
-            ProcedureRule(
-                e.match, e.uri, e.repeatable, e.wait_s, e.silence_s, e.timeout_s, e.balance == "least_busy", e.one_queue
-            )
-            for e in realm.procedures
-        ),
+        procedures=tuple(map(_procedure_rule, realm.procedures)),
         timeout_unit_s=_TIMEOUT_UNITS_S[realm.call_timeout_unit],
         resumption=ResumptionRules(resume.grace_s, resume.buffer_bytes, resume.sessions) if resume else None,
         filtered=filtered,

@@ -352,10 +352,11 @@ class ProcedureSettings(UriEntry):
     timeout_s: Added[float | None] = Field(
         None, gt=0, le=86_400, description="timeout in seconds for calls that state none; by default, they have none"
     )
-    balance: Added[Literal["policy", "least_busy"]] = Field(
+    balance: Added[Literal["policy", "least_busy", "local"]] = Field(
         "policy",
         description="`least_busy`: with `roundrobin` or `random`, prefer the callee with the fewest running calls, and "
-        "take out one whose calls all crash",
+        "take out one whose calls all crash. `local`: the same, but prefer a callee on the caller's node or worker "
+        "while it keeps up",
     )
     one_queue: Added[bool] = Field(
         True,

@@ -9,6 +9,7 @@ from typing import Final
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.invocation_policy import SPREADING, RoundRobin, has_limits
+from wampha.routing.rpc.local_preference import LocalPreference
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.sessions.callee_record import (
     DOUBT_S,
@@ -40,11 +41,16 @@ class CalleeChoice:
         self._waits: Final = waits
         self._round_robin: Final = RoundRobin(ports.ids)
         self._turns: Final = RoundRobin(ports.ids)  # the choice that the policy would make without `least_busy`
+        self._preference: Final = LocalPreference(self._records, self._norms, away)
         self._prune_at = 0.0
 
     def _balances(self, pending: PendingCall, row: Registration) -> bool:
         rules = self._waits.rules
         return rules.has_least_busy and row.policy in SPREADING and rules.is_least_busy(pending.call.procedure)
+
+    def _prefers_local(self, pending: PendingCall) -> bool:
+        rules = self._waits.rules
+        return rules.has_local and rules.is_local(pending.call.procedure)
 
     def healthy(self, pending: PendingCall, row: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
         """Return `callees` without the frozen and failing ones, unless no other is left."""
@@ -165,8 +171,26 @@ class CalleeChoice:
         rows = self._ledger.tables.registrations.get(self._realm, ())
         if self._balances(pending, row):
             in_turn = self._turns.choose(row, callees, rows=rows, position=self._position)
-            callees = self._least_busy(row, self._without_quick_failures(row, callees, in_turn))
+            callees = self._best(pending, row, callees, in_turn)
         return self._round_robin.choose(row, callees, rows=rows, position=self._position)
+
+    def _best(
+        self, pending: PendingCall, row: Registration, callees: Sequence[Callee], in_turn: Callee
+    ) -> list[Callee]:
+        """Return the callees that the procedure's `balance` prefers."""
+        local = self._working_here(row, callees) if self._prefers_local(pending) else ()
+        if not local:
+            return self._least_busy(row, self._without_quick_failures(row, callees, in_turn))
+        now = self._clock.now()
+        nearest = self._preference.quickest(row, self._without_quick_failures(row, local, in_turn), now)
+        if self._preference.keeps_up(row, nearest[0], callees, now):
+            return nearest
+        return self._preference.quickest(row, self._without_quick_failures(row, callees, in_turn), now)
+
+    def _working_here(self, row: Registration, callees: Sequence[Callee]) -> list[Callee]:
+        """Return the callees on this node that respond and are not failing."""
+        local = (callee for callee in callees if callee.owner == self._ledger.owner)
+        return [each for each in local if self._away.unresponsive_s(each) is None and not self._is_failing(row, each)]
 
     def _without_quick_failures(self, row: Registration, callees: Sequence[Callee], in_turn: Callee) -> list[Callee]:
         """Omit the callees that may look idle only because of their errors, except the one whose turn it is."""
@@ -195,6 +219,8 @@ class CalleeChoice:
         record = self._records[callee.session]
         record.begin(row.id, now)
         pending.running = RunningCall(record, row.id, self._norms[row.id], now)
+        if self._prefers_local(pending):
+            record.time(pending.running)
         if now >= self._prune_at:
             self._prune_at = now + MEMORY_S
             self._prune()
@@ -208,6 +234,7 @@ class CalleeChoice:
                 del self._norms[registration]
             else:
                 sessions.update(callee.session for callee in row.callees)
+        self._preference.keep(self._norms)
         for session, record in list(self._records.items()):
             if session in sessions:
                 record.keep(self._norms)

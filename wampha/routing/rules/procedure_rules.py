@@ -22,6 +22,7 @@ class ProcedureRule(NamedTuple):
     timeout_s: float | None = None
     least_busy: bool = False
     one_queue: bool = True
+    local: bool = False  # only together with `least_busy`, whose rules apply if no local callee is usable
 
 
 class ProcedureRules:
@@ -34,6 +35,7 @@ class ProcedureRules:
             self._rules.add(rule.match, rule.uri, rule)
         self.has_timeouts: Final = any(rule.timeout_s for rule in self._rules)
         self.has_least_busy: Final = any(rule.least_busy for rule in self._rules)
+        self.has_local: Final = any(rule.local for rule in self._rules)
         self._has_callee_queues: Final = not all(rule.one_queue for rule in self._rules)
         self._has_silence: Final = any(rule.silence_s for rule in self._rules)
 
@@ -64,6 +66,9 @@ class ProcedureRules:
 
     def is_least_busy(self, procedure: str) -> bool:
         return any(rule.least_busy for rule in self.of(procedure))
+
+    def is_local(self, procedure: str) -> bool:
+        return any(rule.local for rule in self.of(procedure))
 
     def wait_s(self, procedure: str) -> float:
         default = self._limits.call_wait_s

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections import Counter
+import math
+from collections import Counter, defaultdict
 from collections.abc import Container
 from typing import Final
 
@@ -15,6 +16,7 @@ MANY: Final = 5  # fewer errors in a row, or the errors of fewer users, may come
 DOUBT_S: Final = 10.0  # a guess about a copy holds this long without new evidence
 MEMORY_S: Final = 60.0  # the longest time for which one call or silence counts against a copy
 _SLOW_FACTOR: Final = 30  # a call counts against its copy for this multiple of its duration
+_FADING: Final = 0.9  # the weight that earlier calls keep in a pace when another call ends
 
 
 @attrs.define(eq=False)
@@ -57,6 +59,25 @@ class ErrorRun:
             self.is_reported = False
 
 
+@attrs.define(eq=False)
+class Pace:
+    """The recent speed of one registration's calls at one copy."""
+
+    call_s: float = 0.0  # the time that each running call adds to the duration of a new one
+    ended_at: float = -math.inf  # its last call
+    awaited_since: float = 0.0  # no call has ended since then, although one was running
+    _took_s: float = 0.0  # the fading sum of the calls' durations
+    _places: float = 0.0  # and of their places among the running calls
+
+    def add(self, took_s: float, place: int, now: float) -> None:
+        """Record the end of a call. `place` is the number of calls that were running once it was sent."""
+        weight = _FADING if now < self.ended_at + DOUBT_S else 0.0
+        self._took_s = weight * self._took_s + took_s
+        self._places = weight * self._places + place
+        self.call_s = self._took_s / self._places
+        self.ended_at = self.awaited_since = now
+
+
 @attrs.define(eq=False, repr=False)
 class CalleeRecord:
     """The running calls and latest answers of one copy: a session, with all its procedures."""
@@ -64,6 +85,7 @@ class CalleeRecord:
     runs: dict[int, ErrorRun] = attrs.Factory(dict)  # registration id -> errors since that procedure's last result
     sent_at: dict[int, float] = attrs.Factory(dict)  # registration id -> time of its last call
     running_of: Counter[int] = attrs.Factory(Counter)  # registration id -> running calls
+    paces: dict[int, Pace] = attrs.Factory(lambda: defaultdict(Pace))  # by registration id, for `balance: local`
     running: int = 0  # of all registrations
     owed: int = 0  # calls that it has got since its last result
     _run: ErrorRun | None = None  # errors since its last result of any procedure
@@ -105,6 +127,12 @@ class CalleeRecord:
         self.owed += 1
         self.sent_at[registration] = now
 
+    def time(self, call: RunningCall) -> None:
+        """Let a call that has just begun count in its registration's pace."""
+        call.place = self.running_of[call.registration]
+        if call.place == 1:
+            self.paces[call.registration].awaited_since = call.sent_at
+
     def withdraw(self, registration: int) -> None:
         """Stop counting a call that the copy did not take."""
         self.running -= 1
@@ -118,6 +146,8 @@ class CalleeRecord:
         self._took_s = now - call.sent_at
         self._ended_at = now
         self._given_up = self._given_up + 1 if answer is None else 0
+        if call.place:
+            self.paces[call.registration].add(self._took_s, call.place, now)
         if answer:
             self._add_error(answer, call.registration, authid, now)
         elif answer is not None:
@@ -143,6 +173,7 @@ class CalleeRecord:
         self.running_of = Counter({key: calls for key, calls in self.running_of.items() if calls})
         self.runs = {key: run for key, run in self.runs.items() if key in registrations}
         self.sent_at = {key: time for key, time in self.sent_at.items() if key in registrations}
+        self.paces = defaultdict(Pace, {key: pace for key, pace in self.paces.items() if key in registrations})
 
 
 class RunningCall(msgspec.Struct):
@@ -152,3 +183,4 @@ class RunningCall(msgspec.Struct):
     registration: int
     norm: ProcedureNorm
     sent_at: float
+    place: int = 0  # among the running calls of its registration, from 1; 0 if it does not count in a pace

@@ -69,7 +69,7 @@ class Nats:
         """Configure one server on loopback."""
         return self._configured(Peer(self.name, speaks_nats), settings)
 
-    def jetstream(self, size: int, *, mqtt: bool = False) -> list[Peer]:
+    def jetstream(self, size: int, *, mqtt: bool = False, **further: Any) -> list[Peer]:
         """Configure a cluster with JetStream. With `mqtt`, each server's `port` is that of its MQTT listener."""
         peers, links = [Peer(self.name, speaks_mqtt if mqtt else speaks_nats) for _ in range(size)], free_ports(size)
         routes = [f"nats://127.0.0.1:{port}" for port in links]
@@ -80,7 +80,7 @@ class Nats:
             if mqtt:
                 settings["listen"] = f"127.0.0.1:{free_ports(1)[0]}"
                 settings["mqtt"] = {"listen": f"127.0.0.1:{peer.port}", "stream_replicas": size}
-            self._configured(peer, settings)
+            self._configured(peer, settings | further)
         return peers
 
     def _configured(self, peer: Peer, settings: dict[str, Any]) -> Peer:

@@ -14,6 +14,7 @@ from copy import deepcopy
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from string import ascii_lowercase
 from typing import Any, Final, Protocol
 
 from bench.rig.errors import BenchError
@@ -118,10 +119,10 @@ class Wampha:
         """Return a standalone node with these settings in its realm."""
         return self._server("a", free_ports(1)[0], realm)
 
-    def cluster(self, size: int = 3, **realm: Any) -> list[Server]:
+    def cluster(self, size: int = 3, *, voters_max: int = 5, **realm: Any) -> list[Server]:
         """Return the nodes of a cluster, with as many voters as possible: 1, 3 or 5."""
-        plan = Cluster(new_directory(), max(count for count in (1, 3, 5) if count <= size))
-        for name in "abcdefg"[len(plan.voters) : size]:
+        plan = Cluster(new_directory(), max(count for count in (1, 3, 5) if count <= min(size, voters_max)))
+        for name in ascii_lowercase[len(plan.voters) : size]:
             plan.observer(name)
         return [self._server(each.name, each.port, realm).configure(cluster=each.settings["cluster"]) for each in plan]
 

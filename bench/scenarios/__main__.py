@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import resource
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from importlib import import_module
 from typing import Final
 
-from bench.rig.brokers import REFERENCES, program
+from bench.rig.brokers import REFERENCES, Mosquitto, Nats, program
 from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
 from bench.rig.routers import CROSSBAR_VENV, Crossbar, Router, Wampha
@@ -19,8 +19,8 @@ NAMES: Final = ("availability", "container_size", "high_load", "ram", "scaling_o
 FILES_MIN: Final = 12_500  # 10,000 sessions with one socket here and one in the router, plus a reserve
 
 
-def _peers(record: Recorder, *, short: bool) -> list[Router]:
-    """Return the available peers, and record the reason for each missing one."""
+def _crossbar(record: Recorder, *, short: bool) -> list[Router]:
+    """Return Crossbar.io, or record why it is missing."""
     present: list[Router] = []
     try:
         if short and not CROSSBAR_VENV.exists():
@@ -29,7 +29,13 @@ def _peers(record: Recorder, *, short: bool) -> list[Router]:
         record.report.software.append(crossbar.version())
     except BenchError as error:
         record.absent(Crossbar.name, str(error).splitlines()[0])
-    for reference in REFERENCES:
+    return present
+
+
+def _brokers(record: Recorder, references: Iterable[Nats | Mosquitto]) -> list[Router]:
+    """Return the available brokers, and record the reason for each missing one."""
+    present: list[Router] = []
+    for reference in references:
         if program(reference.name):
             present.append(reference)
             record.report.software.append(reference.version())
@@ -48,7 +54,11 @@ def run(argv: Sequence[str], report: Report) -> int:
         raise BenchError(f"This process may open {files} files, and needs {FILES_MIN}: raise the limit (ulimit -Hn).")
     end_on_signals()
     record = Recorder(report)
-    setup = Setup(options.short, Wampha(), _peers(record, short=options.short))
+    if options.name == "scaling_out":  # the others form no cluster
+        peers = _brokers(record, [Nats()])
+    else:
+        peers = _crossbar(record, short=options.short) + _brokers(record, REFERENCES)
+    setup = Setup(options.short, Wampha(), peers)
     import_module(f"bench.scenarios.{options.name}").measure(setup, record)
     return 0
 

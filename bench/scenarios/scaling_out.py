@@ -1,85 +1,146 @@
-"""Measure the cost of more nodes and workers."""
+"""Calculate how many messages 1, 3, 5 and 9 nodes could carry, beside NATS and the last release.
+
+Clients and work grow with the nodes. A cluster is full when its busiest node is, so its capacity is the messages per
+CPU second of that node. All nodes share one core here, which changes their caches and the size of their batches.
+"""
 
 from __future__ import annotations
 
-import re
-import time
-import urllib.request
+import os
+from collections import defaultdict
 from collections.abc import Sequence
-from statistics import median
-from typing import Final
+from contextlib import ExitStack
+from typing import Any, Final, NamedTuple
 
-from bench.rig import load
-from bench.rig.process import running
+from bench.costs.starts import RELEASE, release_checkout
+from bench.figures.results import Peer
+from bench.rig.brokers import Nats
+from bench.rig.errors import BenchError
+from bench.rig.process import pinning, start
+from bench.rig.routers import Wampha
 from bench.scenarios.recorder import Recorder
+from bench.scenarios.scaling_load import Kind, Load, NatsLoad, WampLoad
 from bench.scenarios.setup import Setup, part
-from tests.support.ports import free_ports
-from tests.support.wampclient import Session
 
-SIZES: Final = (1, 2, 3, 5, 7)
-COMMIT: Final = "wampha_raft_commit_seconds"
-_LINE: Final = r"^{name}_{part}(?:{{[^}}]*}})? (\S+)$"
+
+class Plan(NamedTuple):
+    """The size of a run."""
+
+    sizes: Sequence[int]
+    clients_per_node: int
+    turns: int
+    sample_s: float  # for each node of the cluster, because they share a core
+
+
+FULL: Final = Plan(sizes=(1, 3, 5, 9), clients_per_node=60, turns=5, sample_s=0.11)
+SHORT: Final = Plan(sizes=(1, 2), clients_per_node=12, turns=1, sample_s=0.0)
+NAMES: Final = {
+    Kind.DIRECT: "events for one subscriber",
+    Kind.ROOMS: "events for rooms of ten",
+    Kind.STORED: "stored events for rooms of ten",
+    Kind.ROUND_ROBIN: "calls by round robin",
+    Kind.CONTROL: "calls to the backend on the caller's node",
+    Kind.LOCAL: "calls with balance: local",
+}
+# By the kind of traffic and the number of nodes:
+_GOALS_BESIDE_RELEASE: Final = {(Kind.ROUND_ROBIN, 9): 1.3, (Kind.ROOMS, 9): 1.3, (Kind.STORED, 1): 2.0}
+_GOALS_IN_SINGLE_NODES: Final = {(Kind.LOCAL, 3): 2.4, (Kind.LOCAL, 9): 7.0}
+_GOAL_BESIDE_CONTROL: Final = 0.85
+_VOTERS: Final = 3
+_OURS: Final = "ours"
+_STANDALONE: Final = "standalone"
+_NATS: Final = "NATS"
+Samples = dict[tuple[str, Kind], list[float]]  # (cluster, kind) -> its capacity in each turn
 
 
 def measure(setup: Setup, record: Recorder) -> None:
-    """Measure each cluster size, and then one node with workers."""
-    for size in (2,) if setup.short else SIZES:
-        with part(record, f"{size} nodes"):
-            _cluster(setup, record, size)
-    for count in (2,) if setup.short else (1, 2):
-        with part(record, f"{count} workers"):
-            _workers(setup, record, count)
+    """Measure each size. Its clusters take turns with each other, and with a standalone node."""
+    plan = SHORT if setup.short else FULL
+    release = _release(record)
+    nats = next((each for each in setup.peers if isinstance(each, Nats)), None)
+    with ExitStack() as whole_run:
+        standalone = wampha_load(whole_run, setup.wampha, 1, plan, has_local=True)
+        for size in plan.sizes:
+            with part(record, f"{size} nodes"), ExitStack() as stack:
+                loads = {_OURS: standalone}
+                if size > 1:
+                    loads[_STANDALONE] = standalone
+                    loads[_OURS] = wampha_load(stack, setup.wampha, size, plan, has_local=True)
+                has_peers = size == 1 or not setup.short
+                if release and has_peers:
+                    loads[RELEASE] = wampha_load(stack, release, size, plan, has_local=False)
+                if nats and has_peers:
+                    loads[_NATS] = _nats_load(stack, nats, size, plan)
+                setup.settle()
+                _report(record, size, _take_turns(loads, plan))
 
 
-def _sum_and_count(ports: Sequence[int], name: str) -> tuple[float, float]:
-    """Return a histogram's sum and count over all nodes."""
-    total = {"sum": 0.0, "count": 0.0}
-    for port in ports:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=5) as answer:
-            text = answer.read().decode()
-        for each in total:
-            found = re.findall(_LINE.format(name=name, part=each), text, re.MULTILINE)
-            total[each] += sum(map(float, found))
-    return total["sum"], total["count"]
+def _release(record: Recorder) -> Wampha | None:
+    try:
+        return Wampha(release_checkout())
+    except BenchError as error:
+        record.absent(RELEASE, str(error))
+        return None
 
 
-def _cluster(setup: Setup, record: Recorder, size: int) -> None:
-    router = f"wampha, {size} node{'s' if size > 1 else ''}"
-    runs = 1 if setup.short else 3
-    times = {"warmup": 0.2, "seconds": 0.5} if setup.short else {"warmup": 0.5, "seconds": 3.0}
-    nodes, metrics = setup.wampha.cluster(size), free_ports(size)
-    for node, port in zip(nodes, metrics, strict=True):
-        node.configure(monitoring={"endpoint": f"tcp:{port}:interface=127.0.0.1"})
-    with running(nodes, pinned=True):
-        setup.settle()
-
-        events = [load.drive("pubsub", nodes, {"window": 256, **times}, receivers=nodes[-1]) for _ in range(runs)]
-        record.add(router, "event: CPU of all nodes, µs", [each.cpu_us() for each in events])
-        before = _sum_and_count(metrics, COMMIT)
-        with Session(nodes[0].port, "rawsocket", "msgpack") as session:
-            took = []
-            for number in range(50 if setup.short else 500):
-                began = time.perf_counter()
-                session.subscribe(f"scenario.one{number}")
-                took.append(1000 * (time.perf_counter() - began))
-        record.add(router, "until SUBSCRIBED, ms", [median(took)])
-        seconds, count = (now - then for now, then in zip(_sum_and_count(metrics, COMMIT), before, strict=True))
-        record.add(router, "mean Raft commit, ms", [1000 * seconds / max(1, count)])
-        asked = [load.drive("subscribe", nodes, {"sessions": 8, "window": 64, **times}) for _ in range(runs)]
-        record.add(router, "SUBSCRIBE: CPU of all nodes, µs", [each.cpu_us() for each in asked])
-        busiest = [max(reading.router_cpu_s) / reading.operations * 1e6 for reading in asked]
-        record.add(router, "of the busiest node, µs", busiest)
+def wampha_load(stack: ExitStack, version: Wampha, size: int, plan: Plan, *, has_local: bool) -> Load:
+    """Start a cluster or a standalone node, with its clients. `has_local` is False if it lacks `balance: local`."""
+    realm: dict[str, Any] = {"history": [{"uri": f"{Kind.STORED.value}.*"}]}
+    if has_local:
+        realm["procedures"] = [{"uri": f"{Kind.LOCAL.value}.*", "balance": "local"}]
+    if size == 1:
+        nodes = [version.node(**realm)]
+    else:
+        nodes = version.cluster(size, voters_max=_VOTERS, **realm)
+        for node in nodes:  # they wait for each other's turn on the core
+            node.configure(cluster={"election_timeout_s": 2}, limits={"order_wait_s": 4})
+    return WampLoad(stack, start(stack, nodes, pinned=True), plan.clients_per_node)
 
 
-def _workers(setup: Setup, record: Recorder, count: int) -> None:
-    """Measure the total CPU time of a node's workers for an event to 100 subscribers spread over them."""
-    node = setup.wampha.node().configure(node={"workers": count})
-    times = {"warmup": 0.2, "seconds": 0.5} if setup.short else {"warmup": 0.5, "seconds": 3.0}
-    router = f"wampha, {count} worker{'s' if count > 1 else ''}"
-    with running([node]):
-        setup.settle()
-        options = {"receivers": 100, "window": 16, **times}
-        readings = [load.drive("pubsub", [node], options, workers=True) for _ in range(1 if setup.short else 3)]
-        record.add(router, "CPU per delivery, µs", [each.cpu_us() for each in readings])
-        moved = [reading.operations / reading.seconds for reading in readings]
-        record.add(router, "deliveries, /s", moved)
+def _nats_load(stack: ExitStack, nats: Nats, size: int, plan: Plan) -> Load:
+    servers = nats.jetstream(size, ping_interval="1h")  # the clients answer no pings
+    return NatsLoad(stack, start(stack, servers, pinned=True), plan.clients_per_node)
+
+
+def _take_turns(loads: dict[str, Load], plan: Plan) -> Samples:
+    samples: Samples = defaultdict(list)
+    with ExitStack() as stack:
+        if (cpu := pinning()[1]) is not None:
+            stack.callback(os.sched_setaffinity, 0, os.sched_getaffinity(0))
+            os.sched_setaffinity(0, {cpu})
+        for kind in NAMES:
+            names = [name for name in loads if kind is not Kind.LOCAL or name in (_OURS, _STANDALONE)]
+            for turn in range(1 + plan.turns):
+                for name in names:
+                    load = loads[name]
+                    capacity = load.capacity(kind, plan.sample_s * len(load.servers))
+                    if turn:  # the first one warms up
+                        samples[name, kind].append(capacity)
+                names.reverse()
+    return samples
+
+
+def _report(record: Recorder, size: int, samples: Samples) -> None:
+    case = "1 node" if size == 1 else f"{size} nodes"
+    for kind, name in NAMES.items():
+        ours = samples[_OURS, kind]
+        old = samples[RELEASE, kind]
+        goal = _GOALS_BESIDE_RELEASE.get((kind, size)) if old else None
+        title = f"{name}: calculated capacity, /s"
+        figure = record.report.add(title, ours, RELEASE, old, case=case, goal=goal, least=True)
+        if samples[_NATS, kind]:
+            figure.peers.append(peer := Peer(name=_NATS))
+            peer.set(samples[_NATS, kind])
+    if size == 1:
+        return
+    for kind, name in NAMES.items():
+        multiples = _ratios(samples[_OURS, kind], samples[_STANDALONE, kind])
+        goal = _GOALS_IN_SINGLE_NODES.get((kind, size))
+        record.report.add(f"{name}: calculated capacity, single nodes", multiples, case=case, goal=goal, least=True)
+    shares = _ratios(samples[_OURS, Kind.LOCAL], samples[_OURS, Kind.CONTROL])
+    title = f"{NAMES[Kind.LOCAL]}: share of the control's capacity"
+    record.report.add(title, shares, case=case, goal=_GOAL_BESIDE_CONTROL, least=True)
+
+
+def _ratios(ours: Sequence[float], theirs: Sequence[float]) -> list[float]:
+    return [one / other for one, other in zip(ours, theirs, strict=True)]

@@ -1,4 +1,4 @@
-"""Write docs/reference/figures.md and its plots: `python -m bench.figures.page`.
+"""Write bench/FIGURES.md, the users' docs/reference/figures.md, and the plots: `python -m bench.figures.page`.
 
 `sections.toml` has the methods. The figures come from `bench/results.jsonl`, and from the runs of the fault tests.
 """
@@ -11,14 +11,16 @@ from typing import Final
 
 import msgspec
 
-from bench.figures import plots, results
+from bench.figures import plots, results, summary
 from bench.figures.results import Figure
 from bench.figures.tables import Tables
 from tests.chaos import report as faults
 from tests.chaos.results import recorded
 
-DOCS: Final = Path(__file__).parents[2] / "docs"
-PAGE: Final = DOCS / "reference" / "figures.md"
+ROOT: Final = Path(__file__).parents[2]
+IMAGES: Final = ROOT / "docs" / "images"
+PAGE: Final = ROOT / "bench" / "FIGURES.md"
+USERS_PAGE: Final = ROOT / "docs" / "reference" / "figures.md"
 
 
 class Plot(msgspec.Struct, forbid_unknown_fields=True):
@@ -49,20 +51,27 @@ LAYOUT: Final = msgspec.toml.decode(Path(__file__).with_name("sections.toml").re
 
 
 def files(figures: Sequence[Figure], fault_runs: Sequence[faults.Run]) -> dict[Path, str]:
-    """Return the text of the page and of each plot."""
+    """Return the text of both pages and of each plot."""
     runs = [each.run for each in figures if each.run]
     machines = "; ".join(sorted({run.machine for run in runs} - {""}))
     software = ", ".join(sorted({name for run in runs for name in run.software}))
-    parts, made = [LAYOUT.introduction.format(machines=machines, software=software)], {}
+    parts = [LAYOUT.introduction.format(machines=machines, software=software)]
+    made = {}
     for section in LAYOUT.section:
         own = [each for name in section.benchmarks for each in figures if each.benchmark == name]
         parts += [section.heading, section.text]
         if plot := section.plot:
-            made[DOCS / "images" / f"{plot.file}.svg"] = plots.draw(plot.kind, plot.figures, own)
-            parts.append(f"![{section.heading.lstrip('# ')}](../images/{plot.file}.svg)")
+            made[IMAGES / f"{plot.file}.svg"] = plots.draw(plot.kind, plot.figures, own)
+            parts.append(f"![{section.heading.lstrip('# ')}](../docs/images/{plot.file}.svg)")
         parts.append(str(Tables(own)))
     parts += _faults(fault_runs)
-    return {PAGE: "\n\n".join(part.strip() for part in parts if part) + "\n", **made}
+    made[PAGE] = _joined(parts)
+    made[USERS_PAGE] = _joined(summary.paragraphs(figures))
+    return made
+
+
+def _joined(paragraphs: Sequence[str]) -> str:
+    return "\n\n".join(each.strip() for each in paragraphs if each) + "\n"
 
 
 def _faults(runs: Sequence[faults.Run]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""The method of each chaos command, and those of its figures that docs/reference/figures.md shows."""
+"""The method of each chaos command, and those of its figures that bench/FIGURES.md shows."""
 
 from __future__ import annotations
 

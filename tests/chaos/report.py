@@ -16,7 +16,8 @@ _INTRODUCTION: Final = """\
 
 Real nodes run in network namespaces, with signals, firewall rules and a delaying proxy as faults. Random clients
 recorded {operations:,.0f} operations, with {violations} violations of promises P1 to P7, P9 and P10 of
-[the protocol](../development/protocol.md). A figure is the worst case of the latest runs, or their total for a count.
+[the protocol](../docs/development/protocol.md).
+A figure is the worst case of the latest runs, or their total for a count.
 Some runs had smaller sizes: `tests/chaos/results.jsonl` has each run's arguments, figures and goals.
 `make chaos` records new ones.
 """

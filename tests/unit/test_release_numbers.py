@@ -14,7 +14,6 @@ from wampha import __version__
 
 UPGRADING: Final = "docs/operate/upgrading.md"
 OLDER_UPGRADES: Final = "docs/reference/older-upgrades.md"
-FIGURES: Final = "docs/reference/figures.md"  # generated, with the commit of each measurement
 PATTERNS: Final = ("*.md", ".github/*.md", "docs/*.md", "docs/*/*.md", "*/README.md", "[cehptw]*/*/*.md")
 PAGES: Final = sorted({str(path.relative_to(ROOT)) for pattern in PATTERNS for path in ROOT.glob(pattern)})
 ABOUT_OTHER_PROJECTS: Final = ("docs/reference/clients.md", "docs/development/client-tests.md")  # with versions
@@ -32,8 +31,7 @@ def history_in(text: str, *, of_others: bool = False) -> list[str]:
 
 @pytest.mark.parametrize("page", [page for page in PAGES if page not in ("CHANGELOG.md", UPGRADING, OLDER_UPGRADES)])
 def test_a_page_names_no_commit_and_no_earlier_release(page: str) -> None:
-    text = (ROOT / page).read_text()
-    found = history_in(re.sub(COMMIT, "", text) if page == FIGURES else text, of_others=page in ABOUT_OTHER_PROJECTS)
+    found = history_in((ROOT / page).read_text(), of_others=page in ABOUT_OTHER_PROJECTS)
     assert found == [], f"describe the current release, and move upgrade steps to {UPGRADING}"
 
 

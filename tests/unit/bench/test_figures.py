@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.figures import page, results
+from bench.figures import page, results, summary
 from bench.figures.results import Figure, Peer, Run, Value
 from bench.figures.tables import Tables, number
 from bench.rig import command
@@ -39,6 +39,30 @@ def test_no_figure_hides_another_and_every_plot_finds_its_figures() -> None:
         cells = [(each.name, each.case) for each in FIGURES if each.benchmark in section.benchmarks]
         assert len(cells) == len(set(cells)), section.heading
         assert set(section.plot.figures if section.plot else ()) <= {name for name, _ in cells}
+
+
+# ---- the users' page
+
+
+def test_each_row_for_users_finds_its_figures_and_peers() -> None:
+    for part in summary.LAYOUT.part:
+        for each in part.rows:
+            found = each.sources(FIGURES)
+            assert found, each
+            assert set(each.peers) <= {peer.name for figure in found for peer in figure.peers}, each
+
+
+def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
+    ratio = Value(value=0.02584, range=(0.02251, 0.03384))
+    peers = [Peer(name="Crossbar.io", value=2524, range=(2000, 3000), ratio=ratio), Peer(name="NATS", value=1)]
+    figure = Figure(name="`p16` event, µs", benchmark="crossbar", value=6.24, range=(5, 9), peers=peers, goal=0.01)
+    figure.case = "ws/json"
+    other_case = Figure(name=figure.name, benchmark="crossbar", case="rawsocket/msgpack", value=77.7)
+    text = page.files([other_case, figure], [])[page.USERS_PAGE]
+    assert [line for line in text.splitlines() if line.startswith("| ")] == [
+        "| µs | Wampha | Crossbar.io | Ratio |",
+        "| small events in bursts | 6.2 | 2,500 | 0.026 (0.023-0.034) |",
+    ]
 
 
 # ---- the README

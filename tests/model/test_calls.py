@@ -13,7 +13,6 @@ from tests.model.callers import MODES, Caller
 from tests.support.core import EVERYTHING, Cluster, Node, Peer
 from wampha.messages.model import Abort, Error, Goodbye, Interrupt, Invocation, Registered
 from wampha.messages.payload import Payload
-from wampha.routing.rpc.delayed_calls import DelayedTotals
 from wampha.state.commands import Down
 
 CALLS = 2500
@@ -177,7 +176,8 @@ class Fire:
             assert not any(calls._outgoing.values())
             assert not any(calls._incoming.values())
             assert not (calls.held._calls or calls.held._free_slots)
-            assert not node.router._rpc.delays.by_caller and node.router._rpc.delays.totals == DelayedTotals()
+            assert not node.router._rpc.delays.by_caller
+            assert not node.router._rpc.delays.totals.calls and node.router._rpc.delays.totals.bytes == 0
             assert not calls._timeouts._heap
             assert calls._timeouts._timer is None
             assert node.counters["calls"] == node.counters["calls_ended"]

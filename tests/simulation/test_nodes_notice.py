@@ -49,7 +49,7 @@ def delivers_calls_by_the_caller_s_table(patch: Patch) -> None:
     def invoke(self: Callees, source: Any, invoke: Any) -> None:
         for offer in list(self._active.values()):
             if offer.key.uri == invoke.procedure:
-                served = IncomingCall(source, invoke.call)
+                served = IncomingCall(source, invoke.call, invoke.caller)
                 self._calls.add_incoming(served)
                 self.send(offer, served, invoke.details, invoke.payload)
 

@@ -112,11 +112,12 @@ def test_the_columns_of_calls_follow_the_others_if_they_have_a_value(monkeypatch
     who = [{"session": 7, "authid": "alice", "node": "b"}]
     idle = {"uri": "p", "match": "exact", "realm": "r", "policy": "first", "count": 1, "callees": who, "queued": 0}
     busy = {**idle, "running": 2, "queued": 9, "oldest_queued_s": 1.52, "unresponsive": who}
+    busy["largest_user"] = {"authid": "bob", "percent": 89}
     done, _ = run(monkeypatch, {"procedures": [busy, idle], "count": 2, "missing": []}, "procedures", "--sort=queued")
     assert [" ".join(line.split()[5:]) for line in done.stdout.splitlines()] == [
-        "WHO RUNNING QUEUED OLDEST UNRESPONSIVE",
-        "alice (b) 2 9 1.5 s 7 (b)",
-        "alice (b) - - - -",
+        "WHO RUNNING QUEUED OLDEST LARGEST USER UNRESPONSIVE",
+        "alice (b) 2 9 1.5 s bob (89 %) 7 (b)",
+        "alice (b) - - - - -",
     ]
     done, _ = run(monkeypatch, {"procedures": [idle], "count": 1, "missing": []}, "procedures")
     assert done.stdout.splitlines()[0].endswith("WHO")

@@ -76,6 +76,18 @@ def test_a_backlog_is_shown_until_it_ends(homes: str, invoke: str) -> None:
     assert shop.series("running") == shop.series() == {"realm1 p": 0} and shop.notes() == []
 
 
+@pytest.mark.parametrize("invoke", ["roundrobin", "single"])
+def test_the_list_names_the_largest_user_of_a_queue_but_the_status_does_not(invoke: str) -> None:
+    shop = WatchedShop("b", invoke=invoke, concurrency=1, queue=3)
+    shop.calls("accc")
+    shop.calls("a")
+    shop.run(2)
+    (busy,) = shop.listed()["procedures"]
+    authid = shop.callers["c"].authid
+    assert busy["largest_user"] == {"authid": authid, "percent": 75 if invoke == "roundrobin" else 67}
+    assert not any(authid in str(monitor.report()) for monitor in shop.monitors.values())
+
+
 def test_an_unresponsive_callee_is_named_also_beyond_the_first_ten() -> None:
     shop = WatchedShop("a" * 10 + "b")
     shop.freeze(10)

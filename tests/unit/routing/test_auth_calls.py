@@ -188,6 +188,13 @@ def test_queued_logins_are_limited_and_leaving_frees_a_place() -> None:
     assert [type(message) for message in peer.take()] == [Invocation] * 2
 
 
+def test_the_realm_with_the_most_queued_logins_makes_room_for_another() -> None:
+    node = Node(limits=Limits(logins_waiting_max=2))
+    guests = [Guest(node), Guest(node), Guest(node, "realm2")]
+    assert [guest.sent_away() for guest in guests] == [False, True, False]
+    let_in(guests[2], authenticator(node, "realm2"))
+
+
 def test_a_client_that_left_causes_no_call(node: Node) -> None:
     guest = Guest(node)
     guest.client_handler.lost()

@@ -235,13 +235,14 @@ def test_no_call_of_a_burst_waits_behind_a_long_call(invoke, homes, caller):
     assert shop.work(idle) == list(range(2, 14))
 
 
-@pytest.mark.parametrize(("home", "first"), [("b", [2, 3]), ("c", [3, 2])])
-def test_a_new_copy_takes_the_oldest_calls_of_all_nodes(home, first):
+@pytest.mark.parametrize(("home", "first"), [("b", [2, 3, 4]), ("c", [3, 7, 4])])
+def test_a_new_copy_takes_the_calls_of_all_nodes_in_turns(home, first):
     """A node that had no copy knows only its own queue at first."""
     shop = Shop("b", concurrency=1, queue=10)
     for caller in "aacbbbcabca":
         shop.call(caller)
-    assert shop.work(shop.add(home)) == [*first, *range(4, 12)]
+    numbers = shop.work(shop.add(home))
+    assert (numbers[:3], sorted(numbers)) == (first, list(range(2, 12)))
     assert shop.counted("calls_queued") == 10
 
 
@@ -282,7 +283,7 @@ def test_a_full_queue_refuses_only_the_calls_of_its_own_node():
     error = shop.callers["a"].one()
     assert (error.request, error.error) == (requests[-1], "crossbar.error.max_concurrency_reached")
     shop.call("c")
-    assert shop.work(shop.copies[0]) == [1, 3, 4, 5, 6, 8]
+    assert shop.work(shop.copies[0]) == [1, 3, 8, 4, 5, 6]
 
 
 def test_a_burst_may_fill_all_slots_and_the_queue():

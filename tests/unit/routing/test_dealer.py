@@ -8,6 +8,7 @@ from tests.support.core import Node, Peer, refusal
 from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Abort, Error, Invocation, Result
 from wampha.messages.payload import NOTHING, Payload
+from wampha.messages.relayed import THE_ROUTER
 from wampha.routing.rules.permissions import Permission
 from wampha.routing.sessions.session import IncomingCall
 from wampha.state.commands import Owner
@@ -258,4 +259,4 @@ def test_sessions_and_calls_show_their_state_in_a_debugger(node: Node) -> None:
     caller.client_handler.lost()
     assert repr(session) == f"<Session {session.id} closed {names}>"
     assert repr(pending) == f"<PendingCall {request} ended procedure='p' caller={session.id}>"
-    assert repr(IncomingCall(Owner("b", 1), 7)) == "<IncomingCall 7 from='b' callee=None>"
+    assert repr(IncomingCall(Owner("b", 1), 7, THE_ROUTER)) == "<IncomingCall 7 from='b' callee=None>"

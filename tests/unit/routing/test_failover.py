@@ -725,7 +725,7 @@ def test_a_stranded_call_can_be_canceled(scene: Scene) -> None:
     scene["b"].ledger.serve(True)
     scene.run(0.2)
     delays = scene["a"].router._rpc.delays
-    assert (scene.errors(), invoked(first), delays.by_caller, delays.totals.calls) == ([CANCELED], [], {}, 0)
+    assert (scene.errors(), invoked(first), delays.by_caller, len(delays.totals.calls)) == ([CANCELED], [], {}, 0)
 
 
 def test_a_call_that_a_busy_callee_returns_during_an_outage_waits_for_its_queue(scene: Scene) -> None:

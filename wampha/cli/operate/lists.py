@@ -31,6 +31,7 @@ _CALL_COLUMNS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
     "running": ("RUNNING", str),
     "queued": ("QUEUED", str),
     "oldest_queued_s": ("OLDEST", "{:.1f} s".format),
+    "largest_user": ("LARGEST USER", "{0[authid]} ({0[percent]} %)".format),
     "unresponsive": (
         "UNRESPONSIVE",
         lambda callees: ", ".join(f"{each['session']} ({each['node']})" for each in callees),
@@ -94,7 +95,8 @@ def procedures(search: str, **options: Any) -> None:
     """List the registered procedures and patterns, with their callees and invocation policy.
 
     SEARCH selects procedures whose URI contains it. The column WHO names the first few callees. The columns
-    RUNNING, QUEUED, OLDEST (queued call) and UNRESPONSIVE appear if they have a value. `--rates` adds the calls' times.
+    RUNNING, QUEUED, OLDEST (queued call), LARGEST USER (of the queue) and UNRESPONSIVE appear if they have a value.
+    `--rates` adds the calls' times.
 
     \b
         wampha procedures -c config.yaml

@@ -275,6 +275,7 @@ class ProcedureList:
             "running": calls.running,
             "queued": calls.queued,
             "oldest_queued_s": round(calls.oldest_s, 3) or None,
+            "largest_user": _largest_user(calls),
         }
 
     def _callees_json(self, realm: str, callees: Sequence[Callee]) -> list[dict[str, Any]]:
@@ -335,3 +336,9 @@ def _subscriber_json(who: Who, node: str, key: str) -> dict[str, Any]:
 
 def _common_fields(realm: str, row_id: int, uri: str, match: str, created_ms: int) -> dict[str, Any]:
     return {"id": row_id, "realm": truncate(realm), "uri": truncate(uri), "match": match, "created_ms": created_ms}
+
+
+def _largest_user(calls: CallCount) -> dict[str, Any] | None:
+    if not calls.largest_user_calls:
+        return None
+    return {"authid": truncate(calls.largest_user), "percent": round(100 * calls.largest_user_calls / calls.queued)}

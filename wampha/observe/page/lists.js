@@ -25,7 +25,8 @@ function names(sessions, all) {
 
 const latency = (seconds) => (seconds >= 1 ? `${Number(seconds.toFixed(1))} s` : seconds >= 0.001 ? `${Number((seconds * 1000).toPrecision(2))} ms` : "< 1 ms");
 const p95 = ({ p95_s: bound, mean_s: mean }) => (mean === null ? "–" : bound === null ? "> 5 min" : bound < 0.001 ? latency(bound) : `≤ ${latency(bound)}`);
-const queued = (row) => [element("span", { class: row.queued ? "warn" : "" }, count(row.queued)), row.oldest_queued_s ? element("small", { class: "key" }, `oldest ${latency(row.oldest_queued_s)}`) : null];
+const largestUser = (user) => (user ? element("small", { class: "key" }, "largest user ", element("bdi", {}, user.authid), ` (${user.percent} %)`) : null);
+const queued = (row) => [element("span", { class: row.queued ? "warn" : "" }, count(row.queued)), row.oldest_queued_s ? element("small", { class: "key" }, `oldest ${latency(row.oldest_queued_s)}`) : null, largestUser(row.largest_user)];
 
 function callees({ callees: first, count: all, unresponsive = [], unresponsive_count: silent }) {
   const others = first.filter((each) => !unresponsive.some(({ session }) => session === each.session));

@@ -13,6 +13,8 @@ False, and the client may retry.
 
 Before each attempt, a call waits for room in its procedure's `Window`. It fails in the same way once it can no longer
 end in time. Password hashes and MQTT's decoders and encoders have windows too.
+
+In both queues, the users whose messages wait take turns (protocol rule 247).
 """
 
 from __future__ import annotations
@@ -42,6 +44,7 @@ from wampha.routing.access.window import AHEAD, MEMORY_S, Start, Window
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import NO_SUCH_REALM
 from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.turns import Path, Turns
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.tables import Callee
 
@@ -64,7 +67,7 @@ UNAVAILABLE: Final = frozenset(
     )
 )
 # This node is not notified when a callee frees a slot that another caller held, or is reachable again. So it retries
-# the oldest queued call at this interval.
+# the next queued call at this interval.
 _RETRY_S: Final = 0.5
 _LOSSES_MAX: Final = 2  # if one call loses more callees than this, assume that it crashes them
 _FIRST_RATE: Final = 13  # calls per second that a procedure is assumed to answer, until its answers show more
@@ -87,17 +90,23 @@ class AuthCall:
     since: float = attrs.field(default=math.inf, kw_only=True)  # when it began to wait, if that was before `ask`
     run: LocalProcedure | None = attrs.field(default=None, kw_only=True)  # runs in place of the procedure
     may_wait: bool = attrs.field(default=True, kw_only=True)  # queue the call if no callee takes it
+    user: str = attrs.field(default="", kw_only=True)  # the authid, if the call is about a session's message
+    session: int = attrs.field(default=0, kw_only=True)  # the id of that session
     open: bool = attrs.field(init=False, default=True)
     is_abandoned: bool = attrs.field(init=False, default=False)  # its client has left, or was refused
     error: str = attrs.field(init=False, default="")  # the URI of the error that last queued the call
     losses: int = attrs.field(init=False, default=0)  # callees that were lost during this call
     seen: int = attrs.field(init=False, default=0)  # the log index of the newest callee at the last attempt
     timer: StallTolerantTimer | None = attrs.field(init=False, default=None)  # starts when the call is first queued
-    queues: Sequence[dict[AuthCall, None]] = attrs.field(init=False, default=())  # the queues that the call is in
+    queues: Sequence[Turns[AuthCall]] = attrs.field(init=False, default=())  # the queues that the call is in
 
     @property
     def is_login(self) -> bool:
         return self.deadline < math.inf
+
+    @property
+    def owner(self) -> Path:
+        return self.user, self.session
 
     @property
     def cause(self) -> str:
@@ -123,8 +132,13 @@ class AuthCall:
 
     def dequeue(self) -> None:
         for waiting in self.queues:
-            del waiting[self]
+            waiting.remove(self)
         self.queues = ()
+
+    def take_turn(self) -> None:
+        for waiting in self.queues:
+            waiting.end_turn(self)
+        self.dequeue()
 
 
 def _ignore(_: ProcedureResult) -> None:
@@ -138,7 +152,7 @@ class _Queue:
 
     def __init__(self, tried: int) -> None:
         self.tried = tried  # the log index of the newest callee that was already tried
-        self.waiting: Final[dict[AuthCall, None]] = {}  # oldest first
+        self.waiting: Final[Turns[AuthCall]] = Turns()
 
 
 class AuthCalls(Part):
@@ -151,10 +165,11 @@ class AuthCalls(Part):
         self._limits: Final = ports.limits
         self._timeout_s: Final = ports.limits.authenticator_timeout_s
         self._counters: Final = ports.counters
+        self._stores: Final = ports.stores
         self._internal_sessions: Final = internal_sessions
         self._by_procedure: Final[dict[_Procedure, _Queue]] = {}
         self._windows: Final[dict[_Procedure, _Window]] = {}  # of the procedures in use
-        self._logins: Final[dict[AuthCall, None]] = {}  # the queued logins of all procedures
+        self._logins: Final[Turns[AuthCall]] = Turns()  # the queued logins of all procedures, by their realm
         self._resetting = False  # during `reset`, failed calls are not retried
         self._retry_at = 0.0  # when `ticked` retries next
         self._forget_at = 0.0  # when `ticked` next looks for unused windows
@@ -169,15 +184,14 @@ class AuthCalls(Part):
                 return
         call.since = min(call.since, self._clock.now())
         window = self._windows.get(_procedure(call)) or self._add_window(call)
-        if not window.has_room:
-            window.declared = self._declared(_procedure(call))
-        if len(window.waiting) >= _BACKLOG_MAX or (call.is_login and self._is_too_late(window, call)):
+        if not window.has_room or self._calls_of_user(window, call) >= AHEAD:
+            self._read_declared(window, _procedure(call))
+        if call.is_login and self._is_too_late(window, call):
             self._shed(call)
-        elif window.waiting or not window.has_room:
-            self._counters.add("questions_waited", not call.error)
-            call.queues, window.waiting[call] = (window.waiting,), None
-        else:
+        elif window.has_room and self._is_next(window, call):
             self._start(window, call)
+        else:
+            self._wait(window, call)
 
     def has_spare_time(self, realm: str, uri: str, pending: int) -> bool:
         """Return True if an authorizer can take an early question of a session with `pending` questions (rule 88)."""
@@ -203,13 +217,13 @@ class AuthCalls(Part):
                 self._by_procedure.pop(procedure, None)
 
     def ticked(self) -> None:
-        """Expire the calls that wait for a window. Every `_RETRY_S`, retry each procedure's oldest queued call."""
+        """Expire the calls that wait for a window. Every `_RETRY_S`, retry each procedure's next queued call."""
         if not self._windows and not self._by_procedure:
             return
         now = self._clock.now()
         for procedure, window in list(self._windows.items()):
             if window.waiting:
-                window.declared = self._declared(procedure)
+                self._read_declared(window, procedure)
                 self._advance(window)
         if now >= self._forget_at:
             self._forget_at = now + MEMORY_S
@@ -218,7 +232,7 @@ class AuthCalls(Part):
             self._retry_at = now + _RETRY_S
             for procedure in list(self._by_procedure):
                 if self._newest_callee(procedure):
-                    self._retry_oldest(procedure)
+                    self._retry_next(procedure)
 
     def reset(self) -> None:
         """Fail all running and queued calls as unavailable. Called when the cluster has declared this node dead."""
@@ -251,8 +265,51 @@ class AuthCalls(Part):
             if window.is_unused(now) and not (window.has_grown and self._callees(procedure)):
                 del self._windows[procedure]
 
-    def _declared(self, procedure: _Procedure) -> int:
-        return sum(callee.concurrency for callee in self._callees(procedure))
+    def _read_declared(self, window: _Window, procedure: _Procedure) -> None:
+        limits = [callee.concurrency for callee in self._callees(procedure)]
+        window.declared = sum(limits)
+        window.is_all_declared = bool(limits) and all(limits)
+
+    def _wait(self, window: _Window, call: AuthCall) -> None:
+        """Let a call wait for its window. If too many wait, refuse the last call of the largest user."""
+        is_full = len(window.waiting) >= _BACKLOG_MAX
+        displaced = window.waiting.to_displace(call.owner) if is_full else None
+        if is_full and displaced is None:
+            self._shed(call)
+            return
+        self._counters.add("questions_waited", not call.error)
+        call.queues = (window.waiting,)
+        window.waiting.add(call, call.owner)
+        if displaced is not None:
+            self._shed(displaced)
+        if call.user and window.has_room and not self._must_yield(window, call):
+            self._work.call(self, partial(self._advance, window))
+
+    def _is_next(self, window: _Window, call: AuthCall) -> bool:
+        has_had_turn = bool(call.user and call.error)
+        return has_had_turn or not (window.waiting or self._must_yield(window, call))
+
+    def _calls_of_user(self, window: _Window, call: AuthCall) -> int:
+        """Count the calls of this call's user that run, or that a full callee has refused."""
+        queue = self._by_procedure.get(_procedure(call))
+        refused = queue.waiting.size_of(call.user) if queue and window.is_all_declared else 0
+        return window.users.get(call.user, 0) + refused
+
+    def _must_yield(self, window: _Window, call: AuthCall) -> bool:
+        """Return True if the call's user keeps the authorizer busy already. That wait ends after the timeout."""
+        has_enough = bool(call.user) and self._calls_of_user(window, call) >= window.user_limit
+        return has_enough and self._clock.now() - call.since < self._timeout_s
+
+    def _next_call(self, window: _Window) -> AuthCall | None:
+        """Return the waiting call that should start now.
+
+        The newest login starts first, because its client is the least likely to give up during the call.
+        """
+        if not window.has_room:
+            return None
+        if next(iter(window.waiting)).is_login:
+            return next(reversed(window.waiting))
+        return next((call for call in window.waiting.firsts() if not self._must_yield(window, call)), None)
 
     def _is_too_late(self, window: _Window, call: AuthCall) -> bool:
         now = self._clock.now()
@@ -261,18 +318,14 @@ class AuthCalls(Part):
         return not window.has_room and now - call.since >= self._timeout_s
 
     def _advance(self, window: _Window) -> None:
-        """Start or refuse one call that waits for a window, if one is due, and then schedule the next one.
-
-        The newest login starts first, because its client is the least likely to give up during the call.
-        """
+        """Start or refuse one call that waits for a window, if one is due, and then schedule the next one."""
         if not window.waiting or not self._ledger.serving():
             return
         oldest = next(iter(window.waiting))
         if self._is_too_late(window, oldest):
             self._shed(oldest)
-        elif window.has_room:
-            call = next(reversed(window.waiting)) if oldest.is_login else oldest
-            call.dequeue()
+        elif (call := self._next_call(window)) is not None:
+            call.take_turn()
             self._start(window, call)
         else:
             return
@@ -280,18 +333,20 @@ class AuthCalls(Part):
 
     def _start(self, window: _Window, call: AuthCall) -> None:
         call.seen = self._newest_callee(_procedure(call))
-        ended = partial(self._ended, window, call, window.start(self._clock.now()))
+        ended = partial(self._ended, window, call, window.start(self._clock.now(), call.user))
         (call.run or self._internal_sessions.ask)(call.ask, ended)
 
     def _ended(self, window: _Window, call: AuthCall, start: Start, result: ProcedureResult) -> None:
         now = self._clock.now()
-        window.end()
+        window.end(call.user)
         if result.error == TimedOut.uri or window.was_late(now - start.at, is_abandoned=call.is_abandoned):
             window.shrink(now, start)
             if window.waiting:
                 self._report_overload(call.ask)
         elif _is_answer(result):
             window.grow(now, start)
+        if _is_answer(result):
+            self._retry_next_soon(call)  # before the calls that have not had their turn
         if window.waiting:
             self._work.call(self, partial(self._advance, window))
         self._answered(call, result)
@@ -300,11 +355,11 @@ class AuthCalls(Part):
         self._counters.add("overload_refusals")
         self._report_overload(call.ask)
         if call.error:  # it was retried for a callee's free slot, which the next call can have
-            self._work.call(self, partial(self._retry_oldest, _procedure(call)))
+            self._retry_next_soon(call)
         call.answer(OVERLOADED)
 
     def _report_overload(self, ask: CallProcedure) -> None:
-        name = ask.procedure if ask is HASH else f"{ask.procedure} in realm {ask.realm}"
+        name = ask.procedure if ask is HASH else f"{ask.procedure} in realm {self._stores.public_name(ask.realm)}"
         remedy = "add nodes or processors" if ask is HASH else "make it faster or run more copies"
         message = f"{name} is overloaded, so some requests are refused; if this lasts, {remedy}"
         self._counters.problems.report("authenticator_overloaded", message, name, for_s=MEMORY_S)
@@ -325,8 +380,6 @@ class AuthCalls(Part):
         return () if registration is None else registration.callees
 
     def _answered(self, call: AuthCall, result: ProcedureResult) -> None:
-        if _is_answer(result) and _procedure(call) in self._by_procedure:
-            self._work.call(self, partial(self._retry_oldest, _procedure(call)))  # by then the callee has a free slot
         if not call.open:
             return
         if result.error == Canceled.uri and not self._resetting:
@@ -347,8 +400,11 @@ class AuthCalls(Part):
     def _enqueue(self, call: AuthCall, result: ProcedureResult) -> None:
         if call.is_login and len(self._logins) >= self._limits.logins_waiting_max:
             self._counters.add("logins_crowded_out")
-            call.answer(msgspec.structs.replace(result, final=False))
-            return
+            displaced = self._logins.to_displace((call.ask.realm,))
+            if displaced is None:
+                call.answer(msgspec.structs.replace(result, final=False))
+                return
+            displaced.answer(ProcedureResult(error=displaced.error, final=False))
         procedure = _procedure(call)
         queue = self._by_procedure.get(procedure)
         if not self._by_procedure:
@@ -356,8 +412,9 @@ class AuthCalls(Part):
         if queue is None:
             queue = self._by_procedure[procedure] = _Queue(call.seen)
         call.queues = (queue.waiting, self._logins) if call.is_login else (queue.waiting,)
-        for waiting in call.queues:
-            waiting[call] = None
+        queue.waiting.add(call, call.owner)
+        if call.is_login:
+            self._logins.add(call, (call.ask.realm,))
         if not call.error:
             self._counters.add("questions_waited")
         call.error = str(result.error)
@@ -370,15 +427,20 @@ class AuthCalls(Part):
         if call.queues:
             call.answer(msgspec.structs.replace(result, final=False))
 
-    def _retry_oldest(self, procedure: _Procedure) -> None:
+    def _retry_next_soon(self, ended: AuthCall) -> None:
+        """Give the slot of an ended call to the next queued one, once the callee's node has freed it."""
+        if _procedure(ended) in self._by_procedure:
+            self._work.call(self, partial(self._retry_next, _procedure(ended)))
+
+    def _retry_next(self, procedure: _Procedure) -> None:
         queue = self._by_procedure.get(procedure)
         if queue is not None and queue.waiting and self._ledger.serving():
-            self._retry_calls([next(iter(queue.waiting))])
+            self._retry_calls([queue.waiting.first()])
 
     def _retry_calls(self, calls: Iterable[AuthCall]) -> None:
         for call in calls:
             if call.queues:
-                call.dequeue()
+                call.take_turn()
                 self.ask(call)
 
 

@@ -178,7 +178,10 @@ class Authorization:
         subject = {**self._subject(), "authextra": extra, "transport": transport}
         step = CallProcedure(self._realm, self._authorizer.procedure, (subject, key.uri, key.action, call_options))
         answered = partial(self._on_result, key, decision, options if is_early else None)
-        self._auth_calls.ask(AuthCall(step, answered, may_wait=not self._was_unavailable))
+        may_wait = not self._was_unavailable
+        self._auth_calls.ask(
+            AuthCall(step, answered, may_wait=may_wait, user=self._grant.authid, session=self._session)
+        )
         return decision
 
     def _on_result(self, key: _Key, decision: Decision, early_options: Options | None, result: ProcedureResult) -> None:

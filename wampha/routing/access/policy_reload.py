@@ -3,6 +3,8 @@
 A session ends if its realm or role was removed, or its principal changed. If only its role's permissions changed, the
 session stays and loses the subscriptions and registrations that are now forbidden, including pending ones. Its queued
 events and calls for those are removed too (`recall.py`). Other sessions are not affected.
+
+Realms take turns at these checks, and static permissions wait for no authorizer (protocol rule 248).
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -26,6 +28,7 @@ from wampha.routing.decision import Decision
 from wampha.routing.ports import Clock
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rules.permissions import Permissions, Rights
+from wampha.routing.runtime.turns import Turns
 from wampha.routing.runtime.work import NEW_RULES, Job, Steps, Work, in_steps
 from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.routing.sessions.entitlement import Entitlement
@@ -37,11 +40,20 @@ _STEP_SESSIONS: Final = 200  # that get their new permissions in one step
 _STEP_ENTITLEMENTS: Final = 100  # checked in one step: about 2 ms if all are revoked
 _MESSAGES_PER_SESSION: Final = 50  # in a queue; examining them counts as one more session
 _ASKED_MAX: Final = 100  # concurrent authorizer calls
+_RESERVE: Final = 10  # further ones, each for a realm that has no other
 _MIGRATION_S: Final = 30.0  # a session that arrives this soon after `ask_again` may have been on its way
 NO_PERMISSIONS: Final = Permissions(())
 _KNOWN_MAX: Final = 10_000  # results cached during one pass; a full cache is cleared
 
 _ChangedRoles = Mapping[Realm, Collection[str]]
+_Scan = Iterator[Entitlement | None]  # None stands for a skipped one
+
+
+class _Waiter(NamedTuple):
+    """A caller of `after_checks` whose checks have all begun."""
+
+    undecided: set[Entitlement]
+    done: Decision
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -56,11 +68,12 @@ class PolicyReload:
     _work: Work
     _clock: Clock
     _asked_again: dict[tuple[str, str | None], float] = attrs.Factory(dict)  # realm, authid -> time; oldest first
-    _unchecked: deque[Iterator[Entitlement | None]] = attrs.Factory(deque)  # None stands for a skipped one
+    _static_scans: Turns[_Scan] = attrs.Factory(Turns)  # by realm; they check only static permissions
+    _asking_scans: Turns[_Scan] = attrs.Factory(Turns)  # by realm; they ask authorizers too
     _to_recheck: deque[Entitlement] = attrs.Factory(deque)  # their authorizer has answered
-    _undecided: set[Entitlement] = attrs.Factory(set)  # they wait for an authorizer, or in `_to_recheck`
-    _waiters: list[tuple[set[Entitlement], Callable[[], None]]] = attrs.Factory(list)  # see `after_checks`
-    _silent_since: float = 0.0  # while `_undecided` is not empty, no authorizer has answered since then
+    _undecided: Turns[Entitlement] = attrs.Factory(Turns)  # by realm; they wait for an authorizer, or in `_to_recheck`
+    _waiters: list[_Waiter] = attrs.Factory(list)
+    _silent_since: dict[str, float] = attrs.Factory(dict)  # realm in `_undecided` -> its last answer or first question
     _recalls: dict[Session, bool] = attrs.Factory(dict)  # sessions with unchecked queues -> lost a registration
     _endings: dict[Session, Ending] = attrs.Factory(dict)  # sessions that end after their queues are checked
     _refusals: dict[tuple[Permissions, str, str, str], NotAuthorized | None] = attrs.Factory(dict)
@@ -106,8 +119,11 @@ class PolicyReload:
 
     def _check_entitlements(self, changed: _ChangedRoles) -> None:
         for realm, roles in changed.items():
-            if realm.open and realm.sessions:
-                self._unchecked.append(_of_roles(realm.entitlements(), roles))
+            if not (realm.open and realm.sessions):
+                continue
+            self._static_scans.add(_of_roles(realm.entitlements(), roles), (realm.name,))
+            if any(isinstance(session.permissions, Authorization) for session in realm.sessions):
+                self._asking_scans.add(_of_roles(realm.entitlements(), roles), (realm.name,))
         self._start()
 
     def arrive(self, realm: Realm, session: Session, resume: Callable[[], None], hold: Callable[[bool], None]) -> None:
@@ -125,11 +141,10 @@ class PolicyReload:
         if end is not None:
             self._session_killer.expel([(session, end)])
         elif may_have_missed:
-            self._unchecked.append(realm.entitlements(session))
-            self.after_checks(lambda: hold(False))
-        elif (fixed := session.permissions.fixed) is not None:  # an authorizer's earlier decisions stay valid
-            entitled = realm.entitlements(session)
-            self._unchecked.append(entitled if fixed is session.permissions else _refused_by(fixed, entitled))
+            self._asking_scans.add(realm.entitlements(session), (realm.name,))
+            self.after_checks(realm.name, lambda: hold(False))
+        elif session.permissions.fixed is not None:  # an authorizer's earlier decisions stay valid
+            self._static_scans.add(realm.entitlements(session), (realm.name,))
             self._start()
 
     def ask_again(self, realm: Realm, sessions: Iterable[Session], authid: str | None, uri: str | None) -> None:
@@ -139,7 +154,8 @@ class PolicyReload:
         """
         self._recently_asked().pop((realm.name, authid), None)
         self._asked_again[realm.name, authid] = self._clock.now()
-        self._unchecked.extend(_concerning(uri, realm.entitlements(session)) for session in sessions)
+        for session in sessions:
+            self._asking_scans.add(_concerning(uri, realm.entitlements(session)), (realm.name,))
         self._start()
 
     def _recently_asked(self) -> dict[tuple[str, str | None], float]:
@@ -148,35 +164,50 @@ class PolicyReload:
             del asked[oldest]
         return asked
 
-    def after_checks(self, callback: Callable[[], None], silence_s: float | None = None) -> None:
-        """Call `callback` once all that is due for a check now has been checked, and revoked if it is forbidden.
+    def after_checks(self, realm: str | None, callback: Callable[[], None], silence_s: float | None = None) -> None:
+        """Call `callback` once a realm's authorizers have decided all that is due now, and their denials are in effect.
 
-        With `silence_s`, call it earlier if the authorizers have answered no check for that long.
+        None stands for all realms. With `silence_s`, stop waiting for a realm that has had no answer for that long.
         """
-        done = Decision()
-        done.then(callback)
+        realms = [realm] if realm is not None else sorted({"", *self._asking_scans.owners, *self._undecided.owners})
+        awaited = set(realms)
 
-        def begin_wait() -> Iterator[None]:
-            self._waiters.append((set(self._undecided), done.make))
-            yield None
+        def on_checked(name: str) -> None:
+            awaited.remove(name)
+            if not awaited:
+                callback()
 
-        self._unchecked.append(begin_wait())
+        for name in realms:
+            done = Decision()
+            done.then(partial(on_checked, name))
+            self._asking_scans.add(self._begin_wait(name, done), (name,))
+            if silence_s is not None:
+                self._clock.call_later(
+                    self._patience_s(name, silence_s), self._end_after_silence, name, done, silence_s
+                )
         self._start()
-        if silence_s is not None:
-            self._end_after_silence(done, silence_s)
 
-    def _end_after_silence(self, wait: Decision, silence_s: float) -> None:
-        left_s = self._silent_since + silence_s - self._clock.now() if self._undecided else silence_s
+    def _begin_wait(self, realm: str, done: Decision) -> _Scan:
+        self._waiters.append(_Waiter({each for each in self._undecided if each.session.realm == realm}, done))
+        yield None
+
+    def _patience_s(self, realm: str, silence_s: float) -> float:
+        """Return the time until a realm's authorizers will have been silent for `silence_s`."""
+        now = self._clock.now()
+        return max(0.0, self._silent_since.get(realm, now) + silence_s - now)
+
+    def _end_after_silence(self, realm: str, wait: Decision, silence_s: float) -> None:
+        left_s = self._patience_s(realm, silence_s)
         if left_s <= 0:
             wait.make()
         elif not wait.made:
-            self._clock.call_later(left_s, self._end_after_silence, wait, silence_s)
+            self._clock.call_later(left_s, self._end_after_silence, realm, wait, silence_s)
 
     def authorizers_changed(self, prefixes: tuple[str, ...]) -> None:
         """Like `ask_again`, for the sessions whose authorizer has new code. Its URI has one of the prefixes."""
         for session in list(self._sessions.values()):
             if isinstance(session.permissions, Authorization) and session.permissions.procedure.startswith(prefixes):
-                self._unchecked.append(self._realms[session.realm].entitlements(session))
+                self._asking_scans.add(self._realms[session.realm].entitlements(session), (session.realm,))
         self._start()
 
     def _check_principal(self, session: Session) -> Ending | None:
@@ -210,50 +241,68 @@ class PolicyReload:
         """Check entitlements and queues, until none is left or too many wait for an authorizer."""
         while True:
             for _ in range(_STEP_ENTITLEMENTS):
-                self._check_next()
+                self._check_next_static()
+                self._check_next_asking()
             if self._recalls:
                 yield from in_steps(list(self._recalls), self._recall, _STEP_SESSIONS)
-            for waiter in [each for each in self._waiters if each[0].isdisjoint(self._undecided)]:
+            for waiter in [each for each in self._waiters if each.undecided.isdisjoint(self._undecided)]:
                 self._waiters.remove(waiter)
-                waiter[1]()
-            if not (self._to_recheck or self._recalls or (self._unchecked and len(self._undecided) < _ASKED_MAX)):
+                waiter.done.make()
+            if not (self._to_recheck or self._recalls or self._static_scans or self._next_asking_scan()):
                 self._refusals.clear()
                 return
             yield None
 
-    def _check_next(self) -> None:
-        if self._to_recheck:
-            self._check(self._to_recheck.popleft())
-        elif self._unchecked and len(self._undecided) < _ASKED_MAX:
-            try:
-                entitlement = next(self._unchecked[0])
-            except StopIteration:
-                self._unchecked.popleft()
-            else:
-                if entitlement is not None:
-                    self._check(entitlement)
+    def _check_next_static(self) -> None:
+        if not self._static_scans:
+            return
+        entitlement = _advance(self._static_scans, self._static_scans.first())
+        if entitlement is not None and (fixed := entitlement.session.permissions.fixed) is not None:
+            self._check(entitlement, fixed)
 
-    def _check(self, entitlement: Entitlement) -> None:
+    def _check_next_asking(self) -> None:
+        if self._to_recheck:
+            answered = self._to_recheck.popleft()
+            self._stop_awaiting(answered)
+            self._check(answered, answered.session.permissions)
+        elif (scan := self._next_asking_scan()) and (entitlement := _advance(self._asking_scans, scan)):
+            self._check(entitlement, entitlement.session.permissions)
+
+    def _next_asking_scan(self) -> _Scan | None:
+        """Return the scan of the first realm in line that may ask a further question."""
+        asked = len(self._undecided)
+        for realm in self._asking_scans.owners:
+            if asked >= _ASKED_MAX + _RESERVE:
+                break
+            if asked < _ASKED_MAX or realm not in self._silent_since:
+                return self._asking_scans.first(realm)
+        return None
+
+    def _stop_awaiting(self, entitlement: Entitlement) -> None:
+        if entitlement in self._undecided:
+            self._undecided.remove(entitlement)
+        if not self._undecided.size_of(entitlement.session.realm):
+            self._silent_since.pop(entitlement.session.realm, None)
+
+    def _check(self, entitlement: Entitlement, permissions: Rights) -> None:
         session = entitlement.session
-        self._undecided.discard(entitlement)
         if not session.open or session in self._endings:
             return
         try:
-            refused = self._refusal(entitlement)
+            refused = self._refusal(entitlement, permissions)
         except AwaitingAuthorization as awaiting:
-            if not self._undecided:
-                self._silent_since = self._clock.now()
-            self._undecided.add(entitlement)
+            self._silent_since.setdefault(session.realm, self._clock.now())
+            if entitlement not in self._undecided:
+                self._undecided.add(entitlement, (session.realm,))
             awaiting.awaited.then(lambda: self._answered(entitlement))
         else:
             if refused is not None:
                 entitlement.take(refused)
                 self._recalls[session] = entitlement.action == "register" or self._recalls.get(session, False)
 
-    def _refusal(self, entitlement: Entitlement) -> NotAuthorized | None:
+    def _refusal(self, entitlement: Entitlement, permissions: Rights) -> NotAuthorized | None:
         """Return the error if the subscription or registration is now forbidden. May raise AwaitingAuthorization."""
-        session, action, match, uri, _ = entitlement
-        permissions = session.permissions
+        _, action, match, uri, _ = entitlement
         if not isinstance(permissions, Permissions):
             return _check_permission(permissions, action, match, uri)
         key = (permissions, action, match, uri)
@@ -264,7 +313,8 @@ class PolicyReload:
         return self._refusals[key]
 
     def _answered(self, entitlement: Entitlement) -> None:
-        self._silent_since = self._clock.now()
+        if entitlement.session.realm in self._silent_since:
+            self._silent_since[entitlement.session.realm] = self._clock.now()
         self._to_recheck.append(entitlement)
         if self not in self._work:
             self._work.run_later(self, Job(self._checking(), needs_lease=False))
@@ -289,18 +339,22 @@ class PolicyReload:
         return weight
 
 
-def _of_roles(entitlements: Iterator[Entitlement], roles: Collection[str]) -> Iterator[Entitlement | None]:
+def _advance(scans: Turns[_Scan], scan: _Scan) -> Entitlement | None:
+    """Use a realm's turn for the next entitlement of its scan. Remove the scan at its end."""
+    scans.end_turn(scan)
+    try:
+        return next(scan)
+    except StopIteration:
+        scans.remove(scan)
+        return None
+
+
+def _of_roles(entitlements: Iterator[Entitlement], roles: Collection[str]) -> _Scan:
     return (each if each.session.authrole in roles else None for each in entitlements)
 
 
-def _concerning(uri: str | None, entitlements: Iterator[Entitlement]) -> Iterator[Entitlement | None]:
+def _concerning(uri: str | None, entitlements: Iterator[Entitlement]) -> _Scan:
     return (each if uri in (None, each.uri) or each.match != EXACT else None for each in entitlements)
-
-
-def _refused_by(permissions: Permissions, entitlements: Iterator[Entitlement]) -> Iterator[Entitlement | None]:
-    return (
-        each if _check_permission(permissions, each.action, each.match, each.uri) else None for each in entitlements
-    )
 
 
 def _check_permission(permissions: Rights, action: str, match: str, uri: str) -> NotAuthorized | None:

@@ -8,20 +8,25 @@ come too late, and the clients' retries keep it so. Further calls must therefore
 * If calls end too late although the limit was in effect, the procedure is overloaded, and that number starts anew.
 * A fast procedure does not keep the unused room of an earlier burst.
 
+Users take turns among the waiting calls. That helps only while the calls wait here, and not at the callee. So one user
+has only a few calls at a procedure that is known to queue the others (`user_limit`).
+
 Each process has its own limit. Other nodes' calls show in the duration of its own, so nodes exchange nothing.
 """
 
 from __future__ import annotations
 
 import math
-from collections import OrderedDict
 from typing import Final, Generic, NamedTuple, TypeVar
+
+from wampha.routing.runtime.turns import Turns
 
 AHEAD: Final = 4  # early questions may make answers this many times slower, so a blocking authorizer has four at once
 MEMORY_S: Final = 30.0  # how long a node remembers an overload, and an unused window
 _GROWTH_MAX: Final = 8  # the factor by which the limit grows within the duration of one call
 _AIM: Final = 0.5  # the part of its spare time that a call may spend in the callee's queue
 _BRIEF_S: Final = 1.0  # a shorter wait or call is no sign of overload
+_QUICK_S: Final = 0.01  # a shorter call shows more of the network and this node's load than of the procedure
 _Call = TypeVar("_Call")
 
 
@@ -38,8 +43,11 @@ class Window(Generic[_Call]):
     """The limit on one process's running calls of one procedure, and the calls that wait for room."""
 
     def __init__(self, limit: float, timeout_s: float, limit_max: float = math.inf) -> None:
-        self.waiting: Final[OrderedDict[_Call, None]] = OrderedDict()  # oldest first
+        self.waiting: Final[Turns[_Call]] = Turns()
+        self.users: Final[dict[str, int]] = {}  # authid -> the running calls about that user's messages
         self.declared = 0  # the sum of the callees' `concurrency`; this many calls always have room
+        self.is_all_declared = False  # each callee has a `concurrency`
+        self._serial_answers = 0  # in a row that showed the procedure to run one call after the other
         self._running = 0
         self._most_running = 0  # since the last `forget_burst`
         self._answers = 0  # so far
@@ -68,6 +76,13 @@ class Window(Generic[_Call]):
         return self.has_room and not self.waiting and self._running + 1 <= self._early_limit
 
     @property
+    def user_limit(self) -> float:
+        """The number of calls with which one user keeps the procedure busy, or infinity if that is unknown."""
+        if self._serial_answers >= AHEAD:
+            return AHEAD
+        return max(AHEAD, 2 * self.declared) if self.is_all_declared else math.inf
+
+    @property
     def has_grown(self) -> bool:
         return self._limit > self._first_limit
 
@@ -82,20 +97,25 @@ class Window(Generic[_Call]):
         """Return True if a call has outlasted its timeout, or the patience of its client."""
         return took_s > self._timeout_s or (is_abandoned and took_s > _BRIEF_S)
 
-    def start(self, now: float) -> Start:
+    def start(self, now: float, user: str = "") -> Start:
+        self.users[user] = self.users.get(user, 0) + 1
         self._running += 1
         self._most_running = max(self._most_running, self._running)
         self._used_at = now
         return Start(now, self._answers, self._running, self._was_full)
 
-    def end(self) -> None:
+    def end(self, user: str = "") -> None:
         """Free a call's slot. Call `shrink` or `grow` afterwards, unless the procedure was unavailable."""
         self._running -= 1
+        self.users[user] -= 1
+        if not self.users[user]:
+            del self.users[user]
 
     def shrink(self, now: float, start: Start) -> None:
         """Take away the slot of a call that ended too late, because the callee may still be running it."""
         self._limit = max(1, min(self._limit, self._limit_max) - 1)
         self._early_limit = 0
+        self._serial_answers = 0
         if start.was_full:  # otherwise the procedure has kept up, so this is an outage or a call that hangs
             self._proven_limit = 0
             self._overloaded_until = now + MEMORY_S
@@ -113,6 +133,8 @@ class Window(Generic[_Call]):
         self._proven_limit = max(self._proven_limit, self._fitting_calls(now, start, answers))
         self._limit = max(self._limit, self._proven_limit)
         self._adapt_early_limit(answers, took_s)
+        if start.running >= AHEAD:
+            self._serial_answers = self._serial_answers + 1 if self._was_serial(start, answers, took_s) else 0
 
     def forget_burst(self) -> None:
         """Take back the room that a fast procedure has not used since the last time. Its answers soon regain it.
@@ -138,6 +160,12 @@ class Window(Generic[_Call]):
         # Earlier calls that still run may hang. Under pressure, they more likely wait at a slower copy.
         calls = answers if is_overloaded or self.waiting else max(answers, start.running)
         return calls * max(growth, least_growth)
+
+    def _was_serial(self, start: Start, answers: int, took_s: float) -> bool:
+        """Return True if a call has waited for exactly the earlier ones, and for about as long as their work takes."""
+        work_s = start.running * self._alone_s
+        is_in_order = answers == start.running
+        return is_in_order and self._alone_s >= _QUICK_S and work_s / 2 <= took_s <= work_s * AHEAD
 
     def _adapt_early_limit(self, answers: int, took_s: float) -> None:
         queued_s = took_s - self._alone_s

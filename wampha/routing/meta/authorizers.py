@@ -29,6 +29,7 @@ class Revoked(Question, frozen=True, tag="Revoked"):
     """Asks a node to answer once it has finished the revocations of an earlier `Forget` (protocol rule 89)."""
 
     silence_s: float | None = None  # answer earlier if the authorizer is silent for so long
+    realm: str | None = None  # None, from release 0.10.0, stands for all realms
 
 
 class AuthorizerApi:
@@ -68,7 +69,7 @@ class AuthorizerApi:
                 return
             call.let_pass()  # the caller may itself be the authorizer
             done = partial(on_revoked, purged)
-            question = Revoked(self._silence_s if uri is None else None)
+            question = Revoked(self._silence_s if uri is None else None, realm.name)
             self._cluster_queries.ask(question, done, nodes=nodes, extra_s=LINK_DECIDED_S, is_limited=False)
 
         def on_revoked(purged: QueryResult, revoked: QueryResult) -> None:
@@ -79,7 +80,7 @@ class AuthorizerApi:
         self._cluster_queries.ask(Forget(realm.name, authid, revoke, uri), on_purged)
 
     def _confirm(self, ask: Revoked, answer: Callable[[None], None]) -> None:
-        self._policy_reload.after_checks(partial(answer, None), ask.silence_s)
+        self._policy_reload.after_checks(ask.realm, partial(answer, None), ask.silence_s)
 
     def _forget(self, ask: Forget) -> int:
         realm = self._realms.get(ask.realm)

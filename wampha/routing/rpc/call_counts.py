@@ -14,6 +14,7 @@ import msgspec
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.parts import CallParts
+from wampha.routing.runtime.turns import Share, Turns
 from wampha.routing.runtime.work import Steps, in_steps
 
 _COUNTED_MAX: Final = 500  # procedures in a result, and so the series of a metric; clients choose the URIs
@@ -30,11 +31,18 @@ class CallCount(msgspec.Struct, array_like=True, gc=False):
     queued: int = 0
     oldest_s: float = 0.0  # the age of the oldest queued call; 0 if unknown
     can_queue: bool = True
+    largest_user: str = ""  # the authid with the most queued calls
+    largest_user_calls: int = 0  # at least; a sum omits the queues in which another user is the largest
 
     def add_to(self, counts: dict[ProcedureKey, CallCount]) -> None:
         total = counts.setdefault(self.key, CallCount(self.key, can_queue=False))
         total.running, total.queued = total.running + self.running, total.queued + self.queued
         total.oldest_s, total.can_queue = max(total.oldest_s, self.oldest_s), total.can_queue or self.can_queue
+        if self.largest_user == total.largest_user:
+            total.largest_user_calls += self.largest_user_calls
+        elif self.largest_user_calls > total.largest_user_calls:
+            total.largest_user = self.largest_user
+            total.largest_user_calls = self.largest_user_calls
 
 
 @attrs.define(eq=False, repr=False)
@@ -83,7 +91,9 @@ class CallCounts:
                 wants_zeros = realm.rules.call_queue_max and len(counts) < _COUNTED_MAX
                 for offer in batch:
                     if offer.slots and (offer.slots.queue or wants_zeros):
-                        yield self._queued((name, offer.key.match, offer.key.uri), offer.slots.queue)
+                        yield self._queued(
+                            (name, offer.key.match, offer.key.uri), offer.slots.queue, _largest(offer.slots.queue)
+                        )
                 yield None
 
     def _running(self) -> Iterator[CallCount | None]:
@@ -96,17 +106,21 @@ class CallCounts:
 
     def _at_callers(self) -> Iterator[CallCount]:
         for queue in list(self._rpc.queues.by_registration.values()):
-            yield self._queued((queue.realm, queue.row.match, queue.row.procedure), queue.calls)
+            yield self._queued((queue.realm, queue.row.match, queue.row.procedure), queue.calls, _largest(queue.calls))
         for caller, delay in self._rpc.delays.by_caller.copy().items():
             for uri, calls in (*delay.calls.by_procedure.items(), *delay.stranded.by_procedure.items()):
                 row = delay.router and delay.router.registration(uri)
-                yield self._queued(
-                    (caller.realm, row.match, row.procedure) if row else (caller.realm, EXACT, uri), calls
-                )
+                key = (caller.realm, row.match, row.procedure) if row else (caller.realm, EXACT, uri)
+                yield self._queued(key, calls, Share(caller.authid, len(calls)))
 
-    def _queued(self, key: ProcedureKey, calls: Collection[object]) -> CallCount:
+    def _queued(self, key: ProcedureKey, calls: Collection[object], largest: Share) -> CallCount:
         began = getattr(next(iter(calls), None), "began", None)
-        return CallCount(key, 0, len(calls), 0.0 if began is None else self._ports.counters.turn_began - began)
+        oldest_s = 0.0 if began is None else self._ports.counters.turn_began - began
+        return CallCount(key, 0, len(calls), oldest_s, largest_user=largest.key, largest_user_calls=largest.size)
+
+
+def _largest(calls: Turns[Any]) -> Share:
+    return calls.largest() if calls else Share("", 0)
 
 
 def _batches(items: list[Any]) -> Iterator[list[Any]]:

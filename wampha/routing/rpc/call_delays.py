@@ -25,11 +25,13 @@ from typing import Any, Final, Protocol
 import attrs
 
 from wampha.errors import RetryLater, Unavailable
+from wampha.messages.payload import Payload
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.delayed_calls import DelayedCalls, DelayedTotals
 from wampha.routing.rpc.failover import Failovers
+from wampha.routing.rpc.largest_users import LargestUsers
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Job, Steps
@@ -105,10 +107,18 @@ class CallDelays(Part):
     One instance serves all realms.
     """
 
-    def __init__(self, ports: Ports, *, calls: Calls, failovers: Failovers, cluster_queries: ClusterQueries) -> None:
+    def __init__(
+        self,
+        ports: Ports,
+        *,
+        calls: Calls,
+        failovers: Failovers,
+        cluster_queries: ClusterQueries,
+        largest_users: LargestUsers,
+    ) -> None:
         self.by_caller: Final[dict[Session, _Delay]] = {}
         self._drains: Final[dict[int, tuple[_ReturnWait, list[Callable[[], None]]]]] = {}  # log index -> its waiters
-        self.totals: Final = DelayedTotals()
+        self.totals: Final = DelayedTotals(ports.limits)
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._limits: Final = ports.limits
@@ -116,6 +126,7 @@ class CallDelays(Part):
         self._work: Final = ports.work
         self._calls: Final = calls
         self._failovers: Final = failovers
+        self._largest_users: Final = largest_users
         self._cluster_queries: Final = cluster_queries
         self._asking = False
         self._replacing = False  # this node's own callees may be returning calls right now
@@ -197,7 +208,22 @@ class CallDelays(Part):
     def is_full(self) -> bool:
         """True if no further call may wait for a failover. The last one that was admitted may exceed the size limit."""
         totals, limits = self.totals, self._limits
-        return totals.calls >= limits.calls_waiting_max or totals.bytes >= limits.calls_waiting_bytes_max
+        return len(totals.calls) >= limits.calls_waiting_max or totals.bytes >= limits.calls_waiting_bytes_max
+
+    def make_room(self, pending: PendingCall, router: DelayedCallRouter, part: Payload | None = None) -> bool:
+        """Return True if a new call, or a delayed call's `part`, may wait for a failover.
+
+        At the limits, refuse the last calls of a larger realm, user or session first (protocol rule 126).
+        """
+        while self.is_full:
+            self._largest_users.report_budget(self.totals.calls)
+            displaced = self.totals.to_displace(pending, part)
+            if displaced is None:
+                return False
+            assert displaced.queued_in is not None, "a delayed call is queued"
+            displaced.queued_in.dequeue(displaced)
+            self._calls.refuse(displaced, router.waits.overflow(displaced))
+        return True
 
     def pause(self) -> RetryLater:
         """Return the exception that stops reading from a client until the next tick."""

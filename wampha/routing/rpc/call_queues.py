@@ -1,16 +1,15 @@
 """Queue the calls of a shared procedure whose callees are all at their concurrency limit (protocol rules 243-245).
 
-A call waits on its caller's node, and has no callee yet. The callees' nodes know the ages of all nodes' oldest calls,
-and offer each free slot to the oldest (`free_slots.py`). So the nodes' queues act as one.
+A call waits on its caller's node, and has no callee yet. The callees' nodes know the next users of all nodes,
+and offer each free slot to the one whose turn it is (`free_slots.py`). So the nodes' queues act as one.
 """
 
 from __future__ import annotations
 
 import re
-from bisect import bisect_left, insort
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
+from itertools import islice
 from operator import attrgetter
 from typing import Final, Protocol
 
@@ -22,11 +21,12 @@ from wampha.routing.rpc.callee_choice import CalleeChoice
 from wampha.routing.rpc.calls import is_overtaken
 from wampha.routing.rpc.free_slots import REST_S, CallsQueued, SlotFree, Waiting
 from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.turns import Turns
 from wampha.routing.sessions.session import IncomingCall, PendingCall
 from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
 
-_AGES_MAX: Final = 32  # the calls of one queue that another node knows, and so can reserve slots for
+_AGES_MAX: Final = 32  # the calls and users of one queue that another node knows, and so can reserve slots for
 _PAUSE_S: Final = 0.25  # the longest pause for a node that may return calls; then other nodes' callees continue
 _REPEAT_S: Final = 1.0  # between announcements, for a node that has missed one
 _OFFERS_SLOTS: Final = re.compile(r"0\.\d\d|[1-9]\d*\.|\d$")  # releases from 0.10 on, and simulated nodes
@@ -58,9 +58,8 @@ class ProcedureQueue:
     row: Registration
     router: QueuedCallRouter
     repeat_at: float
-    calls: list[PendingCall] = attrs.Factory(list)  # oldest first
+    calls: Turns[PendingCall] = attrs.Factory(Turns)
     bytes: int = 0  # of their payloads
-    users: Counter[str] = attrs.Factory(Counter)  # authid -> calls
     returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call that has just come back -> its full callee
     offers: list[tuple[Callee, SlotFree, Callable[[Waiting], None]]] = attrs.Factory(list)  # with the answer
     informed: set[Owner] = attrs.Factory(set)  # the nodes that know that calls wait here
@@ -71,17 +70,19 @@ class ProcedureQueue:
 
     def dequeue(self, work: PendingCall | IncomingCall) -> None:
         assert isinstance(work, PendingCall), "only the caller's node has this queue"
-        del self.calls[bisect_left(self.calls, work.order, key=_order)]
+        self.calls.remove(work)
         self.bytes -= len(work.call.payload.data)
         self.returned.pop(work, None)
-        self.users[work.caller.authid] -= 1
-        if not self.users[work.caller.authid]:
-            del self.users[work.caller.authid]
         work.queued_in = None
 
     def unwanted(self) -> list[int]:
         """Return the session ids of the failing callees that should get none of the queued calls now."""
-        return self.router.choice.unwanted(self.calls[0], self.row, self.users) if self.calls else []
+        return self.router.choice.unwanted(self.calls.first(), self.row, self.calls.owners) if self.calls else []
+
+    def should_announce(self, user: str) -> bool:
+        """Return True if a user's first call has just arrived, and may get its turn before other users' later calls."""
+        users = len(self.calls.owners)
+        return self.calls.size_of(user) == 1 and users <= _AGES_MAX and users < len(self.calls)
 
     def calls_for(self, callee: Callee, slot: SlotFree) -> int:
         """Return the most calls that an offer may get. Errors must not earn a callee further calls by being quick."""
@@ -127,9 +128,10 @@ class CallQueues(Part):
             queue.returned[pending] = pending.target
         pending.target, pending.queued_in, pending.attempts = None, queue, 1
         pending.caller.last_calls = pending.caller.last_calls or {}
-        insort(queue.calls, pending, key=_order)
+        queue.calls.add(pending, pending.owner, order=pending.order)
         queue.bytes += len(pending.call.payload.data)
-        queue.users[pending.caller.authid] += 1
+        if queue.should_announce(pending.caller.authid):
+            queue.informed.clear()
         queue.router = router  # the realm may have been opened again
         if further := [owner for owner in awaited if owner not in queue.awaited]:
             queue.awaited.update(further)
@@ -158,11 +160,12 @@ class CallQueues(Part):
             self._advance(queue)
 
     def _waiting(self, queue: ProcedureQueue) -> Waiting:
-        now, oldest = self._clock.now(), queue.calls[:_AGES_MAX]
-        ages = [now - (each.failed_attempts().queued_at or 0.0) for each in oldest]
+        now = self._clock.now()
+        ages = [now - (each.failed_attempts().queued_at or 0.0) for each in islice(queue.calls, _AGES_MAX)]
+        ages.sort(reverse=True)  # a returned call may have been queued before
         unwanted = queue.unwanted()
         queue.declined.update(unwanted)
-        return Waiting(ages, unwanted)
+        return Waiting(ages, unwanted, list(islice(queue.calls.owners, _AGES_MAX)))
 
     def _on_slot_free(self, slot: SlotFree, answer: Callable[[Waiting], None]) -> None:
         queue = self.by_registration.get(slot.registration)
@@ -174,7 +177,7 @@ class CallQueues(Part):
             self._advance(queue)
 
     def _advance(self, queue: ProcedureQueue) -> None:
-        """Send the oldest calls to the slots on offer, unless the queue is paused. Then drop it if it is unused."""
+        """Send the next calls to the slots on offer, unless the queue is paused. Then drop it if it is unused."""
         if queue.is_advancing or self._is_outdated(queue):  # its callees may be dead; `_check` continues
             return
         queue.is_advancing = True
@@ -202,13 +205,13 @@ class CallQueues(Part):
                 queue.router.route_queued(pending, queue.row, callee, waits=True, has_queue=False)
 
     def _use_offer(self, queue: ProcedureQueue) -> bool:
-        """Answer one offer of a slot, after sending the oldest call there. Return False if no offer can be answered."""
+        """Answer one offer of a slot, after sending the next call there. Return False if no offer can be answered."""
         offers = {offer[0]: offer for offer in queue.offers if offer[0].owner not in queue.awaited}
         if not offers:
             return False
         callee, choice = next(iter(offers)), queue.router.choice
         if queue.calls:
-            callee = choice.choose(queue.calls[0], queue.row, sorted(offers, key=attrgetter("index")))
+            callee = choice.choose(queue.calls.first(), queue.row, sorted(offers, key=attrgetter("index")))
         queue.offers.remove(offers[callee])
         _, slot, answer = offers[callee]
         is_reachable = callee.owner not in self._outbox.behind and callee.owner not in self._outages
@@ -219,7 +222,8 @@ class CallQueues(Part):
             has_room = waits or not queue.router.is_full(queue.row, callee)
             if not (queue.calls and has_room) or callee.owner in self._outbox.behind:
                 break
-            pending = queue.calls[0]
+            pending = queue.calls.first(None if sent else slot.user)
+            queue.calls.end_turn(pending)
             queue.dequeue(pending)
             queue.router.route_queued(pending, queue.row, callee, waits=waits, has_queue=True)
         if not (can_send and queue.calls):
@@ -264,7 +268,7 @@ class CallQueues(Part):
 
     def _dissolve(self, queue: ProcedureQueue) -> None:
         self.by_registration.pop(queue.row.id, None)
-        calls = queue.calls[:]
+        calls = sorted(queue.calls, key=_order)
         for pending in reversed(calls):
             queue.dequeue(pending)
         while queue.offers:

@@ -219,7 +219,7 @@ class Dealer:
             return False
         if self._send_nested(pending, registration):
             return True
-        if self.delays.is_full and not pending.attempts:  # other calls are already in memory
+        if not pending.attempts and not self.delays.make_room(pending, self):  # other calls are already in memory
             self._calls.refuse(pending, self.waits.overflow(pending))
         else:
             self.waits.begin(pending, registration)
@@ -259,9 +259,10 @@ class Dealer:
             if queue is None or len(queue.calls) < len(row.callees):
                 return False
             attempts.mark_rest_full(row.callees)  # the queued calls need all callees first
+            self._calls.refuse(pending, self.waits.error(pending))
         elif not policy.takes_any_slot(pending, row):
             return False
-        elif policy.has_room(pending, row):
+        elif policy.make_room(pending, row):
             usable = () if queue else self.choice.healthy(pending, row, attempts.queueable(callees))
             free = [callee for callee in usable if not policy.is_full(row, callee)]
             undecided = policy.undecided_node(pending, row) if free and len(row.callees) > 1 else None
@@ -269,11 +270,8 @@ class Dealer:
                 return self._attempt(pending, row, self.choice.choose(pending, row, free), has_queue=True)
             pending.target = None
             self._queues.add(pending, row, self, policy.awaited_nodes(row, undecided))
-            return True
         else:
-            self._counters.add("callees_full")
-            attempts.add(row.callees[0], NotTaken.QUEUE_FULL)
-        self._calls.refuse(pending, self.waits.error(pending))
+            policy.refuse(pending, row)
         return True
 
     def route_queued(
@@ -363,11 +361,11 @@ class Dealer:
             self._calls.refuse(pending, Canceled(message, {"outcome": "unknown"}))
 
     def _delay_part(self, pending: PendingCall, delayed: DelayedCalls, more: bool, payload: Payload) -> None:
-        if self.delays.is_full:
+        if self.delays.make_room(pending, self, payload):
+            delayed.add_part(pending, more, payload)
+        else:
             delayed.dequeue(pending)
             self._calls.refuse(pending, self.waits.overflow(pending))
-        else:
-            delayed.add_part(pending, more, payload)
 
     def registration(self, procedure: str) -> Registration | None:
         """Return the best match for a call (advanced profile, "Calls matching multiple registrations")."""

@@ -6,21 +6,36 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
 
-import attrs
 import msgspec
 
+from wampha.limits import Limits
 from wampha.messages.payload import Payload
+from wampha.routing.runtime.turns import Path, Turns
 from wampha.routing.sessions.session import IncomingCall, PendingCall
 
 _PART_BYTES: Final = 200  # approximate memory of a later part without its payload
 
 
-@attrs.define
 class DelayedTotals:
-    """The number and size of all delayed calls of this node."""
+    """All delayed calls of this node, and the shares that realms, users and sessions have of its limits."""
 
-    calls: int = 0
-    bytes: int = 0
+    def __init__(self, limits: Limits) -> None:
+        self.calls: Final[Turns[PendingCall]] = Turns()
+        self.bytes = 0
+        self._limits: Final = limits
+
+    def add(self, pending: PendingCall, size: int) -> None:
+        self.calls.add(pending, _owner(pending), size=self._share(size))
+        self.bytes += size
+
+    def to_displace(self, pending: PendingCall, payload: Payload | None) -> PendingCall | None:
+        """Return the call that should make room for a new call, or for the `payload` of a delayed call's part."""
+        size = size_of(pending) if payload is None else len(payload.data)
+        return self.calls.to_displace(_owner(pending), self._share(size))
+
+    def _share(self, size: int) -> int:
+        """Return the sum of a call's shares of both limits, in bytes."""
+        return size + self._limits.calls_waiting_bytes_max // self._limits.calls_waiting_max
 
 
 class DelayedCalls:
@@ -41,13 +56,12 @@ class DelayedCalls:
             self._unsorted.add(procedure)
         calls[pending] = size = size_of(pending)
         pending.queued_in = self
-        self._totals.calls += 1
-        self._totals.bytes += size
+        self._totals.add(pending, size)
 
     def dequeue(self, work: PendingCall | IncomingCall) -> None:
         assert isinstance(work, PendingCall), "only the caller's node delays a call"
         procedure = work.call.procedure
-        self._totals.calls -= 1
+        self._totals.calls.remove(work)
         self._totals.bytes -= self.by_procedure[procedure].pop(work)
         work.queued_in = None
         if not self.by_procedure[procedure]:
@@ -59,6 +73,7 @@ class DelayedCalls:
         pending.failed_attempts().parts.append((more, payload))
         size = _PART_BYTES + len(payload.data)
         self.by_procedure[pending.call.procedure][pending] += size
+        self._totals.calls.grow(pending, size)
         self._totals.bytes += size
 
     def of(self, procedure: str) -> Iterable[PendingCall]:
@@ -69,6 +84,10 @@ class DelayedCalls:
             for pending in sorted(calls, key=lambda each: each.order):
                 calls.move_to_end(pending)
         return calls
+
+
+def _owner(pending: PendingCall) -> Path:
+    return pending.caller.realm, *pending.owner
 
 
 def size_of(pending: PendingCall) -> int:

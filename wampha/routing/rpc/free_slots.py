@@ -1,4 +1,4 @@
-"""Offer the free concurrency slots of this node's callees to the node with the oldest queued call (protocol rule 244).
+"""Offer the free concurrency slots of this node's callees to the users with queued calls, in turns (protocol rule 244).
 
 `call_queues.py` has the callers' side.
 """
@@ -6,9 +6,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import attrs
 import msgspec
@@ -16,6 +16,7 @@ import msgspec
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.turns import Turns
 from wampha.routing.sessions.session import ConcurrencySlots
 from wampha.state.commands import Owner
 from wampha.state.tables import Registration
@@ -30,6 +31,7 @@ class Waiting(msgspec.Struct, frozen=True, array_like=True):
 
     ages_s: list[float] = []  # of its oldest calls
     unwanted: list[int] = []  # session ids of the failing callees that should get none of them now
+    users: list[str] = []  # the authids whose turns come next; release 0.10.0 names none
 
 
 class CallsQueued(Question, frozen=True, tag="CallsQueued"):
@@ -43,18 +45,26 @@ class CallsQueued(Question, frozen=True, tag="CallsQueued"):
 
 
 class SlotFree(Question, frozen=True, tag="SlotFree"):
-    """Offer a node one slot of a callee. The node sends its oldest call first, and then answers with `Waiting`."""
+    """Offer a node one slot of a callee. The node sends its next call first, and then answers with `Waiting`."""
 
     owner: Owner
     registration: int
     session: int
     spare: int  # further slots that are free but not reserved; without them, a busy queue would never run empty
     ahead: int  # further calls that may wait at the callee, because they are short compared with a round trip
+    user: str | None = None  # the authid whose turn it is
 
 
 class SlotHost(Protocol):
     def free_slots(self, realm: str, row: Registration) -> Sequence[FreeCallee]:
         """Return the local callees that should get a queued call now, best first."""
+
+
+class _Turn(NamedTuple):
+    """A node's queued calls of one user, or of any user."""
+
+    demand: _Demand
+    user: str | None
 
 
 @attrs.define(eq=False, repr=False)
@@ -63,6 +73,8 @@ class _Demand:
 
     source: Owner
     realm: str
+    line: Turns[_Turn]  # all demands of the registration share it
+    users: list[str] = attrs.Factory(list)  # those that it has in the line
     since: list[float] = attrs.Factory(list)  # when its oldest calls were queued, by this node's clock
     unwanted: list[int] = attrs.Factory(list)
     offered: int = 0  # unanswered offers
@@ -73,7 +85,23 @@ class _Demand:
         return self.offered < len(self.since) and not self.has_spare
 
     def update(self, waiting: Waiting, now: float) -> None:
-        self.since, self.unwanted = [now - age_s for age_s in waiting.ages_s], waiting.unwanted
+        self.since = [now - age_s for age_s in waiting.ages_s]
+        self.unwanted = waiting.unwanted
+        self._line_up(waiting.users)
+
+    def leave_line(self) -> None:
+        """Take the users out of the shared line, so that even a late answer does not bring them back."""
+        self._line_up([])
+        self.line = Turns()
+
+    def _line_up(self, users: list[str]) -> None:
+        before = set(self.users)
+        for user in before.difference(users):
+            self.line.remove(_Turn(self, user))
+        for user in users:
+            if user not in before:
+                self.line.add(_Turn(self, user), (user, self.source))
+        self.users = users
 
 
 class FreeSlots(Part):
@@ -95,13 +123,15 @@ class FreeSlots(Part):
         if queued.is_paused:
             self.refusing.discard((queued.realm, queued.registration, queued.source))
         demands = self.demands.setdefault(queued.registration, {})
-        demand = demands.setdefault(queued.source, _Demand(queued.source, queued.realm))
-        demand.update(queued.waiting, self._clock.now())
+        if queued.source not in demands:
+            line = next(iter(demands.values())).line if demands else Turns()
+            demands[queued.source] = _Demand(queued.source, queued.realm, line)
+        demands[queued.source].update(queued.waiting, self._clock.now())
         self.offer(queued.registration)
         answer(True)
 
     def offer(self, registration: int) -> None:
-        """Offer each free slot of a registration to the oldest call that has no offer yet."""
+        """Offer each free slot of a registration to the next user whose node wants a further offer."""
         if registration in self._offering:
             return
         self._offering.add(registration)
@@ -115,15 +145,20 @@ class FreeSlots(Part):
         demands = [each for each in self.demands.get(registration, {}).values() if each.wants_offer()]
         row = self._ledger.tables.registered(demands[0].realm, registration) if demands else None
         free = () if row is None else self._host.free_slots(demands[0].realm, row)
-        for demand in sorted(demands, key=lambda each: each.since[each.offered]):
+        if not free:
+            return False
+        for turn in _in_turns(demands):
             for session, slots, queue_max in free:
-                if session not in demand.unwanted:
-                    self._ask(registration, session, demand, slots, queue_max)
+                if session not in turn.demand.unwanted:
+                    self._ask(registration, session, turn, slots, queue_max)
                     return True
         return False
 
-    def _ask(self, registration: int, session: int, demand: _Demand, slots: ConcurrencySlots, queue_max: int) -> None:
+    def _ask(self, registration: int, session: int, turn: _Turn, slots: ConcurrencySlots, queue_max: int) -> None:
         """Reserve a slot and offer it. The last known call of another node also gets that node's share of the rest."""
+        demand = turn.demand
+        if turn.user is not None:
+            demand.line.end_turn(turn)
         demand.offered += 1
         slots.offered += 1
         spare = 0
@@ -132,7 +167,7 @@ class FreeSlots(Part):
             demand.has_spare = spare > 0
         done = partial(self._on_answered, demand, slots, spare, self._clock.now())
         ahead = slots.calls_within(_AHEAD_TRIPS * demand.trip_s, queue_max)
-        question = SlotFree(self._ledger.owner, registration, session, spare, ahead)
+        question = SlotFree(self._ledger.owner, registration, session, spare, ahead, turn.user)
         self._queries.ask(question, done, nodes=(demand.source,), is_limited=False)
 
     def _on_answered(
@@ -158,7 +193,7 @@ class FreeSlots(Part):
         for registration, demands in list(self.demands.items()):
             for source, demand in list(demands.items()):
                 if tables.is_dead(source) or not (demand.since and tables.registered(demand.realm, registration)):
-                    del demands[source]
+                    demands.pop(source).leave_line()
             if demands:
                 self.offer(registration)
             else:
@@ -169,3 +204,14 @@ class FreeSlots(Part):
         self.refusing.clear()
 
     stop = reset
+
+
+def _in_turns(demands: list[_Demand]) -> Iterator[_Turn]:
+    """Yield the users of these nodes in turns, and then the nodes by their oldest call.
+
+    Only the ages count while a node of release 0.10.0 is among them, because it names no users.
+    """
+    if all(each.users for each in demands):
+        yield from (turn for turn in demands[0].line.firsts() if turn.demand in demands)
+    for demand in sorted(demands, key=lambda each: each.since[each.offered]):
+        yield _Turn(demand, None)

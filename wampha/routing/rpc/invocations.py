@@ -45,7 +45,12 @@ from wampha.state.commands import JOB_RUNS_SINCE, Owner
 from wampha.state.tables import Registration
 
 # The URI with which a node reports each reason for returning a call.
-_REASONS: Final = {NotTaken.ABSENT: "", NotTaken.SUSPENDED: Unavailable.uri, NotTaken.FULL: ConcurrencyReached.uri}
+_REASONS: Final = {
+    NotTaken.ABSENT: "",
+    NotTaken.SUSPENDED: Unavailable.uri,
+    NotTaken.FULL: ConcurrencyReached.uri,
+    NotTaken.QUEUE_FULL: ConcurrencyReached.uri,
+}
 
 
 class LocalDealer(Protocol):
@@ -81,6 +86,7 @@ class Callees:
         self._free_slots: Final = rpc.free_slots
         self._reachable: Final = rpc.failovers.reachable
         self._health: Final = rpc.health
+        self._largest_users: Final = rpc.largest_users
         self._watched: Final = rpc.health.watched
         self.offers_of: Final = offers.of
         self.early: Final[dict[Session, EarlyCalls]] = {}  # by callee
@@ -145,7 +151,7 @@ class Callees:
                 return
             if BINARY in details:
                 payload = payload.readable(takes_binary=offer.session.features.callee_takes_binary)
-        served = IncomingCall(source, invoke.call)
+        served = IncomingCall(source, invoke.call, invoke.caller)
         served.registration = invoke.registration
         is_refused = invoke.has_queue and self._refuses(source, invoke, offer)
         if not is_refused and self.deliver(offer, served, details, payload, waits=invoke.waits or invoke.has_queue):
@@ -208,16 +214,37 @@ class Callees:
             self.fill_slots(offer)  # queued calls arrived before this one
         if slots is not None and (slots.full or slots.queue):
             # Queueing a progressive call would queue its later parts too, without a memory limit.
-            if not waits or "progress" in details or not self._has_room(offer, slots, details):
+            if not waits or "progress" in details:
                 self._counters.add("callees_full")
                 return False
-            if not slots.offered:  # otherwise the call comes from its procedure's queue
-                self._counters.add("calls_queued")
-            if isinstance(work, IncomingCall):
-                work.began = self._counters.turn_began
-            slots.enqueue(work, details, payload)
-            return True
+            return self._queue(offer, slots, work, details, payload)
         self.send(offer, work, details, payload)
+        return True
+
+    def _queue(
+        self,
+        offer: Offer,
+        slots: ConcurrencySlots,
+        work: PendingCall | IncomingCall,
+        details: Options,
+        payload: Payload,
+    ) -> bool:
+        """Queue a call for a slot. A full queue returns its largest user's last call, or else False (rule 246)."""
+        displaced = None
+        if not self._has_room(offer, slots, details):
+            self._counters.add("callees_full")
+            self._largest_users.report_queue(self._realm, offer.key.uri, slots.queue)
+            displaced = slots.queue.to_displace(work.owner)
+            if displaced is None:
+                return False
+            slots.dequeue(displaced)
+        if not slots.offered:  # otherwise the call comes from its procedure's queue
+            self._counters.add("calls_queued")
+        if isinstance(work, IncomingCall):
+            work.began = self._counters.turn_began
+        slots.enqueue(work, details, payload)
+        if displaced is not None:
+            self._reroute(displaced, NotTaken.QUEUE_FULL)
         return True
 
     def _has_room(self, offer: Offer, slots: ConcurrencySlots, details: Options) -> bool:
@@ -245,14 +272,15 @@ class Callees:
         session.client.send(Invocation(request, offer.id, details, payload))
 
     def fill_slots(self, offer: Offer) -> None:
-        """Deliver the oldest queued calls up to the callee's concurrency limit, once this node has a lease (rule 2)."""
+        """Deliver queued calls in turns, up to the callee's concurrency limit, once this node has a lease (rule 2)."""
         slots = offer.slots
         assert slots is not None, "only an offer with a concurrency limit has a queue"
         while slots.queue and not slots.full:
             if not self._ledger.serving():
                 self._calls.held.queue_slots(slots)
                 return
-            work = next(iter(slots.queue))
+            work = slots.queue.first()
+            slots.queue.end_turn(work)
             details, payload = slots.dequeue(work)
             self.send(offer, work, details, payload)
         if offer.id in self._free_slots.demands:

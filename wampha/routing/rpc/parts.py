@@ -15,6 +15,7 @@ from wampha.routing.rpc.callee_health import CalleeHealth, HealthHost
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.free_slots import FreeSlots, SlotHost
+from wampha.routing.rpc.largest_users import LargestUsers
 from wampha.routing.rpc.restarts import Restarts
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.runtime.parts import Group
@@ -30,11 +31,14 @@ class CallParts(Group):
     def __init__(self, ports: Ports, queries: ClusterQueries, *, host: CallHost) -> None:
         self.calls: Final = Calls(ports)
         self.held: Final = self.calls.held
+        self.largest_users: Final = LargestUsers(ports)
         self.failovers: Final = Failovers(
             ports, calls=self.calls, cluster_queries=queries, restarts=Restarts(ports, queries, host.procedure_rules)
         )
         self.gaps: Final = Gaps(ports, unlinked=self.failovers.unlinked)
-        self.delays: Final = CallDelays(ports, calls=self.calls, failovers=self.failovers, cluster_queries=queries)
+        self.delays: Final = CallDelays(
+            ports, calls=self.calls, failovers=self.failovers, cluster_queries=queries, largest_users=self.largest_users
+        )
         self.away_callees: Final = AwayCallees(ports, cluster_queries=queries)
         self.health: Final = CalleeHealth(ports, self.away_callees, host)
         self.queues: Final = CallQueues(ports, queries, self.failovers.outages)

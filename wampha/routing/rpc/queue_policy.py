@@ -27,6 +27,7 @@ class QueuePolicy:
     def __init__(self, ports: Ports, rpc: CallParts, *, offers: Offers, callees: Callees, waits: WaitPolicy) -> None:
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
+        self._counters: Final = ports.counters
         self._rpc: Final = rpc
         self._offers: Final = offers
         self._callees: Final = callees
@@ -65,7 +66,26 @@ class QueuePolicy:
         early = (calls.queue.values() for session, calls in self._callees.early.items() if session.id == callee.session)
         return sum(call.offer.key.uri == row.procedure for call in next(early, ())) >= callee.concurrency
 
-    def has_room(self, pending: PendingCall, row: Registration) -> bool:
+    def make_room(self, pending: PendingCall, row: Registration) -> bool:
+        """Return True if the queue takes the call. If it is full, refuse a larger user's last call first (rule 246)."""
+        if self._has_room(pending, row):
+            return True
+        queue = self._rpc.queues.by_registration[row.id]
+        self._rpc.largest_users.report_queue(queue.realm, row.procedure, queue.calls)
+        displaced = queue.calls.to_displace(pending.owner)
+        if displaced is None:
+            return False
+        queue.dequeue(displaced)
+        self.refuse(displaced, row)
+        return True
+
+    def refuse(self, pending: PendingCall, row: Registration) -> None:
+        """End a call for which the queue has no room."""
+        self._counters.add("callees_full")
+        pending.failed_attempts().add(row.callees[0], NotTaken.QUEUE_FULL)
+        self._rpc.calls.refuse(pending, self._waits.error(pending))
+
+    def _has_room(self, pending: PendingCall, row: Registration) -> bool:
         """Return True if the queue takes the call. The calls that free slots may be about to take do not count."""
         queue, limits = self._rpc.queues.by_registration.get(row.id), self._limits
         if queue is None or pending.failed_attempts().queued_at is not None:

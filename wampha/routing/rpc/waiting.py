@@ -181,9 +181,11 @@ class WaitPolicy:
             error.kwargs,
         )
 
-    def overflow(self, pending: PendingCall) -> Unavailable:
+    def overflow(self, pending: PendingCall) -> WampError:
         """Build the ERROR for a call that would exceed the limits on waiting calls, and count it."""
         self._counters.add("calls_crowded_out")
+        if pending.failed_attempts().invoked:
+            return callee_lost(" It was not repeated, because too many calls wait for a failover.")
         return Unavailable(
             f"Too many calls wait for a failover, so this call of {pending.call.procedure!r} was not delivered. Try "
             "again later, or raise `limits.calls_waiting_max` and `limits.calls_waiting_bytes_max`."

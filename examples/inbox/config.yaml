@@ -28,7 +28,7 @@ realms:
           - {uri: everyone, allow: {publish: true}}
           - {uri: inbox.send, allow: {register: true}}
     history:
-      - {uri: user.*, ordered: true, topic_limit: 500, limit: 100000, bytes_max: 50000000}
+      - {uri: user.*, ordered: true, topic_limit: 500, event_bytes_max: 8192, limit: 100000, bytes_max: 50000000}
       - {uri: everyone, ordered: true, limit: 100}
     presence:
       - {uri: everyone, leave_s: 10}

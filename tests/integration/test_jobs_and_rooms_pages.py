@@ -132,9 +132,28 @@ def test_one_job_is_done_and_the_other_fails_until_it_is_deleted(tmp_path: Path)
         has_failed(1)
         assert run(*repeating).code == 0
         has_failed(2)
+        assert run(*deleting, "--publisher", "somebody").code == 1
         assert run(*deleting).code == 0
         assert "nobody" not in run(*listing).out
         assert len(re.findall(r"job \d+: mail to", said.read_text())) == 1
+
+
+def test_a_careless_member_is_limited_and_named_and_its_part_is_deleted(tmp_path: Path) -> None:
+    (adding,) = commands_of(ROOMS, "call")
+    login = ("--realm", "chat", "--authid", "ann", "--ticket", "demo")
+    with example(ROOMS, tmp_path) as (node, run, said):
+        eventually(lambda: run(*adding.split()).code == 0, LIMIT_S, "the backend adds a member", said.read_text)
+        assert [run("call", "members.add", room, "ann", *login).code for room in "123"] == [0, 0, 0]
+        assert "too_many_rooms" in run("call", "members.add", "4", "ann", *login).err
+        assert "payload_size_exceeded" in run("pub", "room.1", "x" * 5000, *login).err
+        assert run("pub", "room.1", "x" * 3000, "--retain", *login).code == 0
+        largest = {each["kind"]: each for each in json.loads(run("stored", "--json").out)["largest"]}
+        assert largest["history"]["publisher"]["authid"] == "ann"
+        assert largest["retained"]["topics"]["uri"] == "room.1"
+        deleted = run("stored", "--delete", "--realm", "chat", "--retained", "room.", "--match", "prefix")
+        assert 'Deleted 1 retained topic(s) of prefix "room."' in deleted.out
+        node.wait_for_log("action='stored/delete' realm='chat' retained='room.'")
+        assert "user.bob.rooms" in run("stored").out
 
 
 @pytest.mark.javascript

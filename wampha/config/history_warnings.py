@@ -1,11 +1,12 @@
-"""Warn if a history's `bytes_max` keeps it far below its `limit`."""
+"""Warn if a history's limits don't fit together."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from wampha.config.schema import Settings
+from wampha.config.schema import HistorySettings, Settings
 from wampha.config.yaml_document import Document
+from wampha.names.uri import EXACT
 from wampha.state.stored_event import OVERHEAD_BYTES
 
 _FORMER_LIMIT: Final = 100_000  # the highest `limit` of earlier releases
@@ -23,3 +24,18 @@ def report(document: Document, settings: Settings) -> None:
                         f"this history holds at most {room} events, because its bytes_max is {each.bytes_max}. Raise "
                         f"bytes_max: an event counts as {OVERHEAD_BYTES} bytes plus its topic, options and payload",
                     )
+                if each.event_bytes_max and (advice := _one_topic_takes_most(each, each.event_bytes_max)):
+                    document.warn((key, index, "history", at, "event_bytes_max"), advice)
+
+
+def _one_topic_takes_most(history: HistorySettings, event_bytes_max: int) -> str:
+    """Return advice if the limits of one topic let it take over half of a history, or else an empty string."""
+    if history.match == EXACT or history.topic_limit is None:
+        return ""
+    topic_bytes = history.topic_limit * event_bytes_max
+    if 2 * topic_bytes <= history.bytes_max:
+        return ""
+    return (
+        f"one topic can still displace the others, because topic_limit times event_bytes_max is {topic_bytes}, and "
+        f"bytes_max is {history.bytes_max}. Lower one of the first two, or raise bytes_max"
+    )

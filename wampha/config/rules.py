@@ -20,7 +20,7 @@ from wampha.routing.rules.permissions import ACTIONS, REST, Authorizer, Permissi
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
-from wampha.routing.store_settings import QueueRule
+from wampha.routing.store_settings import EventLimit, QueueRule
 from wampha.state.commands import ExtendedRing, Ring
 
 _TIMEOUT_UNITS_S: Final[Mapping[str, float | None]] = {"ms": 0.001, "s": 1.0, "library": None}
@@ -83,6 +83,9 @@ def realm_rules(realm: schema.Realm) -> RealmRules:
         strict_uris=realm.uri_check == "strict",
         slow_clients=SlowPolicy(realm.slow_clients),
         histories=tuple(map(_ring, realm.history)),
+        event_limits=tuple(
+            EventLimit(each.match, each.uri, each.event_bytes_max) for each in realm.history if each.event_bytes_max
+        ),
         queues=tuple(QueueRule(each.match, each.uri, each.name, each.bytes_max, each.call) for each in realm.queues),
         delayed_queues=frozenset(each.name for each in realm.queues if each.delay_s),
         history_as_list=realm.history_answer == "list",

@@ -311,8 +311,15 @@ class HistorySettings(UriEntry):
         None,
         ge=1,
         le=1_000_000,
-        description="maximum number of events of one topic, so that a busy topic does not displace the others; its "
-        "oldest are dropped first",
+        description="maximum number of events of one topic; its oldest are dropped first. With `event_bytes_max`, it "
+        "keeps a busy topic from displacing the others",
+    )
+    event_bytes_max: Added[int | None] = Field(
+        None,
+        ge=KIB,
+        le=1024 * MIB,
+        description="maximum size of one event, counted as for `bytes_max`. An ordered history refuses a larger event; "
+        "with any other, it is delivered but not kept",
     )
     age_s: Added[float | None] = Field(
         None, ge=1, le=10 * 365 * 86400, description="maximum age of an event, in seconds; older ones are dropped"

@@ -148,7 +148,7 @@ class Opening:
                 await self._prepare_testament(will)
             except WampError as error:
                 raise Refused(
-                    str(error), reason_of(error.uri, error.kwargs, invalid_uri=Reason.TOPIC_INVALID)
+                    error.cause, reason_of(error.uri, error.kwargs, invalid_uri=Reason.TOPIC_INVALID)
                 ) from None
         except Refused as refused:
             wamp.report("will", will.topic.decode(), refused)

@@ -17,7 +17,7 @@ from wampha.mqtt.durable import Durable
 from wampha.mqtt.payloads import Value
 from wampha.mqtt.repeats import Repeats
 from wampha.mqtt.translator import ACKNOWLEDGED_OPTIONS, PLAIN_OPTIONS
-from wampha.mqtt.wamp_side import AuthorizerError, WampSide, refusal_of
+from wampha.mqtt.wamp_side import AuthorizerError, WampSide
 from wampha.mqtt.wire.packets import (
     EXACTLY_ONCE,
     PACKET_ID_MAX,
@@ -241,7 +241,7 @@ class Publisher:
             return
         if isinstance(answer, model.Error):
             topic = self._wamp.translator.naming.topic_of(receipt.uri) or receipt.uri
-            self._refuse(topic, receipt, refusal_of(answer, invalid_uri=Reason.TOPIC_INVALID))
+            self._refuse(topic, receipt, self._wamp.publish_refusal(receipt.uri, answer))
         elif self.channel is None or self.channel.version != V5:
             receipt.reason = _SUCCESS
         elif type(answer) is model.NotRetained:

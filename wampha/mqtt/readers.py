@@ -112,8 +112,9 @@ class Readers:
             f"{cause}, but the settings of {', '.join(sorted(shown))} may let it continue. "
             "The session keeps its messages. Run all nodes with the same file"
         )
-        clients = f"MQTT clients of role {session.authrole!r} in realm {session.realm!r}"
-        subject = f"{session.realm} {session.authrole}"
+        realm = self._stores.public_name(session.realm)
+        clients = f"MQTT clients of role {session.authrole!r} in realm {realm!r}"
+        subject = f"{realm} {session.authrole}"
         self._problems.report("mqtt_settings_differ", f"disconnects {clients}: {message}", subject, for_s=_NOTE_S)
         return Refused(message, Reason.SERVER_UNAVAILABLE)
 

@@ -53,8 +53,11 @@ def reason_of(error: str, kwargs: Mapping[str, Any], *, invalid_uri: Reason) -> 
     return Reason.IMPLEMENTATION_LIMIT if kwargs == LASTING else _REASONS.get(error, Reason.IMPLEMENTATION_LIMIT)
 
 
-def refusal_of(error: model.Error, *, invalid_uri: Reason) -> Refused:
+def refusal_of(error: model.Error, *, invalid_uri: Reason, may_quote: bool = False) -> Refused:
+    """Return the refusal for an ERROR. If its text `may_quote` the payload, only its URI is for the log."""
     message = " ".join(map(str, error.payload.args())) or error.error
+    if may_quote:
+        message = f"{error.error}; the text is hidden, because a payload check may have quoted the payload"
     kind = AuthorizerError if error.payload.kwargs() == RAISED else _RefusedByRouter
     return kind(message, reason_of(error.error, error.payload.kwargs(), invalid_uri=invalid_uri))
 
@@ -129,11 +132,19 @@ class WampSide:
         fixed = self.session.permissions.fixed
         return fixed is not None and bool(fixed.require("publish", uri).checks)
 
+    def publish_refusal(self, uri: str, error: model.Error) -> Refused:
+        """Return the refusal for the router's answer to a PUBLISH."""
+        try:
+            is_checked = self._is_checked(uri)
+        except WampError:  # a publication without permission reaches no check
+            is_checked = False
+        return refusal_of(error, invalid_uri=Reason.TOPIC_INVALID, may_quote=is_checked)
+
     def denied(self, topic: Topic, error: WampError) -> Refused:
         """Let the router record an error from `decoded` like one of its own, and return the refusal."""
         self.guest.refuse(model.Publish(0, PLAIN_OPTIONS, topic.uri, NOTHING), error)
         kind = AuthorizerError if error.kwargs == RAISED else _RefusedByRouter
-        return kind(str(error), reason_of(error.uri, error.kwargs, invalid_uri=Reason.TOPIC_INVALID))
+        return kind(error.cause, reason_of(error.uri, error.kwargs, invalid_uri=Reason.TOPIC_INVALID))
 
     def _on_decoded(self, outcomes: list[Decoded | Refused], outcome: Decoded | Refused) -> None:
         outcomes.append(outcome)

@@ -13,13 +13,13 @@ from wampha.observe.job_search import jobs_in
 from wampha.problems import Problem, in_realms
 from wampha.routing.job_reports import QueueKey
 from wampha.routing.ports import Ledger
+from wampha.routing.pubsub.store_users import NEARLY_FULL
 from wampha.routing.router import Router
 from wampha.routing.store_settings import QueueRule
 from wampha.state.apply_jobs import queue_bytes, realms_with
 from wampha.state.commands import FAILED_JOBS, JOBS
 from wampha.state.event_table import Archive
 
-_NEARLY_FULL: Final = 0.8
 UNKNOWN: Final = "job_queue_unknown"
 FULL: Final = "job_queue_full"
 _FAILED: Final = "jobs_failed"
@@ -81,7 +81,7 @@ class JobQueues:
         calls = self._calls(queue)
         if (queue.waiting or queue.failed) and calls.keys().isdisjoint(self._members()):
             yield UNKNOWN
-        elif queue.bytes > _NEARLY_FULL * queue.bytes_max:
+        elif queue.bytes > NEARLY_FULL * queue.bytes_max:
             yield FULL
         elif queue.failed:
             yield _FAILED
@@ -94,7 +94,8 @@ class JobQueues:
             count = failed + sum(each.waiting for each in queues)
             return f"has {count} job(s) in {name}, {self._why_unknown(queues[0], calls)}"
         if kind == FULL:
-            return f"has little or no room left in {name}; add workers, delete failed jobs, or raise its bytes_max"
+            advice = "add workers, delete failed jobs, or raise its bytes_max. `wampha jobs` names its largest user"
+            return f"has little or no room left in {name}; {advice}"
         if kind == _FAILED:
             return f"has {failed} failed job(s) in {name}; see `wampha jobs`"
         examples = {call: node for node, call in sorted(calls.items(), reverse=True)}

@@ -30,6 +30,14 @@ class QueueRule:
     call: str = ""
 
 
+class EventLimit(msgspec.Struct, frozen=True, array_like=True):
+    """A history's `event_bytes_max`. It applies before an event enters the log, so no command carries it."""
+
+    match: str
+    topic: str
+    bytes_max: int
+
+
 class Section(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     """The part of a realm or template that decides what is stored."""
 
@@ -37,6 +45,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     pattern: Pattern | None  # None unless it is a template
     histories: tuple[ExtendedRing, ...]
     queues: tuple[QueueRule, ...]
+    event_limits: tuple[EventLimit, ...] = ()
 
 
 class _Content(msgspec.Struct, frozen=True, array_like=True):

@@ -11,6 +11,7 @@ from wampha.limits import Limits, LiveLimits
 from wampha.names.patterns import PatternIndex, overlap
 from wampha.routing.store_settings import Pattern, QueueRule, Section, StoreSettings
 from wampha.state.commands import JOBS, ExtendedRing, Ring
+from wampha.state.stored_event import NUMBER_BYTES
 
 _SHARED_LIMITS: Final = ("cookies_max", "kept_event_bytes_max", "retained_bytes_max", "retained_topics_max")
 
@@ -32,6 +33,8 @@ class RealmStores:
         self.histories: Final = _widest_histories(files.values())
         self.queues: Final = _widest_queues(files.values())
         self.has_extended: Final = ExtendedRing in map(type, self.histories)
+        self.event_limits: Final = _widest_event_limits(files.values())  # history -> the size of its largest event
+        self.examines_events: Final = self.has_extended or bool(self.event_limits)
         self.ordered: Final[dict[ExtendedRing, frozenset[bytes]]] = {}  # history -> its names in declarations
         for ring in self.histories:
             if isinstance(ring, ExtendedRing) and ring.ordered:
@@ -44,6 +47,12 @@ class RealmStores:
         for ring in self.histories:
             index.add(ring.match, ring.topic, ring)
         return index
+
+    def event_bytes_max(self, ring: Ring) -> int:
+        """Return the size of the largest event that a history can take, before it is numbered."""
+        is_ordered = isinstance(ring, ExtendedRing) and ring.ordered
+        room = ring.bytes_max - NUMBER_BYTES if is_ordered else ring.bytes_max
+        return min(room, self.event_limits.get((ring.match, ring.topic), room))
 
     def replacing(self, pattern: Pattern) -> list[Ring]:
         """Return the histories that overlap this pattern in the files that lack it."""
@@ -179,7 +188,10 @@ def keys_that_keep_more(other: StoreSettings, own: StoreSettings) -> Iterator[st
         alone = [ours] if ours else []
         path = f"{'realm_templates' if theirs.pattern else 'realms'}[{theirs.name}]"
         histories = set(_widest_histories([*alone, theirs])).difference(_widest_histories(alone))
-        yield from sorted(f"{path}.history[{ring.topic}]" for ring in histories)
+        topics = {ring.topic for ring in histories}
+        in_effect = _widest_event_limits([*alone, theirs])
+        topics.update(pattern[1] for pattern, _ in _widest_event_limits(alone).items() - in_effect.items())
+        yield from sorted(f"{path}.history[{topic}]" for topic in topics)
         queues = set(_widest_queues([*alone, theirs])).difference(_widest_queues(alone))
         yield from sorted({f"{path}.queues[{queue.name}]" for queue in queues})
 
@@ -203,6 +215,18 @@ def _wider(first: ExtendedRing, second: ExtendedRing) -> ExtendedRing:
         topic_events_max=_higher(first.topic_events_max, second.topic_events_max),
         age_ms=_higher(first.age_ms, second.age_ms),
     )
+
+
+def _widest_event_limits(sections: Iterable[Section]) -> dict[Pattern, int]:
+    """Return the highest `event_bytes_max` of each history that has one in all sections with that history."""
+    sizes: dict[Pattern, int] = {}
+    for section in sections:
+        limits = {(each.match, each.topic): each.bytes_max for each in section.event_limits}
+        for ring in section.histories:
+            pattern = (ring.match, ring.topic)
+            size = limits.get(pattern, 0)
+            sizes[pattern] = _higher(size, sizes.get(pattern, size))
+    return {pattern: size for pattern, size in sizes.items() if size}
 
 
 def _higher(first: int, second: int) -> int:

@@ -806,6 +806,14 @@ def test_a_limit_that_bytes_max_defeats_gets_a_warning_only_with_new_settings(
     assert any("holds at most 13797 events" in line for line in warnings(files, text)) == warns
 
 
+@pytest.mark.parametrize(
+    ("size", "warns"), [("", False), (", event_bytes_max: 2048", False), (", event_bytes_max: 4096", True)]
+)
+def test_an_event_limit_that_lets_one_topic_take_most_gets_a_warning(files: Files, size: str, warns: bool) -> None:
+    text = SMALLEST + f"realm_templates:\n  - name: t.*\n    history: [{{uri: doc.*, topic_limit: 1000{size}}}]\n"
+    assert any("can still displace the others" in line for line in warnings(files, text)) == warns
+
+
 # ---- templates of realms
 
 TEMPLATE = SMALLEST + "realm_templates:\n  - name: tenants.*\n    roles: [{name: tenant}]\n"

@@ -257,7 +257,8 @@ def test_the_status_and_the_metrics_show_a_queue_before_it_is_full():
     publish(node, *FLOOD[:12])
     assert not causes(node)
     (note,) = node.core.counters.problems.current()
-    assert note.kind == "queue_filling" and "'device' in realm 'realm1' is 61% full" in note.message
+    assert note.kind == "queue_filling" and "queue in realm 'realm1' is 61% full" in note.message
+    assert "device" not in note.message
     (longest,) = (each for each in router.store_room.stores(router.rules_of) if each.store == "longest queue")
     assert round(longest.bytes / longest.bytes_max, 2) == 0.61
 

@@ -8,6 +8,7 @@ from itertools import groupby, islice
 from typing import Any, Final
 
 from wampha.cli.escapes import one_line
+from wampha.cli.operate.largest_users import largest_user_lines
 from wampha.cli.operate.lists import format_size
 from wampha.cli.operate.status import format_duration
 from wampha.cli.operate.table import table
@@ -42,7 +43,7 @@ def show_list(found: _Json, state: str | None) -> None:
         lines += ["", *table(_FAILED, [(*_origin(job), job["error"] or "") for job in failed])]
     if troubled := [queue for queue in found["jobs"] if queue.get("problem")]:
         lines += ["", *map(_problem_line, troubled)]
-    Printer().line("\n".join(lines))
+    Printer().line("\n".join((*lines, *largest_user_lines(found))))
     if more := found["count"] - len(found["jobs"]):
         print_note(f"{more} more queues not shown. Name a queue or a realm.")
     if "unfinished" not in found:

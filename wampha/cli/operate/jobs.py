@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 import click
 import msgspec
 
+from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.admin import JSON_OPTION, node_options
 from wampha.cli.operate.admin_client import admin_request, fetch_list
 from wampha.cli.operate.job_tables import show_job, show_list
@@ -27,6 +28,8 @@ _STATES: Final = ("waiting", "delayed", "running", "repeating", "failed")
 @click.option("--show", metavar="ID", help="show one job of QUEUE with its arguments")
 @click.option("--repeat", metavar="ID|failed", help="run one failed, repeating or delayed job now, or all failed jobs")
 @click.option("--delete", metavar="ID|failed|all", help="delete one job, all failed jobs, or all jobs of QUEUE")
+@click.option("--publisher", metavar="AUTHID", help="with `failed` or `all`: only the jobs of this publisher")
+@click.option("--session", metavar="ID", help="the same, for a publisher that the list shows as a session")
 @node_options
 @JSON_OPTION
 def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, **options: str | None) -> None:
@@ -34,7 +37,7 @@ def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, 
 
     The list has the queues whose name contains QUEUE. One job or a change needs the whole name. WAITING counts all
     unfinished jobs, also those under RUNNING, REPEATING and DELAYED. OLDEST is the longest time for which a job has
-    been due.
+    been due. A further table names the largest user of each queue that is half full.
 
     \b
         wampha jobs -c config.yaml
@@ -48,6 +51,10 @@ def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, 
         raise click.UsageError("give a QUEUE, and only one of --show, --repeat and --delete")
     if actions and options["state"]:
         raise click.UsageError(f"--state only filters the list, so it does not work with --{actions[0]}")
+    whose = {name: options[name] for name in ("publisher", "session") if options[name] is not None}
+    changes_many = (options["repeat"] or options["delete"]) in ("failed", "all")
+    if len(whose) > 1 or (whose and not changes_many):
+        raise click.UsageError("give --publisher or --session only with `failed` or `all` for --repeat or --delete")
     with reading_response():
         query = _query(search=queue, realm=options["realm"], state=options["state"])
         found = fetch_list(where, f"/jobs?{query}", login)
@@ -57,13 +64,17 @@ def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, 
             else:
                 show_list(found, options["state"])
             return
-        (action,), realm = actions, options["realm"] or _only_realm(found, queue)
+        (action,) = actions
+        realm = options["realm"] or _only_realm(found, queue)
+        if whose and "largest" not in found:
+            raise CommandFailed(Exit.FAILED, "that node's release cannot select a publisher; use an upgraded node")
         if action == "show":
             query = _query(realm=realm, queue=queue, job=options["show"])
             job = fetch_list(where, f"/job?{query}", login, needs_login=True)
             Printer().line(to_json(job) if as_json else show_job(job))
             return
-        count = _change(where, f"/jobs/{action}?{_query(realm=realm, queue=queue, jobs=options[action])}", login)
+        query = _query(realm=realm, queue=queue, jobs=options[action], **whose)
+        count = _change(where, f"/jobs/{action}?{query}", login)
     done = "Repeated" if action == "repeat" else "Deleted"
     Printer().line(to_json({"jobs": count}) if as_json else f"{done} {count} job(s).")
 
@@ -82,7 +93,8 @@ def _only_realm(found: Mapping[str, Any], queue: str) -> str:
 
 def _change(where: str | Path, request: str, login: OperatorLogin) -> int:
     """Send the request for each portion, and return the number of jobs. Stop early if new ones arrive as fast."""
-    count, left = 0, float("inf")
+    count = 0
+    left = float("inf")
     while True:
         result = msgspec.json.decode(admin_request(where, request, login))
         count += int(result["jobs"])

@@ -15,6 +15,7 @@ from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.admin import JSON_OPTION, node_options
 from wampha.cli.operate.admin_client import fetch_list
 from wampha.cli.operate.kill import SessionId
+from wampha.cli.operate.largest_users import largest_user_lines
 from wampha.cli.operate.operator_login import OperatorLogin
 from wampha.cli.operate.status import format_duration, reading_response
 from wampha.cli.operate.table import table
@@ -119,13 +120,17 @@ def procedures(search: str, **options: Any) -> None:
     help="delete the retained events, histories, durable sessions and login cookies of --realm",
 )
 @click.option("--history", metavar="URI", help="with --delete: only this history, or this topic in all histories")
+@click.option("--retained", metavar="URI", help="with --delete: only this topic's retained events")
 @click.option(
     "--match",
     type=click.Choice(["exact", "prefix", "wildcard", "below"]),
-    help="with --history: choose among equal URIs; `below` means all topics that start with the URI",
+    help="with --history: choose among equal URIs; `below` means all topics that start with the URI, and so "
+    "does `prefix` with --retained",
 )
 @click.option("--publication", metavar="ID", help="with --history: only this event of the topic")
-@click.option("--no-erase", is_flag=True, help="with --history: don't rewrite the journals for this deletion")
+@click.option(
+    "--no-erase", is_flag=True, help="with --history or --retained: don't rewrite the journals for this deletion"
+)
 @click.option("--yes", is_flag=True, help="with --delete: don't ask for confirmation in a terminal")
 def stored(
     *, search: str, file: str | None, delete: bool, history: str | None, match: str | None, yes: bool, **options: Any
@@ -133,6 +138,7 @@ def stored(
     """List the topics that have a retained event, and the event histories, with their sizes.
 
     SEARCH selects topics whose URI contains it. To see a retained event's payload, use `wampha sub --retained`.
+    A second table names the largest user of each store that is half full.
 
     --delete works on all nodes, also for a realm or history that is no longer configured. It waits until the voters
     have rewritten their journals, and names the files and absent voters that may still have the data.
@@ -142,7 +148,10 @@ def stored(
         wampha stored --file monday.backup
         wampha stored --delete --realm realm1 -c config.yaml
     """
-    if history is None and (match or options["publication"] is not None or options["no_erase"]):
+    if options["retained"] is not None:
+        if not delete or history is not None or options["publication"] is not None:
+            raise click.UsageError("--retained needs --delete, and takes neither --history nor --publication")
+    elif history is None and (match or options["publication"] is not None or options["no_erase"]):
         raise click.UsageError("--match needs --history URI and --delete; so do --publication and --no-erase")
     if delete:
         from wampha.cli.operate import stored_delete  # noqa: PLC0415 - rarely used
@@ -247,9 +256,10 @@ def _show(
                 rows = [(*cells, text(value) if value else "-") for cells, value in zip(rows, values, strict=True)]
         more = response["count"] - len(rows)
         missing = response["missing"]
+        largest = largest_user_lines(response)
     if rows:
         width = shutil.get_terminal_size().columns if printer.on_terminal else None
-        printer.line("\n".join(table(head, rows, width)))
+        printer.line("\n".join((*table(head, rows, width), *largest)))
     elif more and missing:
         raise CommandFailed(Exit.TIMEOUT, f"cannot list the {more} {kind}: no response from {', '.join(missing)}")
     else:

@@ -48,7 +48,7 @@ class Copies:
 
 
 def delete(realm: str | None, history: str | None, match: str | None, *, yes: bool, options: Json) -> None:
-    """Delete a realm's stored data, or with `history` a part of it. Raises CommandFailed if a journal still has it."""
+    """Delete a realm's stored data, or a part of it. Raises CommandFailed if a journal still has it."""
     context = click.get_current_context()
     for name in ("search", "sort", "limit", "file"):
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
@@ -56,20 +56,18 @@ def delete(realm: str | None, history: str | None, match: str | None, *, yes: bo
             raise click.UsageError(f"--delete takes no {shown}; to delete one history or topic, use --history URI")
     if not realm:
         raise click.UsageError("--delete needs --realm NAME")
-    publication, erase = options["publication"], "false" if options["no_erase"] else None
-    part = f"event {publication} of" if publication else "the events below" if match == "below" else "the history"
-    what = (
-        "all stored events, jobs, durable sessions and login cookies"
-        if history is None
-        else f"{part} {to_json(history)}"
-    )
+    erase = "false" if options["no_erase"] else None
+    part = {"history": history, "retained": options["retained"], "match": match, "publication": options["publication"]}
     if not yes and is_terminal(sys.stdin):
+        what = _describe(**part)
         question = escape_controls(f"Delete {what} of realm {to_json(realm)} on all nodes? This cannot be undone.")
         if not click.confirm(question, err=True):
             raise CommandFailed(Exit.FAILED, "nothing was deleted")
-    given = {"realm": realm, "history": history, "match": match, "publication": publication, "erase": erase}
+    given = {"realm": realm, **part, "erase": erase}
     query = urlencode({name: value for name, value in given.items() if value is not None}, errors="surrogateescape")
-    where, login, as_json = options["where"], options["login"], options["as_json"]
+    where = options["where"]
+    login = options["login"]
+    as_json = options["as_json"]
     with reading_response():
         result = request_deletion(where, f"/stored/delete?{query}", login)
         if not as_json:
@@ -91,6 +89,16 @@ def delete(realm: str | None, history: str | None, match: str | None, *, yes: bo
         raise CommandFailed(status, f"the data is still in the journal of {voters}; see `wampha status`")
 
 
+def _describe(*, history: str | None, retained: str | None, match: str | None, publication: str | None) -> str:
+    if retained is not None:
+        return f"the retained events of {match or 'exact'} {to_json(retained)}"
+    if history is None:
+        return "all stored events, jobs, durable sessions and login cookies"
+    if publication:
+        return f"event {publication} of {to_json(history)}"
+    return f"the {'events below' if match == 'below' else 'history'} {to_json(history)}"
+
+
 def request_deletion(where: str | Path, request: str, login: OperatorLogin | None) -> Json:
     """Send the request until the node reports that the deletion has ended."""
     deadline = time.monotonic() + _WAIT_S
@@ -100,6 +108,8 @@ def request_deletion(where: str | Path, request: str, login: OperatorLogin | Non
         except CommandFailed as error:
             if error.message.startswith("This path does not exist"):
                 raise CommandFailed(Exit.FAILED, "that node's release cannot delete stored data; upgrade it") from None
+            if error.message.startswith("The parameter 'retained' is unknown"):
+                raise CommandFailed(Exit.FAILED, "that node's release lacks --retained; use an upgraded node") from None
             raise
         if result["erased"] is not None:
             return result
@@ -108,7 +118,11 @@ def request_deletion(where: str | Path, request: str, login: OperatorLogin | Non
 
 
 def _summary(result: Json) -> str:
-    events, realm = f"{result['history_events']} history event(s)", to_json(result["realm"])
+    events = f"{result['history_events']} history event(s)"
+    realm = to_json(result["realm"])
+    if result.get("is_retained"):
+        pattern = f"{result['match']} {to_json(result['topic'])}"
+        return f"Deleted {result['retained_topics']} retained topic(s) of {pattern} in realm {realm}."
     if result["match"]:
         events = f"at least {events}" if result["match"] == "below" else events
         return f"Deleted {events} of {result['match']} {to_json(result['topic'])} in realm {realm}."

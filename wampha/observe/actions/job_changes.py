@@ -1,11 +1,13 @@
 """Repeats and deletes jobs.
 
 POST /jobs/repeat /jobs/delete ?realm=NAME&queue=NAME&jobs=ID|failed|all   one portion; the response counts those `left`
+                               [&publisher=AUTHID | &session=ID]           only one publisher's jobs, with failed or all
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import re
+from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
 from http import HTTPStatus
 from itertools import islice
@@ -18,16 +20,23 @@ from wampha.observe.http.server import HttpRequest, Respond, Routes, json, text
 from wampha.observe.job_search import FoundJob, find_job, jobs_in, no_such_job
 from wampha.routing.job_reports import DELAYED, REPEATING, JobOf, JobReport, QueueKey
 from wampha.routing.ports import Ledger
+from wampha.routing.pubsub.store_users import Publisher
 from wampha.routing.router import Router
-from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, MoveJobs, Outcome
+from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, KeptEvent, MoveJobs, Outcome
 from wampha.state.history import DROPS_MAX
 from wampha.state.job_notes import RUN_NOW
-from wampha.state.stored_event import StoredEvent
+from wampha.state.stored_event import FIRST, LAST, StoredEvent
 
 _DELETED: Final = ""  # the target of a deletion
 _UNCONFIRMED: Final = text(
     "The cluster did not confirm the change. See `wampha status`, and repeat the command.",
     HTTPStatus.SERVICE_UNAVAILABLE,
+)
+_WHOSE: Final = ("publisher", "session")
+_STEP: Final = 1000  # jobs that a search examines at once
+_BAD_PUBLISHER: Final = text(
+    "Nothing was changed. Give either `publisher` (an authid) or `session` (an id), with `jobs=failed` or `jobs=all`.",
+    HTTPStatus.BAD_REQUEST,
 )
 _ONE: Final = json({"jobs": 1, "left": 0})
 _STATE_UNKNOWN: Final = text(
@@ -45,14 +54,34 @@ class JobChanges:
     _router: Router
 
     def routes(self) -> Routes:
-        return {
-            path: {"POST": Action(partial(self._begin, target), ("realm", "queue", "jobs"), is_strict=True)}
-            for path, target in (("/jobs/repeat", JOBS), ("/jobs/delete", _DELETED))
-        }
+        return {"/jobs/repeat": {"POST": self._action(JOBS)}, "/jobs/delete": {"POST": self._action(_DELETED)}}
+
+    def _action(self, target: str) -> Action:
+        # Ignoring a misspelled `publisher` would change everybody's jobs.
+        return Action(partial(self._begin, target), ("realm", "queue", "jobs"), _WHOSE, is_strict=True)
 
     def _begin(self, target: str, request: HttpRequest, respond: Respond) -> None:
         queue = QueueKey(request.query["realm"], request.query["queue"])
-        _Change(self._ledger, self._router, queue, request.query["jobs"], target, respond).start()
+        change = _Change(self._ledger, self._router, queue, request.query["jobs"], target, respond)
+        if not any(name in request.query for name in _WHOSE):
+            change.start()
+        elif publisher := _publisher_in(request):
+            self._router.work.begin(self, change.steps_for(publisher), takes_turns=True)
+        else:
+            respond(_BAD_PUBLISHER)
+
+
+def _publisher_in(request: HttpRequest) -> Publisher | None:
+    """Return the publisher that a request names, or None if the request is invalid."""
+    authid = request.query.get("publisher")
+    session = request.query.get("session")
+    if request.query["jobs"] not in ("failed", "all"):
+        return None
+    if authid and session is None:
+        return Publisher(authid, None)
+    if authid is None and session and re.fullmatch(r"[0-9]{1,16}", session):
+        return Publisher(None, int(session))
+    return None
 
 
 @attrs.define(eq=False, repr=False)
@@ -74,11 +103,43 @@ class _Change:
         else:
             self._find(self._move_one)
 
+    def steps_for(self, publisher: Publisher) -> Iterator[None]:
+        """Search the jobs of one publisher in small steps, and move a portion of them."""
+        deletes_all = self._which == "all" and self._target == _DELETED
+        found = yield from self._jobs_of(publisher, (JOBS, FAILED_JOBS) if deletes_all else (FAILED_JOBS,))
+        source = next((kind for kind, jobs in found.items() if jobs), None)
+        if source is None:
+            self._respond_no_jobs()
+            return
+        portion = found[source][:DROPS_MAX]
+        left = sum(map(len, found.values())) - len(portion)
+        self._move(source, portion, lambda: self._respond(json({"jobs": len(portion), "left": left})))
+
+    def _jobs_of(
+        self, publisher: Publisher, kinds: Iterable[str]
+    ) -> Generator[None, None, dict[str, list[StoredEvent]]]:
+        found: dict[str, list[StoredEvent]] = {kind: [] for kind in kinds}
+        for kind, jobs in found.items():
+            after = FIRST
+            while step := list(islice(jobs_in(self._ledger, self._queue, kind).events.between(after, LAST), _STEP)):
+                jobs.extend(each for each in step if self._is_from(publisher, each.event))
+                after = step[-1].order
+                yield
+        return found
+
+    def _is_from(self, publisher: Publisher, event: KeptEvent) -> bool:
+        if publisher.authid is None:
+            return event.publisher == publisher.session
+        return self._router.store_users.publisher_of(self._queue.realm, event) == publisher
+
+    def _respond_no_jobs(self) -> None:
+        realm, name = self._queue
+        self._respond(text(f"The queue {name!r} of realm {realm!r} has no such jobs. See `wampha jobs`.", 404))
+
     def _move_portion(self, *kinds: str) -> None:
         source = next((kind for kind in kinds if self._count(kind)), None)
         if source is None:
-            realm, name = self._queue
-            self._respond(text(f"The queue {name!r} of realm {realm!r} has no such jobs. See `wampha jobs`.", 404))
+            self._respond_no_jobs()
             return
         jobs = list(islice(jobs_in(self._ledger, self._queue, source).events, DROPS_MAX))
         count = 0 if source == JOB_KEYS else len(jobs)

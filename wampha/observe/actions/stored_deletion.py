@@ -1,4 +1,4 @@
-"""Serves `POST /stored/delete?realm=NAME[&history=URI][&match=POLICY][&publication=ID][&erase=false]`.
+"""Serves `POST /stored/delete?realm=NAME[&history=URI|&retained=URI][&match=POLICY][&publication=ID][&erase=false]`.
 
 The response has the number `erased`. A voter's files are free of the data once its `storage.erased` in the status has
 reached that number. The status 202 means that the deletion continues; the same request then waits for it again.
@@ -7,7 +7,7 @@ reached that number. The status 202 means that the deletion continues; the same 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
@@ -15,7 +15,7 @@ from typing import Any, Final
 import attrs
 
 from wampha.errors import Unavailable
-from wampha.names.uri import EXACT, MATCHES
+from wampha.names.uri import EXACT, MATCHES, PREFIX
 from wampha.observe.http.actions import Action
 from wampha.observe.http.server import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.routing.ports import Cancellable, Clock, Ledger
@@ -27,6 +27,8 @@ from wampha.system.logger import Logger
 
 _WAIT_S: Final = 6.0  # for the cluster, per request; the command line waits for 10 s
 _USAGE: Final = "Give `history` with either `match` (exact, prefix, wildcard or below) or `publication` (an id)."
+_RETAINED_USAGE: Final = "Give `retained` a topic, or a prefix with `match=prefix`, and no `history` or `publication`."
+_RETAINED_MATCHES: Final = {EXACT: EXACT, PREFIX: PREFIX, BELOW: PREFIX}
 _CONTINUES: Final = json({"erased": None}, HTTPStatus.ACCEPTED)
 _NO_CONTACT: Final = text(
     "Nothing was deleted, because this node has no contact with the cluster. See `wampha status`.",
@@ -47,7 +49,8 @@ class StoredDeletion:
 
     def routes(self) -> Routes:
         # Ignoring a misspelled `history` would delete the whole realm.
-        action = Action(self._delete, ("realm",), options=("history", "match", "publication", "erase"), is_strict=True)
+        options = ("history", "retained", "match", "publication", "erase")
+        action = Action(self._delete, ("realm",), options, is_strict=True)
         return {"/stored/delete": {"POST": action}}
 
     def _delete(self, request: HttpRequest, respond: Respond) -> None:
@@ -72,7 +75,8 @@ class StoredDeletion:
     def _finish(self, key: tuple[Owner, Target], amount: Amount, error: Unavailable | None) -> None:
         target = key[1]
         if error is None:
-            what = f"{target.match} {target.topic!r} in the histories" if target.match else "all stored data"
+            store = "the retained events" if target.is_retained else "the histories"
+            what = f"{target.match} {target.topic!r} in {store}" if target.match else "all stored data"
             what = f"event {target.publication} of {what}" if target.publication else what
             self._log.info("the operator deleted {what} of realm {realm}", what=what, realm=target.realm)
             spared = {"spares_queues": True} if self._router.erasures.spares_queues(target) else {}
@@ -88,8 +92,13 @@ class StoredDeletion:
 
     def _target(self, request: HttpRequest) -> Target | HttpResponse:
         """Return the data that the request names, or else a refusal. A misspelled name must not look like success."""
-        realm, uri, match = request.query["realm"], request.query.get("history"), request.query.get("match")
-        match = EXACT if (publication := request.query.get("publication")) is not None and match is None else match
+        return self._retained_target(request.query) if "retained" in request.query else self._other_target(request)
+
+    def _other_target(self, request: HttpRequest) -> Target | HttpResponse:
+        realm = request.query["realm"]
+        uri = request.query.get("history")
+        publication = request.query.get("publication")
+        match = request.query.get("match", None if publication is None else EXACT)
         is_bad_id = publication is not None and not (match == EXACT and re.fullmatch(r"[1-9][0-9]{0,15}", publication))
         if is_bad_id or (
             match is not None and (uri is None or (match, uri) == (BELOW, "") or match not in (*MATCHES, BELOW))
@@ -115,6 +124,17 @@ class StoredDeletion:
             return target
         lacking = "such event" if publication else f"history with the URI {uri!r}, and no history has this topic"
         return _not_found(f"Realm {realm!r} has no {lacking}.")
+
+    def _retained_target(self, query: Mapping[str, str]) -> Target | HttpResponse:
+        match = _RETAINED_MATCHES.get(query.get("match", EXACT))
+        if match is None or not query["retained"] or "history" in query or "publication" in query:
+            return text(_RETAINED_USAGE, HTTPStatus.BAD_REQUEST)
+        rewrites = query.get("erase") != "false"
+        target = Target(query["realm"], match, query["retained"], rewrites=rewrites, is_retained=True)
+        is_running = (self._ledger.owner, target) in self._waiting
+        if is_running or self._router.erasures.amount(target).retained_topics:
+            return target
+        return _not_found(f"Realm {target.realm!r} has no retained event for {match} {target.topic!r}.")
 
 
 def _stop_waiting(waiting: dict[Respond, Any], respond: Callable[[HttpResponse], None]) -> None:

@@ -20,11 +20,13 @@ from wampha.observe.http.server import HttpRequest, Respond, Routes, json, text
 from wampha.observe.job_queues import FULL, UNKNOWN, JobQueues, Queue
 from wampha.observe.job_search import FoundJob, find_job, jobs_in, no_such_job
 from wampha.observe.lists.job_readers import JobReader
+from wampha.observe.lists.largest_users import largest_users
 from wampha.observe.lists.searches import Wanted, truncate
 from wampha.observe.lists.shared_answers import SharedAnswers
 from wampha.routing.job_reports import FAILED, ROWS_MAX, UNFINISHED, JobOf, JobReport, JobsOf, QueueKey, QueueReport
 from wampha.routing.ports import Ledger
 from wampha.routing.pubsub.retention import details_of, payload_of
+from wampha.routing.pubsub.store_users import StoreId
 from wampha.routing.router import Router
 from wampha.state.apply_jobs import ERROR, job_at
 from wampha.state.commands import FAILED_JOBS, JOBS, KeptEvent
@@ -69,6 +71,16 @@ class JobList:
     def _build(
         self, search: JobsOf, reader: JobReader, with_failed: bool, _: Wanted, callback: Callable[[_Json], None]
     ) -> None:
+        def is_listed(store: StoreId) -> bool:
+            return store.kind == JOBS and search.matches(QueueKey(store.realm, store.name))
+
+        def steps() -> Iterator[None]:
+            largest = yield from largest_users(self._ledger, self._router.store_users, is_listed)
+            self._list(search, reader, with_failed, lambda found: callback({**found, "largest": largest}))
+
+        self._router.work.begin(self, steps(), takes_turns=True)
+
+    def _list(self, search: JobsOf, reader: JobReader, with_failed: bool, callback: Callable[[_Json], None]) -> None:
         def on_reports(reports: _Reports, missing: Sequence[str]) -> None:
             found = self._matching(search, reports)  # the tables may have changed meanwhile
             shown = found[:ROWS_MAX]
@@ -195,8 +207,5 @@ class JobList:
 
     def _publisher(self, realm: str, event: KeptEvent) -> str | None:
         """Return the publisher's authid, if it was disclosed or its session still exists."""
-        if isinstance(disclosed := details_of(event).get("publisher_authid"), str):
-            return truncate(disclosed)
-        local = self._router.session_manager.sessions.get(event.publisher)
-        session = local or self._ledger.tables.session_table.get(realm, event.publisher)
-        return None if session is None else truncate(session.authid)
+        authid = self._router.store_users.publisher_of(realm, event).authid
+        return None if authid is None else truncate(authid)

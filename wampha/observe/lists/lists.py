@@ -51,6 +51,7 @@ class Lists:
         sessions = session_list.SessionList(ledger=ledger, router=router, searches=searches, clock=clock)
         topics = topic_list.TopicList(ledger=ledger, router=router, searches=searches)
         procedures = topic_list.ProcedureList(ledger=ledger, router=router, searches=searches)
+        stored = StoredList(ledger, searches, router.store_users)
         self._rates: Final = ClusterRates(router)
         self._details: Final = SessionDetails(ledger=ledger, router=router, session_list=sessions, rates=self._rates)
         # path -> (function that builds the list, sort orders with the default first)
@@ -58,7 +59,7 @@ class Lists:
             "/sessions": (sessions.ask, tuple(session_list.SORTS)),
             "/topics": (partial(self._with_rates, TOPICS, topics.ask), tuple(topic_list.TOPIC_SORTS)),
             "/procedures": (partial(self._with_rates, PROCEDURES, procedures.ask), tuple(topic_list.PROCEDURE_SORTS)),
-            "/stored": (partial(_with_stores, router, StoredList(ledger, searches).ask), tuple(STORED_SORTS)),
+            "/stored": (partial(_with_stores, router, stored.ask), tuple(STORED_SORTS)),
         }
 
     def routes(self) -> Routes:

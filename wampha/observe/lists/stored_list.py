@@ -13,8 +13,11 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from wampha.names.uri import EXACT
+from wampha.observe.lists.largest_users import largest_users
 from wampha.observe.lists.searches import ListQuery, Scan, Searches, SearchResult, matches, truncate
 from wampha.routing.ports import Ledger
+from wampha.routing.pubsub.store_users import StoreId, StoreUsers
+from wampha.state.commands import JOBS
 from wampha.state.event_table import Archive
 from wampha.state.retained_part import Part
 from wampha.state.retained_table import View
@@ -64,6 +67,7 @@ class StoredList:
 
     _ledger: Ledger
     _searches: Searches
+    _users: StoreUsers
 
     def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None]) -> None:
         """Call `callback` with the retained events and event histories that match `query`, at once or later.
@@ -71,11 +75,20 @@ class StoredList:
         The list gives their URIs, counts, sizes and times, but no payloads.
         """
 
+        largest: list[dict[str, Any]] = []
+
+        def is_listed(store: StoreId) -> bool:
+            return store.kind != JOBS and query.realm in (None, store.realm)
+
+        def scan() -> Scan:
+            largest.extend((yield from largest_users(self._ledger, self._users, is_listed)))
+            return (yield from self._scan(query))
+
         def done(found: SearchResult[_Stored]) -> None:
             rows = [{**row._asdict(), "uri": truncate(row.uri), "realm": truncate(row.realm)} for row in found.rows]
-            callback({"count": found.total, "stored": rows, "missing": []})
+            callback({"count": found.total, "stored": rows, "largest": largest, "missing": []})
 
-        self._searches.start(self._scan(query), wanted=query.wanted, done=done)
+        self._searches.start(scan(), wanted=query.wanted, done=done)
 
     def _scan(self, query: ListQuery) -> Scan:
         sort, total = STORED_SORTS[query.sort], 0

@@ -1,6 +1,7 @@
 // Shows the job queues, and their jobs by state.
 import { age, badge, bytes, count, element, isolated, joinNames, sum } from "./format.js";
 import { errorOf, publisherOf, timeOf } from "./job.js";
+import { largestUsersCard } from "./largest.js";
 import { login } from "./login.js";
 import { tableCard } from "./table.js";
 import { currentView, linkTo } from "./views.js";
@@ -80,6 +81,7 @@ export const JOBS = {
   summary,
   cards: (found) => [
     tableCard({ id: "job-queues", title: "Queues", columns: QUEUES, rows: found.jobs, none: "No job queues found." }),
+    largestUsersCard(found),
     ...Object.keys(STATES).map((state) => jobsCard(found, state)),
   ],
 };

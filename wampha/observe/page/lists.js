@@ -3,6 +3,7 @@ import { get, repeat } from "./api.js";
 import { FAILURES } from "./failures.js";
 import { $, address, age, badge, bytes, count, element, isolated, patch, percent, rate, setText } from "./format.js";
 import { JOBS } from "./jobs.js";
+import { largestUsersCard } from "./largest.js";
 import { SETTINGS } from "./settings.js";
 import { table, tableCard } from "./table.js";
 import { changeView, currentView, linkTo } from "./views.js";
@@ -156,7 +157,7 @@ async function refresh(list, filters, isStopped) {
     const rows = list.cards ? list.rows(found) : found[list.path];
     for (const row of rows) if (realms.size < 200) realms.add(row.realm);
     renderFilters(list, filters);
-    if (found.stores) patch($("list-cards"), tableCard({ id: "stores", title: "Stores", columns: STORE_COLUMNS, rows: found.stores, none: "All stores are empty." }));
+    if (found.stores) patch($("list-cards"), tableCard({ id: "stores", title: "Stores", columns: STORE_COLUMNS, rows: found.stores, none: "All stores are empty." }), largestUsersCard(found));
     if (list.cards) patch($("list-cards"), ...list.cards(found));
     else patch($("list"), rows.length ? table(list, rows, filters.sort) : element("p", { class: "empty" }, `No ${list.title.toLowerCase()} found.`));
     setText($("list-more"), (list.summary ?? summary)(found, rows.length));

@@ -17,7 +17,7 @@ from wampha.routing.pubsub.store_conditions import ignore
 from wampha.routing.runtime.work import Job
 from wampha.state.commands import Owner
 from wampha.state.inbox_requests import Close, InboxLimits, Open, Trim
-from wampha.state.inbox_table import SEPARATOR, InboxTable, shown_name
+from wampha.state.inbox_table import SEPARATOR, InboxTable
 
 _INTERVAL_S: Final = 0.5  # between two sweeps, unless a realm is full, or the members or their settings change
 _INBOX_S: Final = 50e-6  # each inbox adds this much to the interval
@@ -98,8 +98,9 @@ class Sweep:
                 yield Close(table.realm, _NO_CLIENT, 1, 1, 0)
             if self._posting.may_extend:
                 yield from self._expiring.setdefault(table, Expiring()).search(table, self._ledger.time.now_ms)
-            if table.inboxes and (message := _filling(table)):
-                self._problems.report("queue_filling", message, table.realm, for_s=_FILLING_S)
+            realm = self._stores.public_name(table.realm)
+            if table.inboxes and (message := _filling(table, realm)):
+                self._problems.report("queue_filling", message, realm, for_s=_FILLING_S)
             yield None
 
     def _searching(self) -> _Search:
@@ -124,19 +125,21 @@ class Sweep:
                 self._audit.record("inboxes_expired", {"realm": table.realm, **fields})
 
 
-def _filling(table: InboxTable) -> str:
-    """Return a warning if a queue or the realm will soon drop events, or else an empty string."""
-    longest = table.longest()
-    realm = f"realm {table.realm!r}"
-    if (part := longest.event_bytes / table.limits.queue_bytes_max) > 0.5:
-        what = f"the queue of {shown_name(longest.name)!r} in {realm} is"
+def _filling(table: InboxTable, public_name: str) -> str:
+    """Return a warning if a queue or the realm will soon drop events, or else an empty string.
+
+    It names no client or tenant, because the status may be public.
+    """
+    if (part := table.longest().event_bytes / table.limits.queue_bytes_max) > 0.5:
+        what = f"a client's queue in realm {public_name!r} is"
         limit = "limits.client_queue_bytes_max"
     elif (part := table.queue_bytes / table.queue_bytes_max) > 0.8:
-        what = f"the queues of {realm} are"
+        what = f"the queues of realm {public_name!r} are"
         limit = "mqtt.queues_bytes_max"
     else:
         return ""
-    return f"{what} {part:.0%} full; reconnect or delete the clients in `wampha sessions offline`, or raise {limit}"
+    advice = f"reconnect or delete the first clients in `wampha sessions offline --sort waits`, or raise {limit}"
+    return f"{what} {part:.0%} full; {advice}"
 
 
 def _trims(table: InboxTable) -> _Search:

@@ -99,6 +99,10 @@ class OrderedTestaments(Part):
         rings = self._stores.of(realm).history_index.match(topic)
         return rings if any(isinstance(ring, ExtendedRing) and ring.ordered for ring in rings) else ()
 
+    def event_sizes(self, realm: str, topic: str) -> list[int]:
+        """Return the size of the largest event that each of a topic's `histories` can take."""
+        return list(map(self._stores.of(realm).event_bytes_max, self.histories(realm, topic)))
+
     # ---- waiting
 
     def holds(self, change: SessionLeft) -> bool:

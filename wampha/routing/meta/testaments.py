@@ -47,7 +47,7 @@ from wampha.state.changes import EventsStored, SessionLeft, TestamentsDue
 from wampha.state.commands import KEYS_SINCE, KeptEvent
 from wampha.state.session_table import Load
 from wampha.state.session_updates import DESTROYED, DETACHED, SCOPES, Bequeath, Flush, Testament
-from wampha.state.stored_event import NUMBER_BYTES, OVERHEAD_BYTES
+from wampha.state.stored_event import OVERHEAD_BYTES
 from wampha.state.tables import Tables
 
 
@@ -179,7 +179,7 @@ class TestamentApi:
 
     def _check_storable(self, realm: Realm, testament: Testament) -> None:
         """Refuse a testament that a history of its ordered topic cannot store."""
-        histories_max = (ring.bytes_max - NUMBER_BYTES for ring in self.ordered.histories(realm.name, testament.topic))
+        histories_max = self.ordered.event_sizes(realm.name, testament.topic)
         bytes_max = min(self._limits.kept_event_bytes_max, *histories_max) - OVERHEAD_BYTES
         if testament.weight > bytes_max:
             message = f"This topic's history limits a testament to {bytes_max} bytes; this one has {testament.weight}."

@@ -16,14 +16,16 @@ from wampha.routing.order.confirmations import LogWaits
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.pubsub.posting import Posting
+from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import SLICE_S, Job, Steps
 from wampha.state.apply_erasures import cookies_of, selected
-from wampha.state.commands import BELOW, SINCE, Delete, Erase, Outcome
-from wampha.state.event_table import Archive
+from wampha.state.commands import BELOW, SINCE, Clear, Delete, Entrusted, Erase, Outcome
+from wampha.state.event_table import ERASURES, Archive, erasure_mark
 from wampha.state.history import DROPS_MAX
 from wampha.state.inbox_requests import Trim, removals
 from wampha.state.inbox_table import InboxTable, News
+from wampha.state.retained_table import RetainedTable
 
 _ERASURES_MAX: Final = 1000  # in progress on one node; further ones are refused
 _STEP_EVENTS: Final = 5000  # queued ones that one step examines
@@ -40,6 +42,7 @@ class Target(NamedTuple):
     topic: str = ""
     publication: int = 0  # of the topic's only event to delete
     rewrites: bool = True  # the voters must remove the data from their files
+    is_retained: bool = False  # delete only the retained events of an exact topic, or of a prefix
 
     @property
     def needs_delete(self) -> bool:
@@ -56,9 +59,11 @@ class Amount(NamedTuple):
 
 
 class Erasures(Part):
-    """This node's deletions of histories and realms."""
+    """This node's deletions of histories, retained events and realms."""
 
-    def __init__(self, ports: Ports, *, log_waits: LogWaits, writer: EventStoreWriter, posting: Posting) -> None:
+    def __init__(
+        self, ports: Ports, *, log_waits: LogWaits, writer: EventStoreWriter, posting: Posting, clears: RetainedClears
+    ) -> None:
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._work: Final = ports.work
@@ -66,15 +71,20 @@ class Erasures(Part):
         self._log_waits: Final = log_waits
         self._writer: Final = writer
         self._posting: Final = posting
+        self._clears: Final = clears
         self._under_way = 0
 
     def spares_queues(self, target: Target) -> bool:
         """Return True if inboxes may keep events of the target, because they were not searched (rule 238)."""
+        if target.is_retained:
+            return False
         table = self._ledger.tables.kept.inboxes.get(target.realm)
         return bool(target.match and table and table.events) and not (target.rewrites and self._posting.may_extend)
 
     def covers_jobs(self, target: Target) -> bool:
         """Return True if the target has topics of a job queue. Its finished jobs are then only in the journals."""
+        if target.is_retained:
+            return False
         is_topic = target.match == EXACT and "*" not in target.topic and all(target.topic.split("."))
         if not is_topic and target.match != BELOW:  # a pattern names a history, and deletes no job
             return False
@@ -85,9 +95,12 @@ class Erasures(Part):
         tables = self._ledger.tables
         archive = tables.kept.of(target.realm) or Archive()
         histories = archive.histories
+        if target.is_retained:
+            return Amount(_count_retained(archive.retained, target), 0, 0)
         if not target.match:
             events = sum(len(history.events) for history in histories.values())
-            cookies, inboxes = sum(1 for _ in cookies_of(tables, target.realm)), tables.kept.inboxes.get(target.realm)
+            cookies = sum(1 for _ in cookies_of(tables, target.realm))
+            inboxes = tables.kept.inboxes.get(target.realm)
             return Amount(len(archive.retained), events, cookies, 0 if inboxes is None else inboxes.sessions)
         if target.needs_delete:
             return Amount(0, len(selected(archive, *target[1:4])), 0)
@@ -105,6 +118,9 @@ class Erasures(Part):
             raise Unavailable("Too many deletions of stored data are in progress on this node; try again later.")
         if target.needs_delete and self._ledger.tables.readable() < SINCE[Delete]:
             raise Unavailable("Nothing was deleted: a node's release cannot delete by id or prefix. Upgrade all nodes.")
+        if target.is_retained:
+            self._clear_retained(target, done)
+            return
         self._under_way += 1
         table = self._ledger.tables.kept.inboxes.get(target.realm)
         self._start(target, table.serial if table and target.match and target.rewrites else 0, done)
@@ -112,6 +128,17 @@ class Erasures(Part):
     def reset(self) -> None:
         """Forget the deletions in progress. Called when the cluster has declared this node dead."""
         self._under_way = 0
+
+    def _clear_retained(self, target: Target, done: Done) -> None:
+        def on_cleared() -> None:
+            mark = Entrusted(ERASURES, erasure_mark(target.realm, self._clock.wall_ms()), True, ())
+            self._writer.keep_all([mark] if target.rewrites else [], partial(done, None))
+
+        clear = Clear(target.realm, target.match, target.topic)
+        if target.match == EXACT:
+            self._writer.keep_all([clear], on_cleared)
+        else:
+            self._clears.clear(clear, on_cleared)
 
     def _start(self, target: Target, last: int, done: Done) -> None:
         self._work.run(self, Job(self._unqueue(target, last, done)))
@@ -153,6 +180,12 @@ class Erasures(Part):
             self._log_waits.when_safe(index, partial(done, None))
         else:
             done(Unavailable(_UNCONFIRMED))
+
+
+def _count_retained(table: RetainedTable, target: Target) -> int:
+    if target.match == EXACT:
+        return int(target.topic in table)
+    return sum(len(part.topics(*search)) for part, *search in table.view(target.match, target.topic).searches())
 
 
 def _find_queued(table: InboxTable, target: Target, last: int, requests: list[Trim]) -> Steps:

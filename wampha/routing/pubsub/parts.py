@@ -24,5 +24,7 @@ class StoreParts(Group):
         self.room: Final = StoreRoom(ports, queries)
         self.posting: Final = Posting(ports)
         self.clears: Final = RetainedClears(ports, writer=self.writer)
-        self.erasures: Final = Erasures(ports, log_waits=order.log_waits, writer=self.writer, posting=self.posting)
+        self.erasures: Final = Erasures(
+            ports, log_waits=order.log_waits, writer=self.writer, posting=self.posting, clears=self.clears
+        )
         self._cut_log: Final = CutLog(ports)

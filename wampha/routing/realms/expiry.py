@@ -200,10 +200,10 @@ class HistoryExpiry(_Expiry):
         before_ms = ages.deletion_cutoff_ms(former)
         if self._writes_notes and not former.expired(before_ms, 1) and ages.is_blocked(former):
             match, uri = pattern
-            options = shlex.join(("--realm", realm, "--history", uri, "--match", match))
-            self._ports.counters.problems.report(
-                "expiry_blocked", _BLOCKED.format(options), options, for_s=3 * _NOTES_S
-            )
+            is_public = self._ports.stores.public_name(realm) == realm  # the status must name no tenant
+            options = shlex.join(("--realm", realm if is_public else "REALM", "--history", uri, "--match", match))
+            message = _BLOCKED.format(options) + ("" if is_public else "; `wampha stored` shows its realm")
+            self._ports.counters.problems.report("expiry_blocked", message, options, for_s=3 * _NOTES_S)
         return before_ms
 
     def _delete(self, deletions: list[_Deletion], done: _Done) -> None:

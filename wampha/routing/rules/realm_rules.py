@@ -11,7 +11,7 @@ from wampha.routing.rules.client_features import Undeclared
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.slow_policy import SlowPolicy
-from wampha.routing.store_settings import Pattern, QueueRule, Section
+from wampha.routing.store_settings import EventLimit, Pattern, QueueRule, Section
 from wampha.state.commands import ExtendedRing, Ring
 
 
@@ -34,6 +34,7 @@ class RealmRules:
     undeclared: Undeclared = Undeclared.REFUSED
     call_queue_max: int = 0  # calls that may queue for a callee with limited `concurrency`
     histories: tuple[Ring, ...] = ()  # the topics that have an event history
+    event_limits: tuple[EventLimit, ...] = ()
     history_as_list: bool = False  # return histories in Crossbar's format
     sessions_like_crossbar: bool = False  # `wamp.session.*` uses Crossbar's format
     resumption: ResumptionRules | None = None  # None: sessions end with their connection
@@ -68,4 +69,5 @@ def sections_of(realms: Sequence[RealmRules], templates: Sequence[RealmTemplate]
 
 
 def _section(rules: RealmRules, pattern: Pattern | None) -> Section:
-    return Section(rules.name, pattern, tuple(map(ExtendedRing.of, rules.histories)), rules.queues)
+    histories = tuple(map(ExtendedRing.of, rules.histories))
+    return Section(rules.name, pattern, histories, rules.queues, rules.event_limits)

@@ -66,10 +66,10 @@ class Site(World):
         self.broken.append({one, two})
         self.network.reset_between(one, two)
 
-    def dial(self, node: str, protocol: Any) -> Any:
+    def dial(self, node: str, protocol: Any, port: int = 8080) -> Any:
         factory = ClientFactory()
         factory.noisy, factory.buildProtocol = False, lambda _: protocol
-        self.reactor.connectTCP(node, 8080, factory)
+        self.reactor.connectTCP(node, port, factory)
         self.run(0.01)
         return protocol
 

@@ -107,6 +107,9 @@ class SimReactor:
     def getDelayedCalls(self) -> Sequence[DelayedCall]:  # noqa: N802 - Twisted's name
         return list(self.timers)
 
+    def callWhenRunning(self, call: Callable[[], object]) -> None:  # noqa: N802 - Twisted's name
+        call()
+
     # ---- IReactorTCP
 
     def listenTCP(self, port: int, factory: Any, backlog: int = 50, interface: str = "") -> Port:  # noqa: N802

@@ -18,7 +18,9 @@ from tests.support.nodes import client_settings
 from tests.support.pki import IS_CA, Chain, crl, issue, pem, save
 from wampha.cli.configure.check import check
 from wampha.config.load import Loaded, examine
+from wampha.config.schema import Settings
 from wampha.errors import ConfigError
+from wampha.node.certificates import file_digests
 from wampha.transport.crl_file import CrlFile
 from wampha.transport.tls import Trust
 
@@ -79,6 +81,30 @@ def test_each_list_of_a_joined_file_applies(tmp_path: Path) -> None:
             for joined in (first + second, second + first):
                 found = trust(tmp_path, revoked=joined)
                 assert (found.revoked, found.warnings) == (expected, [])
+
+
+def with_two_files(folder: Path, first: bytes, second: bytes) -> Settings:
+    """Return the settings of a listener whose `crl` names two files."""
+    settings = client_settings(8080)
+    settings["listeners"][0]["tls"] = {**save(folder, "a", GOOD), "client_ca": "cas", "crl": ["first", "second"]}
+    files = {"cas": CA_PEM, "first": first, "second": second, "a.yaml": json.dumps(settings).encode()}
+    for name, content in files.items():
+        (folder / name).write_bytes(content)
+    return examine(folder / "a.yaml").settings
+
+
+def test_each_of_two_files_revokes(tmp_path: Path) -> None:
+    other = issue("b", by=CA)
+    expected = trust(tmp_path, revoked=crl(CA, GOOD, other)).revoked
+    assert Trust(with_two_files(tmp_path, LIST, crl(CA, other)).listeners[0].tls).revoked == expected
+
+
+def test_a_reload_notices_a_change_of_either_file(tmp_path: Path) -> None:
+    empty = crl(CA)
+    before = file_digests(with_two_files(tmp_path, empty, empty))
+    for lists in ((LIST, empty), (empty, LIST)):
+        after = file_digests(with_two_files(tmp_path, *lists))
+        assert [key.rpartition(".")[2] for key in after if after[key] != before[key]] == ["crl"]
 
 
 def test_an_unreadable_part_beside_a_list_is_a_warning(tmp_path: Path) -> None:

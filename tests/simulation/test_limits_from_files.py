@@ -1,0 +1,259 @@
+"""A limit in a configuration file reaches the code that enforces it. Each test compares two values."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import pytest
+
+from tests.simulation.file_site import LISTENER, USER, FileSite, realm
+from tests.support.wampclient import (
+    AUTHENTICATE,
+    CALL,
+    CHALLENGE,
+    EVENT,
+    HELLO,
+    ROLES,
+    AnsweredError,
+    ConnectionEndedError,
+    connect,
+)
+from wampha.limits import KIB, MIB
+
+TENANTS = [{"name": "tenant.*", "roles": [USER]}]
+ASKING = {
+    **LISTENER,
+    "auth": {"ticket": {"type": "dynamic", "authenticator": "app.login", "authenticator-realm": "realm1"}},
+}
+
+
+def succeeds(action: Callable[[FileSite], object], nodes: int = 1, **sections: Any) -> bool:
+    """Return True if nodes with these sections refuse no part of the action."""
+    with FileSite(nodes, **sections) as site:
+        try:
+            action(site)
+        except (AnsweredError, ConnectionEndedError):
+            return False
+        return True
+
+
+def publish_deep_payload(site: FileSite) -> None:
+    site.join().publish("a", [[[[[[[1]]]]]]])
+
+
+def publish_many_elements(site: FileSite) -> None:
+    site.join().publish("a", [0] * 1500)
+
+
+def publish_to_long_topic(site: FileSite) -> None:
+    site.join().publish("a.b.c.d.e")
+
+
+def publish_large_options(site: FileSite) -> None:
+    site.join().publish("a", _note="x" * 1500)
+
+
+def exclude_two_sessions(site: FileSite) -> None:
+    site.join().publish("a", exclude=[1, 2])
+
+
+def register_twice(site: FileSite) -> None:
+    callee = site.join()
+    callee.register("a")
+    callee.register("b")
+
+
+def register_in_two_sessions(site: FileSite) -> None:
+    site.join().register("a")
+    site.join().register("b")
+
+
+def call_twice_at_once(site: FileSite) -> None:
+    callee = site.join()
+    callee.register("a")
+    caller = site.join()
+    caller.start(CALL, {}, "a")
+    caller.call("wamp.session.count")
+
+
+def open_two_realms(site: FileSite) -> None:
+    site.join(realm="tenant.a")
+    site.join(realm="tenant.b")
+
+
+def add_large_details(site: FileSite) -> None:
+    session = site.join()
+    session.call("wamp.session.modify_details", [session.id, {"note": "x" * 100}])
+
+
+def send_long_handshake(site: FileSite) -> None:
+    line = site.line()
+    line.sendall(b"GET /ws?" + b"x" * 1500 + b" HTTP/1.1\r\nHost: v0\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n")
+    line.sendall(b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n")
+    line.sendall(b"Sec-WebSocket-Protocol: wamp.2.json\r\n\r\n")
+    if not line.recv(0).startswith(b"HTTP/1.1 101"):
+        raise ConnectionEndedError
+
+
+class Case(NamedTuple):
+    """A limit, an action, a value that refuses the action, and a value that admits it."""
+
+    name: str
+    action: Callable[[FileSite], object]
+    too_low: int
+    enough: int
+
+
+ROLE_CASES = [
+    Case("session_registrations_max", register_twice, 1, 2),
+    Case("session_calls_max", call_twice_at_once, 1, 2),
+]
+NODE_CASES = [
+    *ROLE_CASES,
+    Case("nesting_depth_max", publish_deep_payload, 4, 10),
+    Case("message_elements_max", publish_many_elements, 1000, 2000),
+    Case("uri_components_max", publish_to_long_topic, 4, 5),
+    Case("options_bytes_max", publish_large_options, KIB, 2 * KIB),
+    Case("publish_receivers_max", exclude_two_sessions, 1, 2),
+    Case("realm_procedures_max", register_in_two_sessions, 1, 2),
+    Case("dynamic_realms_max", open_two_realms, 1, 2),
+    Case("session_details_bytes_max", add_large_details, 64, 256),
+    Case("undecided_bytes_max", send_long_handshake, KIB, 2 * KIB),
+]
+
+
+@pytest.mark.parametrize("case", NODE_CASES, ids=lambda case: case.name)
+def test_a_limit_of_the_node_refuses_what_exceeds_it(case: Case) -> None:
+    assert not succeeds(case.action, limits={case.name: case.too_low}, realm_templates=TENANTS)
+    assert succeeds(case.action, limits={case.name: case.enough}, realm_templates=TENANTS)
+
+
+@pytest.mark.parametrize("case", ROLE_CASES, ids=lambda case: case.name)
+def test_each_role_has_its_own_limit(case: Case) -> None:
+    def realms(own: int, other: int) -> list[dict[str, Any]]:
+        guest = {**USER, "name": "guest", "limits": {case.name: other}}
+        return [realm(roles=[guest, {**USER, "limits": {case.name: own}}])]
+
+    assert not succeeds(case.action, realms=realms(case.too_low, case.enough))
+    assert succeeds(case.action, realms=realms(case.enough, case.too_low))
+
+
+@pytest.mark.parametrize(("limit", "expected"), [(1, [2]), (2, [1, 2])])
+def test_a_pattern_gets_only_the_newest_retained_events(limit: int, expected: list[int]) -> None:
+    with FileSite(limits={"retained_events_sent_max": limit}) as site:
+        session = site.join()
+        for number in range(3):
+            session.publish(f"a.{number}", [number], retain=True)
+        reader = site.join()
+        reader.subscribe("a.", match="prefix", get_retained=True)
+        site.run(0.1)
+        reader.synchronize()
+        assert [each[4][0] for each in reader.inbox if each[0] == EVENT] == expected
+
+
+@pytest.mark.parametrize(("limit", "count"), [(KIB, 1), (2 * KIB, 2)])
+def test_the_answer_of_a_history_is_truncated(limit: int, count: int) -> None:
+    realms = [realm(history=[{"uri": "a", "limit": 10}])]
+    with FileSite(realms=realms, limits={"history_bytes_answered_max": limit}) as site:
+        session = site.join()
+        for _ in range(3):
+            session.publish("a", ["x" * 800])
+        events = session.call("wamp.subscription.get_events", [session.subscribe("a")])[0]
+        assert len(events) == count
+
+
+def seconds_until_rejection(site: FileSite, logins: int) -> list[float]:
+    """Log in while the authenticator is missing. Return the time until each rejection, the last login first."""
+    began = site.timeline.time
+    connections = [connect(0, "rawsocket", connected=site.line()) for _ in range(logins)]
+    for connection in connections:
+        connection.send([HELLO, "realm1", {"roles": ROLES, "authmethods": ["ticket"], "authid": "ann"}])
+        assert connection.receive()[0] == CHALLENGE
+        connection.send([AUTHENTICATE, "secret", {}])
+        site.run(0.01)
+    times = []
+    for connection in reversed(connections):
+        with pytest.raises(ConnectionEndedError):
+            connection.receive()
+        times.append(site.timeline.time - began)
+    return times
+
+
+@pytest.mark.parametrize("wait_s", [1, 3])
+def test_logins_wait_for_a_missing_authenticator(wait_s: int) -> None:
+    with FileSite(listeners=[ASKING], limits={"authenticator_wait_s": wait_s}) as site:
+        assert seconds_until_rejection(site, 2) == pytest.approx([wait_s, wait_s], abs=0.5)
+
+
+@pytest.mark.parametrize(("limit", "last_s"), [(1, 0), (2, 2)])
+def test_further_logins_do_not_wait(limit: int, last_s: int) -> None:
+    with FileSite(listeners=[ASKING], limits={"authenticator_wait_s": 2, "logins_waiting_max": limit}) as site:
+        assert seconds_until_rejection(site, 2) == pytest.approx([last_s, 2], abs=0.5)
+
+
+def resume_after_large_events(site: FileSite) -> None:
+    """Let a disconnected session miss 1.2 MB of events, and resume it."""
+    away = site.join(details={"resumable": True})
+    away.subscribe("a")
+    away.close()
+    site.run(0.1)
+    publisher = site.join()
+    for _ in range(4):
+        publisher.publish("a", ["x" * 300_000])
+    site.run(0.1)
+    details = {"resumable": True, "resume-session": away.id, "resume-token": away.welcome["resume_token"]}
+    if site.join(details=details).id != away.id:
+        raise ConnectionEndedError
+
+
+@pytest.mark.parametrize(
+    ("own", "of_all", "is_resumed"), [(MIB, 2 * MIB, False), (2 * MIB, MIB, False), (2 * MIB, 2 * MIB, True)]
+)
+def test_a_session_ends_if_its_missed_events_exceed_a_limit(own: int, of_all: int, is_resumed: bool) -> None:
+    realms = [realm(resumable_sessions={"buffer_bytes": own}, slow_clients="disconnect")]
+    assert succeeds(resume_after_large_events, realms=realms, limits={"detached_bytes_max": of_all}) is is_resumed
+
+
+# ---- between nodes
+
+
+@pytest.mark.parametrize("timeout_s", [1, 2])
+def test_a_request_fails_if_the_cluster_does_not_decide(timeout_s: int) -> None:
+    with FileSite(3, limits={"decide_timeout_s": timeout_s}) as site:
+        callee = site.join()
+        site.pause("v1")
+        site.pause("v2")
+        began = site.timeline.time
+        with pytest.raises(AnsweredError):
+            callee.register("a")
+        assert site.timeline.time - began == pytest.approx(timeout_s, abs=0.4)
+
+
+@pytest.mark.parametrize("timeout_s", [0.2, 0.6])
+def test_a_query_does_not_wait_for_a_silent_node(timeout_s: float) -> None:
+    with FileSite(3, limits={"gather_timeout_s": timeout_s}) as site:
+        asking, silent = site.followers
+        session = site.join(asking)
+        subscription = site.join(silent).subscribe("a")
+        site.run(0.2)
+        site.pause(silent)
+        began = site.timeline.time
+        with suppress(AnsweredError):
+            session.call("wamp.subscription.list_subscribers", [subscription])
+        assert site.timeline.time - began == pytest.approx(timeout_s, abs=0.15)
+
+
+def ask_twice_at_once(site: FileSite) -> None:
+    subscription = site.join("v1").subscribe("a")
+    site.run(0.2)
+    session = site.join()
+    question = [CALL, {}, "wamp.subscription.list_subscribers", [subscription]]
+    for request in session.pipeline(question, question):
+        session.answer(request)
+
+
+def test_further_queries_to_other_nodes_fail() -> None:
+    assert not succeeds(ask_twice_at_once, 3, limits={"gathers_max": 1})
+    assert succeeds(ask_twice_at_once, 3, limits={"gathers_max": 2})

@@ -1,0 +1,72 @@
+"""An operator, a reload or the log interferes while jobs wait or run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+from tests.support.jobs import QUEUE, World, calls, fill, finish, number_of, realm_with
+from wampha.observe.actions.job_changes import JobChanges
+from wampha.state.commands import MoveJobs, Outcome
+
+SMS = {"name": "sms", "uri": "jobs.sms.*", "call": "sms.send"}
+
+
+def delete(world: World, publication: int) -> None:
+    request = SimpleNamespace(query={"realm": "app", "queue": "mail", "jobs": str(publication)})
+    route = JobChanges(world["a"].ledger, world["a"].router).routes()["/jobs/delete"]["POST"]
+    route.handler(request, lambda _: None)
+    world.run(0.3)
+
+
+def lose_next_outcomes(world: World) -> list[MoveJobs]:
+    """Let the log lose the next entry with outcomes, without saying so. Return a list that will hold the entry."""
+    ledger = world["a"].ledger
+    propose = ledger.propose
+    lost: list[MoveJobs] = []
+
+    def propose_or_lose(command: Any, done: Callable[[Outcome], None]) -> None:
+        if isinstance(command, MoveJobs) and command.jobs and not lost:
+            lost.append(command)
+            done(Outcome.UNKNOWN)
+        else:
+            propose(command, done)
+
+    ledger.propose = propose_or_lose
+    return lost
+
+
+def test_finished_jobs_leave_their_queue_although_the_log_loses_an_entry() -> None:
+    world = World("a")
+    worker = world.worker("a")
+    world.run(1)
+    lost = lose_next_outcomes(world)
+    fill(world, world.client("a"), 2)
+    assert finish(world, worker) == [0, 1]
+    assert lost and world.counts() == {"mail": (0, 0)}
+
+
+def test_a_job_that_is_deleted_while_it_runs_is_not_repeated() -> None:
+    world = World("a")
+    worker = world.worker("a", concurrency=2)
+    deleted, _kept = fill(world, world.client("a"), 2)
+    world.run(0.5)
+    running = calls(worker)
+    assert [number_of(call) for call in running] == [0, 1]
+    delete(world, deleted)
+    for call in running:
+        worker.error(call.request, "app.error")
+    assert finish(world, worker, seconds=3) == [1]
+
+
+def test_a_reload_corrects_the_procedure_of_one_queue_while_its_jobs_wait() -> None:
+    world = World("a", realm=realm_with(QUEUE, SMS))
+    worker = world.worker("a", "mail.deliver")
+    publisher = world.client("a")
+    fill(world, publisher, 2)
+    world.publish(publisher, 2, topic="jobs.sms.new")
+    assert finish(world, worker) == []
+    world.reload("a", realm_with(QUEUE | {"call": "mail.deliver"}, SMS))
+    assert finish(world, worker, seconds=3) == [0, 1]
+    assert world.counts() == {"mail": (0, 0), "sms": (1, 0)}

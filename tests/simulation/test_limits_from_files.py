@@ -257,3 +257,19 @@ def ask_twice_at_once(site: FileSite) -> None:
 def test_further_queries_to_other_nodes_fail() -> None:
     assert not succeeds(ask_twice_at_once, 3, limits={"gathers_max": 1})
     assert succeeds(ask_twice_at_once, 3, limits={"gathers_max": 2})
+
+
+@pytest.mark.parametrize("timeout_s", [1, 3])
+def test_a_peer_that_stays_silent_in_its_handshake_is_disconnected(timeout_s: int) -> None:
+    with FileSite(3, limits={"link_handshake_timeout_s": timeout_s}) as site:
+        silent = site.line(port=8071)
+        assert not site.run(timeout_s - 0.6, lambda: silent.is_closed)
+        assert site.run(1.3, lambda: silent.is_closed)
+
+
+@pytest.mark.parametrize("limit", [8, 9])
+def test_a_further_handshake_replaces_the_oldest(limit: int) -> None:
+    with FileSite(3, limits={"link_handshakes_max": limit}) as site:
+        silent = [site.line(port=8071) for _ in range(10)]
+        site.run(0.1)
+        assert [each.is_closed for each in silent] == [True] * (10 - limit) + [False] * limit

@@ -20,7 +20,7 @@ SECRET = "a secret of the bridge"
 
 def invocations(site: FileSite, callee: Session) -> list[list[Any]]:
     """Return the calls that have reached a callee since the last look."""
-    site.run(0.1)
+    site.run(0.01)
     callee.synchronize()
     found = [each for each in callee.inbox if each[0] == INVOCATION]
     callee.inbox.clear()
@@ -90,19 +90,21 @@ def test_an_authorizers_decision_is_cached_for_the_configured_time(cache_s: int,
         assert asked == questions
 
 
-def test_an_early_approval_that_may_not_be_cached_admits_only_one_event() -> None:
+def test_an_early_approval_that_may_not_be_cached_admits_only_one_request() -> None:
     with with_authorizer() as site:
         authorizer = site.join(port=8081)
         authorizer.register("app.authorize")
-        publisher = site.join()
-        subscriptions = [[SUBSCRIBE, {}, f"room.{number}"] for number in range(2)]
-        *_, first = publisher.pipeline(*subscriptions, [PUBLISH, {"acknowledge": True}, "a"])
-        assert answer_all(site, authorizer, True) == 3
-        publisher.answer(first)
-        second = publisher.start(PUBLISH, {"acknowledge": True}, "a")
+        member = site.join()
+        _, early = member.pipeline([SUBSCRIBE, {}, "room.1"], [SUBSCRIBE, {}, "room.2"])
+        questions = invocations(site, authorizer)
+        assert [each[4][1] for each in questions] == ["room.1", "room.2"]
+        for each in questions:
+            authorizer.connection.send([YIELD, each[1], {}, [True]])
+        member.unsubscribe(member.answer(early)[2])
+        again = member.start(SUBSCRIBE, {}, "room.2")
         assert answer_all(site, authorizer, False) == 1
         with pytest.raises(AnsweredError, match="not_authorized"):
-            publisher.answer(second)
+            member.answer(again)
 
 
 def test_the_shortest_silence_s_of_a_callees_procedures_disconnects_it() -> None:

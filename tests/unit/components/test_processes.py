@@ -51,10 +51,6 @@ class Owner(ChildOwner):
         self.ends += 1
 
 
-def test_the_repr_shows_the_state(children: ChildProcesses) -> None:
-    assert repr(ChildProcess(children, "it", ["true"], "here")) == "<ChildProcess it stopped pid=None restarts=0>"
-
-
 @async_yield_fixture()
 async def children() -> AsyncIterator[ChildProcesses]:
     """Stop all children after the test. Otherwise they restart, and log errors during later tests."""

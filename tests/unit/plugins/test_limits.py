@@ -241,3 +241,11 @@ def test_an_error_is_short_text() -> None:
     assert result.text == "\\n" * PLUGIN_TEXT_MAX
     with pytest.raises(PluginFailed):
         result_of(json.dumps({"error": "a" * 256}).encode(), Limits(), checks_payload=True)
+
+
+def test_each_plug_in_has_its_own_limit_for_answers(tmp_path: Path) -> None:
+    module = Module()
+    wasm = module.build({"long": module.answers("x" * 1500)})
+    assert Loaded(tmp_path, wasm, payload_bytes_max=2048)("long") == "x" * 1500
+    with pytest.raises(PluginFailed, match="payload_bytes_max"):
+        Loaded(tmp_path, wasm, payload_bytes_max=1024)("long")

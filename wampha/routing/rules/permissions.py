@@ -215,7 +215,7 @@ class Permissions:
         kill other sessions.
         """
         deciding = self._index.narrowest(uri)
-        if not _allow(deciding, action) or not any(_prefix_of(each).startswith(_ROUTER_PREFIXES) for each in deciding):
+        if not _allow(deciding, action) or not any(each.uri.startswith(_ROUTER_PREFIXES) for each in deciding):
             suggested = f"{uri.partition('.')[0]}.*"
             raise NotAuthorized(
                 f"To {action} {uri!r}, a role needs an explicit permission, such as one for '{suggested}'."
@@ -262,18 +262,6 @@ def verdict_of(deciding: Sequence[Permission], action: str) -> Verdict:
     trustlevel = min((each.trustlevel for each in deciding if each.trustlevel is not None), default=None)
     checks = tuple(sorted({each.payload for each in deciding if each.payload}))
     return PLAIN if not disclose and trustlevel is None and not checks else Verdict(True, disclose, trustlevel, checks)
-
-
-def _prefix_of(permission: Permission) -> str:
-    """Return the prefix that all URIs matching the permission share."""
-    return _literal(permission.uri) if permission.match == WILDCARD else permission.uri
-
-
-def _literal(wildcard: str) -> str:
-    components = wildcard.split(".")
-    if "" not in components:
-        return wildcard
-    return "".join(f"{component}." for component in components[: components.index("")])
 
 
 @dataclass(frozen=True, slots=True)

@@ -131,6 +131,8 @@ def all_imports() -> list[Import]:
 def impurity(found: Import) -> bool:
     if found.is_of("autobahn"):
         return not found.is_of(*AUTOBAHN_IN_THE_CORE)
+    if found.file == PACKAGE / "names/timestamps.py" and found.is_of("datetime"):
+        return False  # it needs the calendar, and reads no clock
     return found.is_of(*IMPURE)
 
 

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import re
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 _TEXT: Final = re.compile(
-    r"(\d{4})-(\d\d)-(\d\d)[Tt ](\d\d):(\d\d):(\d\d)(?:\.(\d{1,12}))?(?:[Zz]|([+-])(\d\d):(\d\d))", re.ASCII
+    r"(?P<year>\d{4})-(?P<month>\d\d)-(?P<day>\d\d)[Tt ]"
+    r"(?P<hour>\d\d):(?P<minute>\d\d):(?P<second>\d\d)(?:\.(?P<fraction>\d{1,12}))?"
+    r"(?:[Zz]|(?P<sign>[+-])(?P<offset_hours>\d\d):(?P<offset_minutes>\d\d))",
+    re.ASCII,
 )
-_DAY_MS: Final = 86_400_000
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND: Final = timedelta(milliseconds=1)
+# `datetime` has only the years 1 to 9999, but RFC 3339 also has the year 0. The calendar repeats after 400 years.
+_CYCLE_YEARS: Final = 400
+_CYCLE_MS: Final = timedelta(days=146_097) // _MILLISECOND
 
 
 def read_instant(text: str) -> float:
@@ -19,46 +27,41 @@ def read_instant(text: str) -> float:
     found = _TEXT.fullmatch(text)
     if found is None:
         raise ValueError("the format is not like 2025-01-31T12:00:00Z")
-    year, month, day, hour, minute, second = map(int, found.groups()[:6])
-    fraction, sign, off_hour, off_minute = found.groups()[6:]
-    days_in_month = _days_since_1970(year, month + 1, 1) - _days_since_1970(year, month, 1)
-    if not (1 <= month <= 12 and 1 <= day <= days_in_month and hour < 24 and minute < 60 and second <= 60):
+    whole_ms = _local_ms(found) - _offset_ms(found)
+    if fraction := found["fraction"]:
+        fraction_ms: float = int(fraction) * 1000 / 10 ** len(fraction)
+        return whole_ms + fraction_ms
+    return whole_ms
+
+
+def _local_ms(found: re.Match[str]) -> int:
+    """Convert a timestamp to milliseconds since 1970, ignoring its offset and its fraction of a second."""
+    year, month, day, hour, minute, second = map(int, found.group("year", "month", "day", "hour", "minute", "second"))
+    if second > 60:
         raise ValueError("no such date or time")
-    minutes = hour * 60 + minute
-    if sign:
-        if int(off_hour) > 23 or int(off_minute) > 59:
-            raise ValueError("no such time zone offset")
-        minutes -= (int(off_hour) * 60 + int(off_minute)) * (1 if sign == "+" else -1)
-    whole = _days_since_1970(year, month, day) * _DAY_MS + minutes * 60_000 + second * 1000
-    return whole + int(fraction) * 1000 / 10 ** len(fraction) if fraction else whole
+    cycles, years = divmod(year - _EPOCH.year, _CYCLE_YEARS)
+    try:
+        start_of_minute = datetime(_EPOCH.year + years, month, day, hour, minute, tzinfo=UTC)
+    except ValueError:
+        raise ValueError("no such date or time") from None
+    return cycles * _CYCLE_MS + (start_of_minute - _EPOCH) // _MILLISECOND + second * 1000
 
 
-def _days_since_1970(year: int, month: int, day: int) -> int:
-    """Convert a Gregorian date to days since 1970. Years start on 1 March here, so that a leap day comes last."""
-    year -= month < 3
-    month = (month - 3) % 12
-    return year * 365 + year // 4 - year // 100 + year // 400 + (153 * month + 2) // 5 + day - 1 - 719_468
+def _offset_ms(found: re.Match[str]) -> int:
+    """Return the time by which a timestamp's zone is ahead of UTC."""
+    if not found["sign"]:
+        return 0
+    hours = int(found["offset_hours"])
+    minutes = int(found["offset_minutes"])
+    if hours > 23 or minutes > 59:
+        raise ValueError("no such time zone offset")
+    offset_ms = timedelta(hours=hours, minutes=minutes) // _MILLISECOND
+    return offset_ms if found["sign"] == "+" else -offset_ms
 
 
 def iso(milliseconds: int) -> str:
     """Format milliseconds since 1970 as ISO 8601 in UTC: `2026-11-25T03:15:00.123Z`."""
-    seconds, thousandths = divmod(milliseconds, 1000)
-    days, seconds = divmod(seconds, 86_400)
-    year, month, day = _civil(days)
-    hours, seconds = divmod(seconds, 3600)
-    minutes, seconds = divmod(seconds, 60)
-    return f"{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{thousandths:03}Z"
-
-
-def _civil(days: int) -> tuple[int, int, int]:
-    """Convert days since 1970-01-01 to a Gregorian year, month and day.
-
-    The calculation starts years in March, so the leap day comes last. All 400-year eras have the same length.
-    """
-    era, of_era = divmod(days + 719_468, 146_097)
-    year = (of_era - of_era // 1460 + of_era // 36_524 - of_era // 146_096) // 365
-    of_year = of_era - (365 * year + year // 4 - year // 100)
-    month = (5 * of_year + 2) // 153  # 0 is March
-    day = of_year - (153 * month + 2) // 5 + 1
-    month = month + 3 if month < 10 else month - 9
-    return 400 * era + year + (month <= 2), month, day
+    cycles, rest_ms = divmod(milliseconds, _CYCLE_MS)
+    moment = _EPOCH + rest_ms * _MILLISECOND
+    year = moment.year + cycles * _CYCLE_YEARS
+    return f"{year:04}-{moment:%m-%dT%H:%M:%S}.{rest_ms % 1000:03}Z"

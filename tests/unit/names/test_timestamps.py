@@ -29,6 +29,8 @@ def test_every_instant_of_the_calendar_is_read(instant: int) -> None:
         ("1969-12-31T23:30:00-00:30", 0),
         ("2000-02-29T00:00:00Z", 951782400000),
         ("1998-12-31T23:59:60Z", 915148800000),
+        ("0000-02-29T00:00:00Z", -62162121600000),
+        ("9999-12-31T23:59:60-23:59", 253402387140000),
     ],
 )
 def test_all_forms_are_read(text: str, instant: float) -> None:

@@ -1,8 +1,6 @@
-import type { WampError } from "./values.js";
+import type { Args, Kwargs, WampError } from "./values.js";
 
-// Payloads are `any`, like the result of JSON.parse, so that an application can name its own types.
-export type Args = any[];
-export type Kwargs = Record<string, any>;
+export type { Args, Kwargs };
 
 export type Match = "exact" | "prefix" | "wildcard";
 export type State = "connecting" | "connected" | "reconnecting" | "closed";

@@ -1,4 +1,6 @@
-import type { Args, Kwargs } from "./types.js";
+// Payloads are `any`, like the result of JSON.parse, so that an application can name its own types.
+export type Args = any[];
+export type Kwargs = Record<string, any>;
 
 /** An error from the router, a callee or this client. A procedure can throw one to answer with its `uri`. */
 export class WampError extends Error {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult
@@ -28,86 +28,162 @@ class SyncJournal(AtIndex, frozen=True, tag="SyncJournal"):
     """Asks a voter to sync its journal up to an index. The answer is empty, or says why the voter has not."""
 
 
+class _Wait(NamedTuple):
+    """An acknowledgement that is due once a majority of the disks has the log up to `log_index`."""
+
+    log_index: int
+    began_at: float
+    times_out: bool
+    done: Callable[[Unavailable | None], None]
+
+
 class DiskWaits(Part):
+    """This node's publishers that wait for the disks, and what it knows about each voter's disk."""
+
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
-        # session -> (log index, start, can time out, callback) of each wait, oldest first
-        self._waits: Final[dict[Sender, deque[tuple[int, float, bool, Callable[..., None]]]]] = defaultdict(deque)
+        self._waits: Final[dict[Sender, deque[_Wait]]] = defaultdict(deque)  # session -> its waits, oldest first
         self._synced: Final[dict[str, int]] = defaultdict(int)  # voter -> the log index that its disk has
-        self._causes: Final[dict[str, str]] = {}  # voter -> the reason why its last sync failed, or ""
+        self._failures: Final[dict[str, str]] = {}  # voter -> the reason why its last sync failed, or ""
         self._asked: Final[set[Owner]] = set()  # the voters that owe an answer
-        self._ports, self._ledger, self._clock, self._queries = ports, ports.ledger, ports.clock, cluster_queries
-        self._wanted = self._on_majority = 0  # log indexes
+        self._ports = ports
+        self._ledger = ports.ledger
+        self._clock = ports.clock
+        self._queries = cluster_queries
+        self._wanted_index = 0  # the highest that a publisher has waited for
+        self._durable_index = 0  # the highest that a majority of the disks has
         self._retry_at = 0.0
         cluster_queries.answer_later(SyncJournal, self._sync, answers=str)
 
     def add(self, session: Sender, index: int, done: Callable[[Unavailable | None], None], *, times_out: bool) -> None:
         """Call `done` with None once a majority of the voters has synced the log up to `index`, or with an error."""
-        if index > self._wanted:
-            self._wanted = index
-            self._clock.call_soon(self._ask)
-        if index > self._on_majority:
-            self._waits[session].append((index, self._clock.now(), times_out, done))
+        if index > self._wanted_index:
+            self._wanted_index = index
+            self._clock.call_soon(self._ask_voters)
+        if index > self._durable_index:
+            self._waits[session].append(_Wait(index, self._clock.now(), times_out, done))
         else:
             done(None)
 
     def ticked(self) -> None:
         if self._waits and self._clock.now() >= self._retry_at:
             self._retry_at = self._clock.now() + _ANSWER_S
-            self._ask(retries=True)
-            self._ports.work.run(self, Job(in_steps(list(self._waits), self._finish)))
+            self._ask_voters(is_retry=True)
+            self._check_all_waits()
 
     def reset(self) -> None:
-        self._wanted = self._on_majority = 0
-        for table in (self._waits, self._synced, self._causes, self._asked):
-            table.clear()
+        self._wanted_index = 0
+        self._durable_index = 0
+        self._waits.clear()
+        self._synced.clear()
+        self._failures.clear()
+        self._asked.clear()
 
-    def _ask(self, *, retries: bool = False) -> None:
-        for owner in list(self._ledger.tables.up) if self._waits else ():
-            is_free = owner.name in self._ledger.voters and owner not in self._asked
-            if is_free and (retries or (self._synced[owner.name] < self._wanted and not self._causes.get(owner.name))):
-                self._asked.add(owner)
-                answered = partial(self._answered, owner, self._wanted)
-                self._queries.ask(SyncJournal(self._wanted), answered, nodes=[owner], is_limited=False)
+    # ---- asking the voters
 
-    def _answered(self, owner: Owner, index: int, result: QueryResult) -> None:
-        self._asked.discard(owner)
-        self._causes[owner.name] = result.answers.get(owner, "its release is too old" if result.unable else _SILENT)
-        if not self._causes[owner.name]:
-            self._synced[owner.name] = index
-            self._ask()
-        indexes = sorted(self._synced[name] for name in self._ledger.voters)
-        if (on_majority := indexes[(len(indexes) - 1) // 2]) > self._on_majority:
-            self._on_majority = on_majority
-            self._ports.work.run(self, Job(in_steps(list(self._waits), self._finish)))
+    def _ask_voters(self, *, is_retry: bool = False) -> None:
+        """Ask the voters that are behind to sync. Only a retry also asks those whose last sync failed."""
+        if not self._waits:
+            return
+        for node in list(self._ledger.tables.up):
+            if node.name not in self._ledger.voters or node in self._asked:
+                continue
+            is_behind = self._synced[node.name] < self._wanted_index
+            has_failed = self._failures.get(node.name)
+            if is_retry or (is_behind and not has_failed):
+                self._ask(node)
 
-    def _finish(self, session: Sender) -> int:
-        """End a session's waits that have succeeded or timed out. Return their number."""
-        waits, limits, count = self._waits[session], self._ports.limits, 0
+    def _ask(self, voter: Owner) -> None:
+        self._asked.add(voter)
+        question = SyncJournal(self._wanted_index)
+        on_answer = partial(self._on_answer, voter, question.index)
+        self._queries.ask(question, on_answer, nodes=[voter], is_limited=False)
+
+    def _on_answer(self, voter: Owner, asked_index: int, result: QueryResult) -> None:
+        """Record a voter's answer. It covers only `asked_index`, even if publishers wait for more by now."""
+        self._asked.discard(voter)
+        failure = _failure_of(voter, result)
+        self._failures[voter.name] = failure
+        if not failure:
+            self._synced[voter.name] = asked_index
+            self._ask_voters()
+        index = self._index_on_majority()
+        if index > self._durable_index:
+            self._durable_index = index
+            self._check_all_waits()
+
+    def _index_on_majority(self) -> int:
+        """Return the highest log index that more than half of the voters have synced."""
+        indexes = [self._synced[name] for name in self._ledger.voters]
+        indexes.sort(reverse=True)
+        majority = len(indexes) // 2 + 1
+        return indexes[majority - 1]
+
+    # ---- ending the waits
+
+    def _check_all_waits(self) -> None:
+        self._ports.work.run(self, Job(in_steps(list(self._waits), self._end_due_waits)))
+
+    def _end_due_waits(self, session: Sender) -> int:
+        """End a session's waits, in order, until one has neither succeeded nor failed. Return their number."""
+        waits = self._waits[session]
+        ended = 0
         while waits:
-            (index, began, times_out, done), error = waits[0], None
-            if index > self._on_majority and limits.acknowledge_on_disk:
-                if (waited_s := self._clock.now() - began) < _STALLED_S:
-                    return count
-                lacking = (name for name in self._ledger.voters if self._synced[name] < index)
-                causes = "; ".join(f"{name}: {self._causes.get(name) or _SILENT}" for name in lacking)
-                self._ports.counters.problems.report("disks_awaited", _STALLED.format(causes), for_s=2 * _STALLED_S)
-                if session.open and not (times_out and waited_s >= limits.decide_timeout_s):
-                    return count
-                error = Unavailable(_UNSYNCED.format(causes), {"outcome": "unknown"})
+            wait = waits[0]
+            error = None
+            if wait.log_index > self._durable_index and self._ports.limits.acknowledge_on_disk:
+                error = self._check_stall(session, wait)
+                if error is None:
+                    return ended
             waits.popleft()
-            done(error)
-            count += 1
+            wait.done(error)
+            ended += 1
         self._waits.pop(session, None)
-        return count
+        return ended
+
+    def _check_stall(self, session: Sender, wait: _Wait) -> Unavailable | None:
+        """Report a long wait as a problem. Return the error that ends it, or None if it continues."""
+        waited_s = self._clock.now() - wait.began_at
+        if waited_s < _STALLED_S:
+            return None
+        causes = self._describe_lagging_voters(wait.log_index)
+        self._ports.counters.problems.report("disks_awaited", _STALLED.format(causes), for_s=2 * _STALLED_S)
+        has_timed_out = wait.times_out and waited_s >= self._ports.limits.decide_timeout_s
+        if has_timed_out or not session.open:
+            return Unavailable(_UNSYNCED.format(causes), {"outcome": "unknown"})
+        return None
+
+    def _describe_lagging_voters(self, index: int) -> str:
+        causes = []
+        for name in self._ledger.voters:
+            if self._synced[name] < index:
+                cause = self._failures.get(name) or _SILENT
+                causes.append(f"{name}: {cause}")
+        return "; ".join(causes)
+
+    # ---- answering as a voter
 
     def _sync(self, question: SyncJournal, answer: Callable[[str], None], waited_s: float = 0.0) -> None:
-        ledger, journal = self._ledger, self._ledger.journal
+        """Answer with "" once this node's disk has the index, or with the reason why it does not."""
+        journal = self._ledger.journal
         if journal is None:
             answer("it has no node.data_dir")
-        elif journal.tables is ledger.tables and ledger.applied >= question.index and journal.sync(question.index):
+            return
+        is_journal_current = journal.tables is self._ledger.tables
+        is_applied = self._ledger.applied >= question.index
+        if is_journal_current and is_applied and journal.sync(question.index):
             answer("")
         elif waited_s >= _ANSWER_S:
             answer(journal.failure or "its journal is catching up")
         elif not self._queries.stopped:
             pause_s = max(_POLL_S, waited_s / 8)
             self._clock.call_later(pause_s, self._sync, question, answer, waited_s + pause_s)
+
+
+def _failure_of(voter: Owner, result: QueryResult) -> str:
+    """Return the reason why a voter has not synced, or "" if it has."""
+    if voter in result.answers:
+        answer: str = result.answers[voter]
+        return answer
+    if result.unable:
+        return "its release is too old"
+    return _SILENT

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import base64
 import hmac
-from collections.abc import Iterable
+from collections.abc import Generator, Iterable
 from functools import partial
 from hashlib import pbkdf2_hmac, sha512
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
 import attrs
 from cryptography.exceptions import InvalidKey
@@ -50,7 +50,10 @@ class TicketHolder(Holder, frozen=True):
         """
         if self.hashed is None:
             return TicketHolder("", ticket="")
-        return TicketHolder("", hashed=f"{self.hashed.rsplit('$', 2)[0]}${'A' * 22}${'A' * 43}")
+        cost_settings = self.hashed.rsplit("$", 2)[0]
+        salt = "A" * 22
+        digest = "A" * 43
+        return TicketHolder("", hashed=f"{cost_settings}${salt}${digest}")
 
     @classmethod
     def decoy(cls, authid: str, decoys: Decoys[TicketHolder]) -> TicketHolder:
@@ -70,7 +73,10 @@ class Ticket(SourceMethod[TicketHolder]):
     signed: SignedTickets | None = None
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        return (*self.source.current_digests(name, realm), *(self.signed.roles(name, realm) if self.signed else ()))
+        digests = tuple(self.source.current_digests(name, realm))
+        if self.signed:
+            digests += tuple(self.signed.roles(name, realm))
+        return digests
 
     def steps(self, request: LoginRequest, rng: RandomSource) -> Steps:
         """Ask the client for its ticket. Compare it with the configured one, or pass it to the authenticator."""
@@ -82,20 +88,32 @@ class Ticket(SourceMethod[TicketHolder]):
         if signed is not None and signed.takes(answer.signature):
             return (yield from signed.steps(answer.signature, request.realm))
         lookup = yield from self.source.find(request, METHOD, ticket=answer.signature)
-        sent = answer.signature.encode(errors="replace")
         holder = lookup.principal
-        if holder.hashed is not None:
-            check = partial(verify, sent, holder.hashed)
-            is_quick = holder.hashed.startswith(_QUICK)
-            is_correct = len(sent) <= TICKET_BYTES_MAX and (check() if is_quick else (yield Compute(check)))
-        else:
-            is_correct = holder.ticket is None or hmac.compare_digest(sent, holder.ticket.encode())
-        if not lookup.known or not is_correct:
-            unknown = "unknown authid" if signed is None else "unknown authid, and the ticket is not a token"
-            raise login_failed("wrong ticket" if lookup.known else unknown)
+        # Check a decoy's ticket too, so that the time of the answer does not show which names exist.
+        is_correct = yield from _check(answer.signature.encode(errors="replace"), holder)
+        if not lookup.known and signed is not None:
+            raise login_failed("unknown authid, and the ticket is not a token")
+        if not lookup.known:
+            raise login_failed("unknown authid")
+        if not is_correct:
+            raise login_failed("wrong ticket")
         name = request.authid or lookup.name
         extra = request.returned_extra() if static else lookup.extra
         return lookup.grant(METHOD, self.source.provider, name, self.source.digest(holder), extra)
+
+
+def _check(sent: bytes, holder: TicketHolder) -> Generator[Compute, Any, bool]:
+    """Return True if `sent` is the holder's ticket. A slow hash is computed in a thread."""
+    if holder.hashed is None:
+        if holder.ticket is None:  # an authenticator has checked it
+            return True
+        return hmac.compare_digest(sent, holder.ticket.encode())
+    if len(sent) > TICKET_BYTES_MAX:
+        return False
+    if holder.hashed.startswith(_QUICK):
+        return verify(sent, holder.hashed)
+    is_correct: bool = yield Compute(partial(verify, sent, holder.hashed))
+    return is_correct
 
 
 def hashed(ticket: str, salt: bytes) -> str:
@@ -104,13 +122,20 @@ def hashed(ticket: str, salt: bytes) -> str:
     return function.derive_phc_encoded(ticket.encode())
 
 
+def _verify_mosquitto(ticket: bytes, hashed: str) -> bool:
+    """Return True if the ticket matches `$6$salt$digest` (SHA-512) or `$7$rounds$salt$digest` (PBKDF2)."""
+    *rounds, encoded_salt, encoded_digest = hashed[3:].split("$")
+    salt = base64.b64decode(f"{encoded_salt}==")  # a decoy's base64 has no padding
+    expected = base64.b64decode(f"{encoded_digest}==")
+    if rounds:
+        return hmac.compare_digest(pbkdf2_hmac("sha512", ticket, salt, int(rounds[0])), expected)
+    return hmac.compare_digest(sha512(ticket + salt).digest(), expected)
+
+
 def verify(ticket: bytes, hashed: str) -> bool:
     """Return True if the ticket matches a hash that the configuration has admitted. Takes up to seconds."""
-    if hashed.startswith(("$6$", "$7$")):  # Mosquitto's SHA-512 and PBKDF2
-        *rounds, salt, expected = hashed[3:].split("$")
-        raw = base64.b64decode(f"{salt}==")  # a decoy's base64 has no padding
-        found = pbkdf2_hmac("sha512", ticket, raw, int(*rounds)) if rounds else sha512(ticket + raw).digest()
-        return hmac.compare_digest(found, base64.b64decode(f"{expected}=="))
+    if hashed.startswith(("$6$", "$7$")):
+        return _verify_mosquitto(ticket, hashed)
     try:
         Argon2id.verify_phc_encoded(ticket, hashed)
     except (InvalidKey, ValueError):

@@ -22,7 +22,9 @@ class CertificateHolder(Holder, frozen=True):
     realm: str | None = None
 
     def current_digests(self) -> tuple[bytes, ...]:
-        return tuple(map(self.digest_for, sorted(self.fingerprints or {""})))
+        if not self.fingerprints:
+            return (self.digest_for(""),)
+        return tuple(self.digest_for(each) for each in sorted(self.fingerprints))
 
     def digest_for(self, fingerprint: str) -> bytes:
         """Return a hash of authid, role, realm and this fingerprint. A reload uses it to detect changes."""
@@ -42,29 +44,41 @@ class Tls:
         certificate = request.certificate
         if certificate is None:
             raise login_failed("no client certificate")
-        holder, listed = self.find(certificate)
+        holder, fingerprint = self.find(certificate)
         if holder is None:
             raise login_failed(f"unknown certificate {certificate.common_name or 'without a name'}")
-        proved = Proved(METHOD, holder.authid, holder.digest_for(listed))
-        return Grant(holder.authid, holder.role, METHOD, STATIC, proved=proved, verified=True).within(holder.realm)
+        proved = Proved(METHOD, holder.authid, holder.digest_for(fingerprint))
+        grant = Grant(holder.authid, holder.role, METHOD, STATIC, proved=proved, verified=True)
+        return grant.within(holder.realm)
         yield  # a generator, like all methods
 
     def find(self, certificate: Certificate) -> tuple[CertificateHolder | None, str]:
         """Return the principal that a certificate logs in as, and the fingerprint if the principal lists it."""
-        listed = next(filter(self._by_fingerprint.__contains__, (certificate.sha256, certificate.sha1)), "")
-        holder = self._by_fingerprint.get(listed) or self._named(certificate.common_name)
-        return None if holder and holder.fingerprints and not listed else holder, listed
+        for fingerprint in (certificate.sha256, certificate.sha1):
+            if fingerprint in self._by_fingerprint:
+                return self._by_fingerprint[fingerprint], fingerprint
+        holder = self._named(certificate.common_name)
+        if holder is not None and holder.fingerprints:  # it admits only the certificates that it lists
+            return None, ""
+        return holder, ""
 
     def _named(self, name: str) -> CertificateHolder | None:
-        if name in self._by_authid or self._role is None or name in ("", ROUTER_AUTHID):
-            return self._by_authid.get(name)
+        """Return the configured principal of this name, or else one with the default role, if the name may get that."""
+        if name in self._by_authid:
+            return self._by_authid[name]
+        if self._role is None or name in ("", ROUTER_AUTHID):
+            return None
         # A principal with one of several common names may be a lock-out, and its name may be a whole group's.
-        is_ambiguous = not self._by_authid.keys().isdisjoint(re.split(",(?! )", name))  # "Doe, Jo" is one name
-        return None if is_ambiguous else CertificateHolder(name, self._role, frozenset())
+        common_names = re.split(",(?! )", name)  # "Doe, Jo" is one name
+        if any(each in self._by_authid for each in common_names):
+            return None
+        return CertificateHolder(name, self._role, frozenset())
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         holder = self._named(name)
-        return () if holder is None or holder.realm not in (None, realm) else holder.current_digests()
+        if holder is None or holder.realm not in (None, realm):
+            return ()
+        return holder.current_digests()
 
 
 class PresentedCertificate(SourceMethod[Any]):
@@ -76,7 +90,9 @@ class PresentedCertificate(SourceMethod[Any]):
         if certificate is None:
             raise login_failed("no client certificate")
         lookup = yield from self.source.find(request, METHOD)
-        authid = (None if lookup.unverified else lookup.authid) or certificate.common_name or certificate.sha256
+        authid = certificate.common_name or certificate.sha256
+        if lookup.authid and not lookup.unverified:
+            authid = lookup.authid
         principal = lookup.principal
         proved = Proved(METHOD, "", self.source.digest(principal), lookup.expires_ms)
         verified = not (lookup.unverified and certificate.common_name)  # some CAs sign any common name

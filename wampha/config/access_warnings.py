@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from wampha.config.paths import BridgePath
@@ -34,7 +34,7 @@ def _auth_procedures(sections: Sequence[RealmRules]) -> Iterator[tuple[PathInFil
 
 
 def _problem(procedure: AuthProcedure, realm: str) -> str | None:
-    roles = ", ".join(f'"{role}"' for role in sorted(procedure.permitted))
+    roles = _quoted(procedure.permitted)
     remedy = f"Give only its provider's role this permission: {{uri: {procedure.uri}, allow: {{register: true}}}}"
     if not roles:
         return None
@@ -45,13 +45,14 @@ def _problem(procedure: AuthProcedure, realm: str) -> str | None:
             f"{remedy}"
         )
     if procedure.purpose is CODEC:  # release 0.8 did not reserve it, so such a role may be its provider
-        refused = ", ".join(f'"{role}"' for role in sorted(procedure.permitted - procedure.providers))
-        message = (
+        refused = _quoted(procedure.permitted - procedure.providers)
+        if not refused:
+            return None
+        return (
             f'in realm "{realm}", clients with the role {refused} cannot register {procedure.uri}, although a pattern '
             f"allows it. If that is intended, give the role the permission {{uri: {procedure.uri}}}, which allows "
             "nothing; otherwise also add allow: {register: true}"
         )
-        return message if refused else None
     if not procedure.providers and not procedure.has_components:
         return (
             f'in realm "{realm}", the role {roles} cannot register {procedure.uri}, because another realm reserves it. '
@@ -65,18 +66,24 @@ def _callers(settings: Settings, sections: Sequence[RealmRules]) -> Iterator[tup
     warnings: dict[PathInFile, str] = {}
     functions = {each.procedure for each in settings.components}  # these refuse all other callers themselves
     for rules in sections:
-        for procedure in (each for each in rules.auth_procedures if each.uri not in functions):
+        for procedure in rules.auth_procedures:
+            if procedure.uri in functions:
+                continue
             if message := _posing(rules, "call", procedure.uri, procedure.purpose.callers_power):
                 warnings.setdefault(procedure.key, message)
     yield from warnings.items()
 
 
 def _publishers_of_failed_jobs(settings: Settings, sections: Sequence[RealmRules]) -> Iterator[tuple[PathInFile, str]]:
-    realms = [(key, *each) for key in ("realms", "realm_templates") for each in enumerate(getattr(settings, key))]
-    for (key, index, realm), rules in zip(realms, sections, strict=True):
+    paths = [("realms", index) for index in range(len(settings.realms))]
+    paths += [("realm_templates", index) for index in range(len(settings.realm_templates))]
+    realms = (*settings.realms, *settings.realm_templates)
+    for path, realm, rules in zip(paths, realms, sections, strict=True):
         for number, queue in enumerate(realm.queues):
-            if queue.failed and (message := _posing(rules, "publish", queue.failed, "pose as a failed job")):
-                yield (key, index, "queues", number, "failed"), message
+            if not queue.failed:
+                continue
+            if message := _posing(rules, "publish", queue.failed, "pose as a failed job"):
+                yield (*path, "queues", number, "failed"), message
 
 
 def _posing(rules: RealmRules, action: str, uri: str, power: str) -> str | None:
@@ -85,7 +92,7 @@ def _posing(rules: RealmRules, action: str, uri: str, power: str) -> str | None:
     roles = {role for role, deciding in grants if all(each.uri != uri for each in deciding)}
     if not roles:
         return None
-    names = ", ".join(f'"{role}"' for role in sorted(roles))
+    names = _quoted(roles)
     return (
         f'lets every client with the role {names} in realm "{rules.name}" {VERBS.get(action, action)} {uri}, and so '
         f"{power}. Give that role the permission {{uri: {uri}}}, which allows nothing. Add "
@@ -93,17 +100,29 @@ def _posing(rules: RealmRules, action: str, uri: str, power: str) -> str | None:
     )
 
 
+def _quoted(roles: Iterable[str]) -> str:
+    return ", ".join(f'"{role}"' for role in sorted(roles))
+
+
 def _shared_secrets(settings: Settings) -> Iterator[tuple[PathInFile, str]]:
     """Warn if HTTP bridges with different roles or realms share a secret, since signatures do not cover the path."""
-    first: dict[tuple[str, str], BridgePath] = {}
+    first_users: dict[tuple[str, str], BridgePath] = {}  # (key, secret) -> the first bridge that has it
+    for path, bridge in _bridges(settings):
+        for key in ("secret", "github_secret"):
+            secret = getattr(bridge, key, None)
+            if not secret:
+                continue
+            first = first_users.setdefault((key, secret), bridge)
+            if first.realm != bridge.realm or first.role != bridge.role:
+                yield (
+                    (*path, key),
+                    f"is also the secret of {first.path}, which has another role or realm. A signature does "
+                    "not cover the path, so each accepts the other's requests. Give each path its own secret",
+                )
+
+
+def _bridges(settings: Settings) -> Iterator[tuple[PathInFile, BridgePath]]:
     for index, listener in enumerate(settings.listeners):
         for at, path in enumerate(listener.paths):
-            for key in ("secret", "github_secret"):
-                if isinstance(path, BridgePath) and (secret := getattr(path, key, None)):
-                    other = first.setdefault((key, secret), path)
-                    if (other.realm, other.role) != (path.realm, path.role):
-                        yield (
-                            ("listeners", index, "paths", at, key),
-                            f"is also the secret of {other.path}, which has another role or realm. A signature does "
-                            "not cover the path, so each accepts the other's requests. Give each path its own secret",
-                        )
+            if isinstance(path, BridgePath):
+                yield ("listeners", index, "paths", at), path

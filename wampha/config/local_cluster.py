@@ -52,8 +52,10 @@ class LocalCluster:
         if not CAN_RESERVE_PORTS:
             self.close()  # only now, so that all free ports differ
         for name, content in files.items():
-            _list_other_nodes(content, [other for other in files.values() if other is not content])
-            (draft := self._directory / "draft").write_text(yaml.safe_dump(content, sort_keys=False))
+            others = [other for other in files.values() if other is not content]
+            _list_other_nodes(content, others)
+            draft = self._directory / "draft"
+            draft.write_text(yaml.safe_dump(content, sort_keys=False))
             draft.chmod(0o600)
             draft.replace(self.nodes[name]["config"])
         return loaded.warnings
@@ -79,37 +81,56 @@ class LocalCluster:
         return loaded, json.dumps(document.data)
 
     def _derive(self, name: str, settings: Settings, data: dict[str, Any]) -> dict[str, Any]:
-        node = data.setdefault("node", {})
-        run_dir = str(self._directory / name)
-        node.update(name=name, workers=1, watch_files_s=0.5)
-        node["run_dir"] = run_dir if len(run_dir.encode()) <= _RUN_DIR_LENGTH else None
-        self.private.update(map(Path, filter(None, (settings.node.data_dir, settings.node.run_dir))))
-        if settings.node.data_dir:
-            parent = self._directory if self._isolated else Path(settings.node.data_dir)
-            node["data_dir"] = str(parent / f"{name}-of-{len(self.names)}")  # other voters would not accept the data
-        peers = {each: self._port(each, "cluster", 0, _HOST) for each in self.names}
-        voters = [{"name": each, "address": f"{_HOST}:{peers[each]}"} for each in self.voters]
-        listen = f"tcp:{peers[name]}:interface={_HOST}"
-        advertise = f"{_HOST}:{peers[name]}"
-        data["cluster"] = {**self._shared, "listen": listen, "advertise": advertise, "voters": voters}
+        """Change a copy of the configuration's `data` into one node's file, and record the node's addresses."""
+        self._adapt_node_section(name, settings, data.setdefault("node", {}))
+        data["cluster"] = self._cluster_section(name)
         data["log"] = {**data.get("log", {}), "format": "json"}
 
         monitoring = settings.monitoring.endpoint if settings.monitoring else _DASHBOARD
         offset = self._offset(name, [monitoring, *(each.endpoint for each in settings.listeners)])
-        port = self._port(name, "monitoring", self._wanted(monitoring, offset), _HOST)
-        dashboard = {"endpoint": f"tcp:{port}:interface={_HOST}", "url": f"http://{_HOST}:{port}/"}
-        data["monitoring"] = {**(data.get("monitoring") or {"show_clients": True}), **dashboard}
-        if not data["monitoring"].get("auth"):
-            self._add_operator(data)
+        dashboard = self._adapt_monitoring(name, self._wanted(monitoring, offset), data)
         urls = []
         ports = []
-        for index, (listener, section) in enumerate(zip(settings.listeners, data["listeners"], strict=True)):
-            section["endpoint"], at = self._endpoint(name, index, listener.endpoint, offset)
-            ports.append(at)
-            urls += [_base(section) + path for path in listener.websocket_paths[:1] if at]
+        for index, listener in enumerate(settings.listeners):
+            section = data["listeners"][index]
+            endpoint, port = self._endpoint(name, index, listener.endpoint, offset)
+            section["endpoint"] = endpoint
+            ports.append(port)
+            if port and listener.websocket_paths:
+                urls.append(_base(section) + listener.websocket_paths[0])
         config = str(self._directory / f"{name}.yaml")
-        self.nodes[name] = {"urls": urls, "ports": ports, "dashboard": dashboard["url"], "config": config}
+        self.nodes[name] = {"urls": urls, "ports": ports, "dashboard": dashboard, "config": config}
         return data
+
+    def _adapt_node_section(self, name: str, settings: Settings, node: dict[str, Any]) -> None:
+        run_dir = str(self._directory / name)
+        node.update(name=name, workers=1, watch_files_s=0.5)
+        node["run_dir"] = run_dir if len(run_dir.encode()) <= _RUN_DIR_LENGTH else None
+        for directory in (settings.node.data_dir, settings.node.run_dir):
+            if directory:
+                self.private.add(Path(directory))
+        if settings.node.data_dir:
+            parent = self._directory if self._isolated else Path(settings.node.data_dir)
+            node["data_dir"] = str(parent / f"{name}-of-{len(self.names)}")  # other voters would not accept the data
+
+    def _cluster_section(self, name: str) -> dict[str, Any]:
+        ports = {each: self._port(each, "cluster", 0, _HOST) for each in self.names}
+        return {
+            **self._shared,
+            "listen": f"tcp:{ports[name]}:interface={_HOST}",
+            "advertise": f"{_HOST}:{ports[name]}",
+            "voters": [{"name": each, "address": f"{_HOST}:{ports[each]}"} for each in self.voters],
+        }
+
+    def _adapt_monitoring(self, name: str, wanted_port: int, data: dict[str, Any]) -> str:
+        """Give a node its own dashboard, and return the URL."""
+        port = self._port(name, "monitoring", wanted_port, _HOST)
+        url = f"http://{_HOST}:{port}/"
+        section = data.get("monitoring") or {"show_clients": True}
+        data["monitoring"] = {**section, "endpoint": f"tcp:{port}:interface={_HOST}", "url": url}
+        if not section.get("auth"):
+            self._add_operator(data)
+        return url
 
     def _add_operator(self, data: dict[str, Any]) -> None:
         """Add an operator who may watch and trace in every realm. All local users get it, so it may change nothing."""
@@ -121,15 +142,16 @@ class LocalCluster:
 
     def _offset(self, name: str, endpoints: list[str]) -> int:
         """Return the distance of a node's ports from the configured ones, so that no two nodes share a port."""
-        ports = {address.port for address in map(bind_address, endpoints) if address} - {0}
-        numbers = len(self.names)
-        gaps = {one - other for one in ports for other in ports if one and other}
-        step = next((step for step in (1, 10, 100) if gaps.isdisjoint(range(step, step * numbers, step))), 1000)
-        return step * self.names.index(name)
+        addresses = [bind_address(endpoint) for endpoint in endpoints]
+        ports = {address.port for address in addresses if address and address.port}
+        return _port_step(ports, len(self.names)) * self.names.index(name)
 
     def _wanted(self, endpoint: str, offset: int) -> int:
+        """Return the port that a node should use for a configured endpoint, or 0 for any free one."""
         address = bind_address(endpoint)
-        return address.port + offset if address and address.port and not self._isolated else 0
+        if self._isolated or not address or not address.port:
+            return 0
+        return address.port + offset
 
     def _endpoint(self, name: str, index: int, endpoint: str, offset: int) -> tuple[str, int | None]:
         """Return a listener's endpoint at one node, and its TCP port."""
@@ -150,7 +172,9 @@ class LocalCluster:
         outgoing connection while the node is down.
         """
         if (name, purpose) not in self._ports:
-            self._reserved.append(reservation := socket.socket(socket.AF_INET6 if ":" in interface else socket.AF_INET))
+            family = socket.AF_INET6 if ":" in interface else socket.AF_INET
+            reservation = socket.socket(family)
+            self._reserved.append(reservation)
             try:
                 reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(wanted))
                 reservation.bind((interface, wanted))
@@ -163,10 +187,22 @@ class LocalCluster:
         return self._ports[name, purpose]
 
 
+def _port_step(ports: set[int], node_count: int) -> int:
+    """Return the smallest of 1, 10, 100 and 1000 by which each node can shift all ports without a collision."""
+    gaps = {one - other for one in ports for other in ports}
+    for step in (1, 10, 100):
+        shifts = [step * number for number in range(1, node_count)]
+        if gaps.isdisjoint(shifts):
+            return step
+    return 1000
+
+
 def _list_other_nodes(data: dict[str, Any], others: list[dict[str, Any]]) -> None:
     """Repeat the relative URLs in each `nodes.json` for the other nodes, so that a page can fail over."""
     for index, listener in enumerate(data["listeners"]):
-        for path in () if listener["endpoint"].startswith("unix:") else listener.get("paths", ()):
+        if listener["endpoint"].startswith("unix:"):
+            continue
+        for path in listener.get("paths", ()):
             if path["path"].endswith("/nodes.json") and isinstance(path.get("value"), list):
                 relative = [each for each in path["value"] if isinstance(each, str) and "//" not in each]
                 bases = [_base(other["listeners"][index]) + path["path"] for other in others]
@@ -178,5 +214,8 @@ def _base(listener: dict[str, Any]) -> str:
     address = bind_address(listener["endpoint"])
     assert address is not None
     host = {"": _HOST, "0.0.0.0": _HOST, "::": "::1"}.get(address.interface, address.interface)
-    scheme = "wss" if listener.get("tls") or listener["endpoint"].startswith("ssl:") else "ws"
-    return f"{scheme}://{f'[{host}]' if ':' in host else host}:{address.port}"
+    if ":" in host:
+        host = f"[{host}]"
+    has_tls = listener.get("tls") or listener["endpoint"].startswith("ssl:")
+    scheme = "wss" if has_tls else "ws"
+    return f"{scheme}://{host}:{address.port}"

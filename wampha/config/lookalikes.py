@@ -30,8 +30,6 @@ _USER_WORDS: Final = re.compile(r"auth_?id|(?:user|client)[_.]?(?:id|name)?|name
 # Keys whose values go unchanged to browsers or programs.
 _OPAQUE_KEYS: Final = ("value", "extra", "command", "success_response", "error_response")
 
-_ENVIRONMENT: Final = "environment"  # its values may contain line breaks and other whitespace on purpose
-_PLUGIN_CONFIG: Final = (("plugins",), ("config",))  # so may these, such as a schema from a file
 _DOCUMENTS: Final = ("public_keys", "ca")  # the keys of a token issuer that take a file's whole text
 _LAYOUT: Final = re.compile(r"^\ufeff|[\t\r\n]")
 
@@ -43,21 +41,32 @@ def report(document: Document, *, variables: bool = True) -> None:
     `variables=False`, don't report strings that look like variables or wildcards: Crossbar takes them literally too.
     """
     has_errors = bool(document.problems)
-    add = document.report if has_errors else document.warn
     has_mqtt = any(text == MQTT and "protocols" in path for path, text in _strings(document.data, ()))
     signs = _FOREIGN_WILDCARDS - {"%"} if has_mqtt else _FOREIGN_WILDCARDS  # `%` is the name of an empty level
     for path, text in _strings(document.data, ()):
-        written = variables and not isinstance(text, ReferencedValue)  # skip values from references
-        message = (
-            (misspelling(path, text) or _variable(path, text) or _wildcard(path, text, signs)) if written else None
-        )
-        if message is None and _ENVIRONMENT not in path and (path[:1], path[2:3]) != _PLUGIN_CONFIG:
-            is_document = path[:1] == ("tokens",) and path[-1] in _DOCUMENTS
-            message = _typography(_LAYOUT.sub("", text) if is_document else text) or _padding(path, text)
-        if message is not None and is_secret(path) and not has_errors:
+        message = None
+        if variables and not isinstance(text, ReferencedValue):
+            message = misspelling(path, text) or _variable(path, text) or _wildcard(path, text, signs)
+        if message is None:
+            message = _stray_characters(path, text)
+        if message is None:
+            continue
+        if has_errors:
+            document.report(path, message)
+        elif is_secret(path):
             document.warn_further(path, message)  # the mode of its file may have a warning too
-        elif message is not None:
-            add(path, message)
+        else:
+            document.warn(path, message)
+
+
+def _stray_characters(path: PathInFile, text: str) -> str | None:
+    """Return a warning about typographic quotes, invisible characters or spaces around a secret, or None."""
+    is_plugin_config = path[:1] == ("plugins",) and path[2:3] == ("config",)
+    if "environment" in path or is_plugin_config:
+        return None  # such values may contain line breaks and other whitespace on purpose
+    is_document = path[:1] == ("tokens",) and path[-1] in _DOCUMENTS
+    content = _LAYOUT.sub("", text) if is_document else text
+    return _typography(content) or _padding(path, text)
 
 
 def _strings(data: Any, path: PathInFile) -> Iterator[tuple[PathInFile, str]]:
@@ -95,21 +104,33 @@ def misspelling(path: PathInFile, text: str) -> str | None:
     for found in _ANY_PLACEHOLDER.finditer(text):
         word = found[found.lastindex or 0]
         literally = f'"{found[0]}" is used literally'
-        before = text[: found.start()]
-        after = text[found.end() :]
-        is_whole = before.rstrip("*")[-1:] in ("", ".") and after.lstrip("*")[:1] in ("", ".")
-        is_client = word.lower().startswith("c")
-        meant, example = (CLIENT_ID, "the MQTT client id") if is_client else (PLACEHOLDER, "the user's name")
         if not _USER_WORDS.fullmatch(word):
-            if found[0][0] in "{<" and (before or after) and is_permission:  # others may be variables or plain text
+            is_bracketed_part = found[0].startswith(("{", "<")) and found[0] != text
+            if is_permission and is_bracketed_part:  # others may be variables or plain text
                 return f"{literally}: the placeholders are {PLACEHOLDER} and {CLIENT_ID}; write the value, or * for any"
-        elif not is_permission:
+            continue
+        if word.lower().startswith("c"):
+            meant = CLIENT_ID
+            meaning = "the MQTT client id"
+        else:
+            meant = PLACEHOLDER
+            meaning = "the user's name"
+        if not is_permission:
             return f"{literally}: {meant} works only in permissions; write * to match all users"
-        elif not is_whole:
-            return f'{literally}; for {example}, write {meant} as a whole component: "user.{meant}.*"'
-        elif found[0] != meant:
-            return f"{literally}; for {example}, write {meant} in its place"
+        if not _is_whole_component(found):
+            return f'{literally}; for {meaning}, write {meant} as a whole component: "user.{meant}.*"'
+        if found[0] != meant:
+            return f"{literally}; for {meaning}, write {meant} in its place"
     return None
+
+
+def _is_whole_component(found: re.Match[str]) -> bool:
+    """Return True if only stars stand between the match and the dots or ends of its URI."""
+    before = found.string[: found.start()].rstrip("*")
+    after = found.string[found.end() :].lstrip("*")
+    starts_component = not before or before.endswith(".")
+    ends_component = not after or after.startswith(".")
+    return starts_component and ends_component
 
 
 def _wildcard(path: PathInFile, text: str, signs: frozenset[str]) -> str | None:
@@ -140,6 +161,8 @@ def _padding(path: PathInFile, text: str) -> str | None:
 def _typography(text: str) -> str | None:
     if _QUOTED.fullmatch(text) is not None:
         return f'has typographic quotes ({text[0]}{text[-1]}), which become part of the value; use plain quotes: "..."'
-    if (found := _INVISIBLE.search(text)) is not None and (text.isprintable() is False or text != text.strip()):
+    found = _INVISIBLE.search(text)
+    is_plain = text.isprintable() and text == text.strip()
+    if found is not None and not is_plain:
         return f"contains an invisible {character_name(found[0])}; retype the value if that is unintended"
     return None

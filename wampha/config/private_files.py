@@ -63,22 +63,27 @@ class PrivateFiles:
         """
         node = settings.node
         cluster = settings.cluster
-        files = [os.path.join(node.data_dir, "journal")] if node.data_dir else []
-        files += [each.tls.key for each in (*settings.listeners, cluster) if each and each.tls]
+        files = [each.tls.key for each in (*settings.listeners, cluster) if each and each.tls]
+        if node.data_dir:
+            files.append(os.path.join(node.data_dir, "journal"))
         for entry in (*settings.listeners, settings.monitoring):
-            files += re.findall(r":privateKey=([^:]+)", entry.endpoint) if entry else ()
-        found = cls(frozenset(files), directories=frozenset(filter(None, (node.data_dir, node.run_dir))))
-        paths = (
-            path for each in settings.listeners for path in each.paths if isinstance(path, WsgiPath | ResourcePath)
-        )
-        for program in (*settings.components, *paths):
-            found |= _of_program(program)
+            if entry:
+                files += re.findall(r":privateKey=([^:]+)", entry.endpoint)
+        directories = [each for each in (node.data_dir, node.run_dir) if each]
+        found = cls(frozenset(files), directories=frozenset(directories))
+        for component in settings.components:
+            found |= _of_program(component)
+        for listener in settings.listeners:
+            for path in listener.paths:
+                if isinstance(path, WsgiPath | ResourcePath):
+                    found |= _of_program(path)
         return found
 
     def inside(self, directory: str) -> list[str]:
         """Return the private directories and the existing private files in a directory, relative to it."""
         root = Path(os.path.realpath(directory))
-        places = (Path(os.path.realpath(each)) for each in (*self.directories, *filter(os.path.isfile, self.files)))
+        existing = [file for file in self.files if os.path.isfile(file)]
+        places = [Path(os.path.realpath(each)) for each in (*self.directories, *existing)]
         return sorted({str(place.relative_to(root)) for place in places if place.is_relative_to(root)})
 
     @cached_property
@@ -92,28 +97,54 @@ class PrivateFiles:
 
 def _of_program(program: ComponentSettings | WsgiPath | ResourcePath) -> PrivateFiles:
     """Return the code files of a component or web program, and files named in its command, `environment` or `extra`."""
+    return _code_of(program) | _named_by(program)
+
+
+def _named_by(program: ComponentSettings | WsgiPath | ResourcePath) -> PrivateFiles:
+    """Return the files that a program's command, `environment` and `extra` name, or may name later."""
+    command = getattr(program, "command", None) or ()
+    texts = (*command, *_strings(program.environment), *_strings(getattr(program, "extra", None)))
+    names: dict[str, None] = {}  # an ordered set
+    for text in texts:
+        names[text] = None
+        names[_BEFORE_A_NAME.split(text)[-1]] = None
+    directory = program.directory or "."
+    guesses = {os.path.normpath(os.path.join(directory, name)): name for name in names if name}
+    files = {path for path in guesses if os.path.isfile(path)}
+    if file := getattr(program, "file", None):
+        files.add(file)
+    missing = [path for path, name in guesses.items() if "." in name and path not in files]
+    files.update(missing[:_MISSING_WATCHED])
+    return PrivateFiles(files=frozenset(files), guesses=frozenset(guesses))
+
+
+def _code_of(program: ComponentSettings | WsgiPath | ResourcePath) -> PrivateFiles:
+    """Return the places from which a Python program may import its code."""
     directory = program.directory or "."
     command = getattr(program, "command", None) or ()
-    file = getattr(program, "file", None)
-    texts = (*command, *_strings(program.environment), *_strings(getattr(program, "extra", None)))
-    names = dict.fromkeys(name for text in texts for name in (text, _BEFORE_A_NAME.split(text)[-1]) if name)
-    guesses = {os.path.normpath(os.path.join(directory, name)): name for name in names}
-    files = {*filter(os.path.isfile, guesses), *([file] if file else [])}
-    files.update([path for path, name in guesses.items() if "." in name and path not in files][:_MISSING_WATCHED])
-
     modules = [name.rpartition(".")[0] for _, name in program.python_names]
     modules += [module for option, module in pairwise(command) if option == "-m"]
-    scripts = [file] if file else [os.path.join(directory, word) for word in command if word.endswith(".py")]
-    roots = [os.path.dirname(os.path.realpath(script)) for script in scripts]
-    if modules or scripts:
-        variable = program.environment.get("PYTHONPATH", os.environ.get("PYTHONPATH", "")).split(os.pathsep)
-        roots += [directory, *program.python_path, *(os.path.join(directory, each) for each in variable)]
-    sources = [os.path.join(root, *module.split(".")) for root in roots for module in modules]
+    if file := getattr(program, "file", None):
+        scripts = [file]
+    else:
+        scripts = [os.path.join(directory, word) for word in command if word.endswith(".py")]
+    if not modules and not scripts:
+        return PrivateFiles()
+    python_path = program.environment.get("PYTHONPATH", os.environ.get("PYTHONPATH", ""))
+    roots = [directory, *program.python_path]
+    roots += [os.path.dirname(os.path.realpath(script)) for script in scripts]
+    roots += [os.path.join(directory, each) for each in python_path.split(os.pathsep)]
+    sources = set()
+    packages = set()
+    for root in roots:
+        for module in modules:
+            parts = module.split(".")
+            sources.add(os.path.join(root, *parts) + ".py")
+            packages.add(os.path.join(root, parts[0]))
     return PrivateFiles(
-        files=frozenset((*files, *(f"{source}.py" for source in sources))),
-        guesses=frozenset(guesses),
-        import_roots=frozenset((*roots, *(site.getsitepackages() if roots else ()))),
-        packages=frozenset(os.path.join(root, module.partition(".")[0]) for root in roots for module in modules),
+        files=frozenset(sources),
+        import_roots=frozenset((*roots, *site.getsitepackages())),
+        packages=frozenset(packages),
     )
 
 
@@ -122,8 +153,10 @@ def _strings(value: Any) -> Iterator[str]:
     if isinstance(value, str):
         if len(value) <= _NAME_LENGTH and value.isprintable():
             yield value
-    elif isinstance(value, Mapping | tuple | list):
-        for each in value.values() if isinstance(value, Mapping) else value:
+    elif isinstance(value, Mapping):
+        yield from _strings(list(value.values()))
+    elif isinstance(value, tuple | list):
+        for each in value:
             yield from _strings(each)
 
 
@@ -145,14 +178,17 @@ class PrivateFilter:
         served = [path, *path.parents[: len(path.parts) - len(self._root.parts)]]  # up to the root, which is last
         if self._directories and self._is_state(served):
             return True
-        if _PYTHON.fullmatch(path.name) and (
-            _identities(served) & _identities(self._private.import_roots)
-            or _identities(path.parents) & _identities(self._private.packages)
-        ):
+        if _PYTHON.fullmatch(path.name) and self._is_importable(path, served):
             return True
         if stat.S_ISDIR(status.st_mode):
             return False
         return (status.st_dev, status.st_ino) in self._files or self._has_private_name(path)
+
+    def _is_importable(self, path: Path, served: list[Path]) -> bool:
+        """Return True if the path is below a served import root, or inside a program's package."""
+        if _identities(served) & _identities(self._private.import_roots):
+            return True
+        return bool(_identities(path.parents) & _identities(self._private.packages))
 
     def _is_state(self, served: list[Path]) -> bool:
         """Return True if the requested path is inside the node's `data_dir` or `run_dir`.
@@ -161,7 +197,8 @@ class PrivateFilter:
         itself `data_dir` or `run_dir`, only the names that the node creates there count, such as `journal`.
         """
         has_state_name = _STATE.fullmatch(comparable_name(served[-2].name))
-        return bool(self._directories & _identities(served if has_state_name else served[:-1]))
+        candidates = served if has_state_name else served[:-1]
+        return bool(self._directories & _identities(candidates))
 
     def _has_private_name(self, path: Path) -> bool:
         """Return True if the path is a private file or a backup beside it (`key.pem~`), or a rotated private log."""
@@ -174,7 +211,8 @@ class PrivateFilter:
                 # Without an extension only numbers count: log.1 is a copy of log, and log.html is not.
                 is_copy = not rest or "." in original or (rest[1:2].isdigit() and known in self._private.files)
                 is_beside = _identities((os.path.dirname(known) or ".",)) & _identities((path.parent,))
-                if is_copy and (is_beside or (original.endswith(".log") and original != requested)):
+                is_rotated_log = original.endswith(".log") and original != requested
+                if is_copy and (is_beside or is_rotated_log):
                     return True
         return False
 

@@ -9,6 +9,7 @@ from wampha.names.voters import share_majority
 
 _GUIDE: Final = 'See docs/reference/cluster.md, "Change settings that all nodes share"'
 _IGNORED: Final = "the reload ignores the new value and keeps the old one, because "
+_RESTART_ALL: Final = "Stop all nodes, and then start them"
 _TLS_STEPS: Final = (None, "allow", "prefer", "require")  # links work both ways only up to one step apart
 
 
@@ -19,7 +20,7 @@ def with_linking_secrets(before: Settings, after: Settings) -> Settings:
     """
     old = before.cluster
     new = after.cluster
-    if old is None or new is None or not set(old.secrets).isdisjoint(new.secrets):
+    if old is None or new is None or _share_secret(old, new):
         return after
     return after.model_copy(update={"cluster": new.model_copy(update={"secret": old.secret})})
 
@@ -41,9 +42,11 @@ def with_cluster_change(current: Settings, wanted: Settings) -> Settings:
     A reload that adds the section makes the node create a new cluster, but only if the node is one of its voters. A
     reload that removes the section cancels this while the node still waits for the other voters.
     """
-    if wanted.cluster is None or (current.cluster is None and not _founding_obstacle(current, wanted.cluster)):
-        return current.model_copy(update={"cluster": wanted.cluster})
-    return current
+    if wanted.cluster is None:
+        return current.model_copy(update={"cluster": None})
+    if current.cluster is not None or _founding_obstacle(current, wanted.cluster):
+        return current
+    return current.model_copy(update={"cluster": wanted.cluster})
 
 
 def _founding_obstacle(running: Settings, cluster: ClusterSettings) -> str | None:
@@ -64,39 +67,45 @@ def shared_setting_warnings(before: Settings, after: Settings) -> list[str]:
     """
     old = before.cluster
     new = after.cluster
-    if old is None or new is None:
-        obstacle = _founding_obstacle(before, new) if new else None
+    if new is None:
+        return []
+    if old is None:
+        obstacle = _founding_obstacle(before, new)
         return [obstacle] if obstacle else []
     ignored = ignored_settings(before, after)
-    return [
-        f"{path}: warning: {_IGNORED if path in ignored else ''}nodes with the old and the new value refuse each "
-        f"other. {remedy}. {_GUIDE}"
-        for path, remedy in _remedies(old, new).items()
-    ]
+    warnings = []
+    for path, remedy in _remedies(old, new).items():
+        problem = "nodes with the old and the new value refuse each other"
+        if path in ignored:
+            problem = _IGNORED + problem
+        warnings.append(f"{path}: warning: {problem}. {remedy}. {_GUIDE}")
+    return warnings
 
 
 def ignored_settings(before: Settings, after: Settings) -> list[str]:
     """Return the paths of the changed settings that neither a reload nor a restart of one node can put into effect."""
     old = before.cluster
     new = after.cluster
-    return [path for path in _remedies(old, new) if path != "cluster.tls"] if old and new else []
+    if old is None or new is None:
+        return []
+    return [path for path in _remedies(old, new) if path != "cluster.tls"]
 
 
 def _remedies(old: ClusterSettings, new: ClusterSettings) -> dict[str, str]:
     """Return the safe way to change each setting whose two values keep nodes from linking, by the setting's path."""
-    changed = {
-        "name": old.name != new.name,
-        "election_timeout_s": old.election_timeout_s != new.election_timeout_s,
-    }
-    remedies = {key: "Stop all nodes, and then start them" for key, differs in changed.items() if differs}
+    remedies = {}
+    if old.name != new.name:
+        remedies["name"] = _RESTART_ALL
+    if old.election_timeout_s != new.election_timeout_s:
+        remedies["election_timeout_s"] = _RESTART_ALL
     if not share_majority(_names(old), _names(new)):
         remedies["voters"] = (
             "The running cluster would lose its majority, because too few voters are in both lists. Stop all "
             "nodes, and then start them. To avoid that, change fewer voters at a time"
         )
-    if set(old.secrets).isdisjoint(new.secrets):
+    if not _share_secret(old, new):
         remedies["secret"] = "Reload all nodes with `secret: [NEW, OLD]`, and then with `secret: NEW`"
-    if abs(_TLS_STEPS.index(_tls_mode(old)) - _TLS_STEPS.index(_tls_mode(new))) > 1:
+    if abs(_tls_step(old) - _tls_step(new)) > 1:
         remedies["tls"] = "Change cluster.tls.mode one step at a time on all nodes: no TLS, allow, prefer, require"
     return {f"cluster.{key}": remedy for key, remedy in remedies.items()}
 
@@ -105,5 +114,10 @@ def _names(cluster: ClusterSettings) -> list[str]:
     return [voter.name for voter in cluster.voters]
 
 
-def _tls_mode(cluster: ClusterSettings) -> str | None:
-    return cluster.tls.mode if cluster.tls else None
+def _share_secret(old: ClusterSettings, new: ClusterSettings) -> bool:
+    return any(secret in new.secrets for secret in old.secrets)
+
+
+def _tls_step(cluster: ClusterSettings) -> int:
+    mode = cluster.tls.mode if cluster.tls else None
+    return _TLS_STEPS.index(mode)

@@ -17,8 +17,10 @@ _TOKEN_SECRETS_MAX: Final = 4
 
 def _check_texts(given: Any) -> Any:
     # Without this check, pydantic reports an error for each member of the union.
-    texts = given if isinstance(given, tuple | list) else (given,)
-    if given is not None and not (texts and all(isinstance(each, str) and each for each in texts)):
+    if given is None:
+        return None
+    texts = listed(given)
+    if not texts or not all(isinstance(each, str) and each for each in texts):
         raise ValueError("should be a string or a list of strings, none of them empty; write a number in quotes")
     return given
 
@@ -33,7 +35,7 @@ def _check_secrets(given: Any) -> Any:
 
 
 def _check_required(given: Any) -> Any:
-    values = given if isinstance(given, tuple | list) else (given,)
+    values = listed(given)
     if not values or not all(isinstance(each, str | bool | int) for each in values):
         raise ValueError("should be a string, a whole number, true or false, or a list of those")
     return given
@@ -41,7 +43,11 @@ def _check_required(given: Any) -> Any:
 
 def listed(value: Any) -> tuple[Any, ...]:
     """Return a setting that is one value, a list or None as a tuple."""
-    return tuple(value) if isinstance(value, tuple | list) else () if value is None else (value,)
+    if value is None:
+        return ()
+    if isinstance(value, tuple | list):
+        return tuple(value)
+    return (value,)
 
 
 def url_problem(url: str, *, allow_http: bool, allow_loopback: bool = True) -> str | None:
@@ -52,11 +58,13 @@ def url_problem(url: str, *, allow_http: bool, allow_loopback: bool = True) -> s
         _ = parts.port
     except ValueError:
         return "is not a valid URL"
-    if parts.scheme not in ("https", "http") or not host or not url.isascii() or url.split() != [url]:
+    has_odd_characters = not url.isascii() or any(character.isspace() for character in url)
+    if parts.scheme not in ("https", "http") or not host or has_odd_characters:
         return "should be a URL that starts with https://"
     if parts.username is not None:
         return "should not contain a user name or password"
-    if parts.scheme == "http" and not (allow_http or (allow_loopback and is_loopback(host))):
+    needs_tls = not allow_http and not (allow_loopback and is_loopback(host))
+    if parts.scheme == "http" and needs_tls:
         return "should start with https://; in a trusted network, set allow_http: true"
     return None
 
@@ -132,7 +140,8 @@ class TokenIssuer(Section):
 
     @model_validator(mode="after")
     def _check_keys(self) -> Self:
-        if sum(each is not None for each in (self.jwks_url, self.public_keys, self.secret)) > 1:
+        key_sources = [each for each in (self.jwks_url, self.public_keys, self.secret) if each is not None]
+        if len(key_sources) > 1:
             raise ValueError("should have at most one of jwks_url, public_keys and secret")
         if self.role is None and not self.roles:
             raise ValueError("should have role, or role_claim and roles")

@@ -31,7 +31,7 @@ class Channel:
         self._aliases: dict[bytes, int] = NO_ITEMS  # topic -> its alias
         self.outbox: Final = outbox
         self.version: Final = version
-        self.format: Final = (version == V5) + 2 * (framing is not None)  # equal for channels that can share frames
+        self.format: Final = _format_of(version, is_framed=framing is not None)
         self._framing: Final = framing
         self._bytes_max = _PACKET_BYTES_MAX
         self._aliases_max = 0
@@ -68,9 +68,15 @@ class Channel:
         if frame is None:
             if message.expires_at is not None or message.payload is None:
                 return False
-            middle = b"" if self.version != V5 else _with_length(message.properties) if message.properties else b"\0"
-            body = message.topic + middle + message.payload
-            frame = packet(_HEAD, body) if self._framing is None else self._framing(packet(_HEAD, body))
+            if self.version != V5:
+                properties = b""
+            elif message.properties:
+                properties = _with_length(message.properties)
+            else:
+                properties = b"\0"  # only their length
+            frame = packet(_HEAD, message.topic + properties + message.payload)
+            if self._framing is not None:
+                frame = self._framing(frame)
             message.frames[self.format] = frame
         if len(frame) > self._bytes_max:
             return False
@@ -86,26 +92,40 @@ class Channel:
         assert message.payload is not None, "the message is encoded"
         head = _HEAD | is_repeat << 3 | copy.qos << 1 | copy.retain
         topic = message.topic
-        middle = copy.id.to_bytes(2) if copy.qos else b""
+        packet_id = copy.id.to_bytes(2) if copy.qos else b""
         if self.version != V5:
-            return self.write(packet(head, topic + middle + message.payload))
+            return self.write(packet(head, topic + packet_id + message.payload))
         properties = message.properties
         if copy.identifiers:
             properties = b"".join(write_property("subscription_id", each) for each in copy.identifiers) + properties
         if message.expires_at is not None:
             properties += write_property("message_expiry", max(0, math.ceil(message.expires_at - now)))
-        alias = known = self._aliases.get(topic, 0)
-        if not known and len(self._aliases) < self._aliases_max:
+        alias = self._aliases.get(topic, 0)
+        if alias:  # the client knows it already
+            topic = _NO_TOPIC
+        elif len(self._aliases) < self._aliases_max:
             alias = len(self._aliases) + 1
         if alias:
             properties += write_property("topic_alias", alias)
-        body = b"".join((_NO_TOPIC if known else topic, middle, _with_length(properties), message.payload))
+        body = b"".join((topic, packet_id, _with_length(properties), message.payload))
         if not self.write(packet(head, body)):
-            return bool(message.context_bytes) and self.write_copy(_without_context(copy), now, is_repeat=is_repeat)
+            if not message.context_bytes:
+                return False
+            return self.write_copy(_without_context(copy), now, is_repeat=is_repeat)
         if alias:
             self._aliases = self._aliases or {}
-            self._aliases[topic] = alias
+            self._aliases[message.topic] = alias
         return True
+
+
+def _format_of(version: int, *, is_framed: bool) -> int:
+    """Return a number that is equal for channels that can share frames."""
+    number = 0
+    if version == V5:
+        number |= 1
+    if is_framed:
+        number |= 2
+    return number
 
 
 def _without_context(copy: Copy) -> Copy:

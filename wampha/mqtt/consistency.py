@@ -20,58 +20,66 @@ from wampha.state.inbox_requests import EXTENDED_BYTES_MAX, QUEUE_BYTES_MAX
 
 _NO_METHOD: Final = "has no authentication method that MQTT clients can use; add ticket, tls or anonymous"
 
-_Problems = Iterator[tuple[PathInFile, str]]  # each path starts at the listener
+_Problems = Iterator[tuple[PathInFile, str]]  # each path starts at the listener or realm
 
 
 def check(document: Document, settings: Settings) -> None:
     """Report the errors and warnings of each listener that accepts MQTT."""
     for index, listener in enumerate(settings.listeners):
-        if MQTT in listener.protocols:
-            for path, message in _errors(listener, settings):
-                document.report(("listeners", index, *path), message)
-            for path, message in (
-                *_realm_warnings(listener, settings),
-                *_login_warnings(listener, settings),
-                *_proxy_warnings(listener),
-                *(_limit_warnings(listener, settings) if listener.mqtt.durable_sessions else ()),
-            ):
-                document.warn(("listeners", index, *path), message)
-    for path, message in _permission_warnings(settings):
-        document.warn(path, message)
-
-
-def _permission_warnings(settings: Settings) -> Iterator[tuple[PathInFile, str]]:
-    """Yield a warning for each permission that is written as an MQTT topic, and so never applies to one."""
+        if MQTT not in listener.protocols:
+            continue
+        for path, message in _errors(listener, settings):
+            document.report(("listeners", index, *path), message)
+        for path, message in _warnings(listener, settings):
+            document.warn(("listeners", index, *path), message)
     for section in ("realms", "realm_templates"):
         for index, realm in enumerate(getattr(settings, section)):
-            permissions = ((at, *each) for at, role in enumerate(realm.roles) for each in enumerate(role.permissions))
-            for at, place, permission in permissions:
-                if "/" in permission.uri:
-                    meant = wamp_pattern(with_stars(permission.match, permission.uri))
-                    message = f'has a slash, so it matches no MQTT topic; for those, write the WAMP name "{meant}"'
-                    yield (section, index, "roles", at, "permissions", place, "uri"), message
+            for path, message in _permission_warnings(realm):
+                document.warn((section, index, *path), message)
+
+
+def _warnings(listener: ListenerSettings, settings: Settings) -> _Problems:
+    yield from _realm_warnings(listener, settings)
+    yield from _login_warnings(listener, settings)
+    yield from _proxy_warnings(listener)
+    if listener.mqtt.durable_sessions:
+        yield from _queue_warnings(settings)
+        yield from _limit_warnings(listener, settings)
+
+
+def _permission_warnings(realm: Realm) -> _Problems:
+    """Yield a warning for each permission that is written as an MQTT topic, and so never applies to one."""
+    for role_index, role in enumerate(realm.roles):
+        for index, permission in enumerate(role.permissions):
+            if "/" in permission.uri:
+                meant = wamp_pattern(with_stars(permission.match, permission.uri))
+                message = f'has a slash, so it matches no MQTT topic; for those, write the WAMP name "{meant}"'
+                yield ("roles", role_index, "permissions", index, "uri"), message
 
 
 def _errors(listener: ListenerSettings, settings: Settings) -> _Problems:
-    methods = [method for auth in _auths(listener) for method in _methods(auth)]
+    methods = _all_methods(listener)
     if listener.mqtt.auth and not _methods(listener.mqtt.auth):
         yield (MQTT, "auth"), _NO_METHOD
     elif not methods and (listener.has_auth or listener.paths):  # otherwise it has no method at all, which is reported
         yield (), _NO_METHOD
-    if methods and _realm_name(listener, settings) is None and not any(_assigns(each, settings) for each in methods):
+    if not methods or _realm_name(listener, settings) is not None:
+        return
+    if not any(_assigns_realm(method, settings) for method in methods):
         names = ", ".join(realm.name for realm in settings.realms[:8])
-        yield (
-            ("protocols",),
-            f"has mqtt, but MQTT clients cannot choose among the realms ({names}); name one, as in: "
-            f"mqtt: {{realm: {settings.realms[0].name}}}",
-        )
+        problem = f"has mqtt, but MQTT clients cannot choose among the realms ({names})"
+        yield ("protocols",), f"{problem}; name one, as in: mqtt: {{realm: {settings.realms[0].name}}}"
 
 
-def _auths(listener: ListenerSettings) -> Iterator[Auth]:
-    """Yield the authentication settings for MQTT over TCP, and for MQTT at each WebSocket path."""
-    yield listener.mqtt.auth or listener.auth
-    if not listener.mqtt.auth:
-        yield from (path.auth for path in listener.paths if isinstance(path, WebSocketPath) and path.auth)
+def _all_methods(listener: ListenerSettings) -> list[Method]:
+    """Return the login methods for MQTT over TCP, and for MQTT at each WebSocket path."""
+    if listener.mqtt.auth:
+        return _methods(listener.mqtt.auth)
+    methods = _methods(listener.auth)
+    for path in listener.paths:
+        if isinstance(path, WebSocketPath) and path.auth:
+            methods += _methods(path.auth)
+    return methods
 
 
 def _methods(auth: Auth) -> list[Method]:
@@ -80,10 +88,14 @@ def _methods(auth: Auth) -> list[Method]:
 
 def _realm_name(listener: ListenerSettings, settings: Settings) -> str | None:
     """Return the realm that the listener's MQTT clients request, or None if their login must name one."""
-    return listener.mqtt.realm or (settings.realms[0].name if len(settings.realms) == 1 else None)
+    if listener.mqtt.realm:
+        return listener.mqtt.realm
+    if len(settings.realms) == 1:
+        return settings.realms[0].name
+    return None
 
 
-def _assigns(method: Method, settings: Settings) -> bool:
+def _assigns_realm(method: Method, settings: Settings) -> bool:
     """Return True if a login with this method can name the client's realm."""
     if method.authenticator_realm or is_reserved(method.authenticator or ""):  # others run in the requested realm
         return True
@@ -99,8 +111,10 @@ def _issuers(method: Method, settings: Settings) -> dict[str, TokenIssuer]:
 def _login_warnings(listener: ListenerSettings, settings: Settings) -> _Problems:
     """Yield a warning for each issuer whose tokens can join no realm over MQTT."""
     realm = listener.mqtt.realm
-    methods = (method for auth in _auths(listener) for method in _methods(auth))
-    for name, issuer in {k: v for method in methods for k, v in _issuers(method, settings).items()}.items():
+    issuers: dict[str, TokenIssuer] = {}
+    for method in _all_methods(listener):
+        issuers |= _issuers(method, settings)
+    for name, issuer in issuers.items():
         refused = f"MQTT clients with a token of tokens.{name} are refused"
         if realm is not None and issuer.realm not in (None, realm):
             yield (
@@ -116,9 +130,13 @@ def _login_warnings(listener: ListenerSettings, settings: Settings) -> _Problems
 
 def _realm_warnings(listener: ListenerSettings, settings: Settings) -> _Problems:
     name = _realm_name(listener, settings)
-    realms = _sections_of(name, settings) if name else []
+    if not name:
+        return
+    realms = _sections_of(name, settings)
+    if not realms:
+        return
     path = (MQTT, "realm") if listener.mqtt.realm else ("protocols",)
-    if realms and all(realm.uri_check == "strict" for realm in realms):
+    if all(realm.uri_check == "strict" for realm in realms):
         yield (
             path,
             f'realm "{name}" has uri_check: strict, so MQTT topics may contain only a-z, 0-9, _ and /; '
@@ -126,7 +144,8 @@ def _realm_warnings(listener: ListenerSettings, settings: Settings) -> _Problems
         )
     anonymous = (listener.mqtt.auth or listener.auth).anonymous
     role = anonymous.role if anonymous else None
-    if role and realms and not any(each.name == role for realm in realms for each in realm.roles):
+    known_roles = {each.name for realm in realms for each in realm.roles}
+    if role and role not in known_roles:
         yield path, f'realm "{name}" has no role "{role}", so it refuses anonymous MQTT clients; add the role'
 
 
@@ -136,27 +155,41 @@ def _sections_of(name: str, settings: Settings) -> list[Realm]:
     return named or [each for each in settings.realm_templates if matcher(*each.pattern)(name)]
 
 
-def _limit_warnings(listener: ListenerSettings, settings: Settings) -> _Problems:
-    """Yield a warning for each limit that durable sessions do not follow."""
-    own = listener.mqtt
-    every = [each.mqtt for each in settings.listeners if MQTT in each.protocols]
-    is_extended = any(each.extended_queues for each in every)
+def _queue_warnings(settings: Settings) -> _Problems:
+    """Yield a warning for each setting that the queues of durable sessions do not follow."""
+    sections = [each.mqtt for each in settings.listeners if MQTT in each.protocols]
+    is_extended = any(each.extended_queues for each in sections)
+    one_queue_max = EXTENDED_BYTES_MAX if is_extended else QUEUE_BYTES_MAX
+    all_queues_max = max(each.queues_bytes_max for each in sections)
+    effective = min(one_queue_max, all_queues_max)
     wanted = settings.limits.client_queue_bytes_max
-    size = EXTENDED_BYTES_MAX if is_extended else QUEUE_BYTES_MAX
-    room = max(each.queues_bytes_max for each in every)
-    if wanted > min(size, room) and (wanted > size or "client_queue_bytes_max" in settings.limits.model_fields_set):
-        advice = "raise queues_bytes_max" if room < size else "lower it" if is_extended else "set extended_queues"
-        message = f"limits.client_queue_bytes_max applies to durable sessions only up to {min(size, room) / MIB:g} MiB"
+    is_stated = "client_queue_bytes_max" in settings.limits.model_fields_set
+    if wanted > one_queue_max or (is_stated and wanted > effective):
+        if all_queues_max < one_queue_max:
+            advice = "raise queues_bytes_max"
+        elif is_extended:
+            advice = "lower it"
+        else:
+            advice = "set extended_queues"
+        message = f"limits.client_queue_bytes_max applies to durable sessions only up to {effective / MIB:g} MiB"
         yield (MQTT, "durable_sessions"), f"{message}; {advice}"
-    is_filtered = any(each.pattern_subscriptions != "whole" for each in (*settings.realms, *settings.realm_templates))
+    realms = (*settings.realms, *settings.realm_templates)
+    is_filtered = any(realm.pattern_subscriptions != "whole" for realm in realms)
     if is_filtered and not is_extended:
         message = "queues also keep messages that their sessions may not read yet; set extended_queues"
         yield (MQTT, "durable_sessions"), message
+
+
+def _limit_warnings(listener: ListenerSettings, settings: Settings) -> _Problems:
+    """Yield a warning for each limit of the listener that durable sessions do not follow."""
+    own = listener.mqtt
+    sections = [each.mqtt for each in settings.listeners if MQTT in each.protocols]
     if own.in_flight_max > DURABLE_WINDOW_MAX:
         yield (MQTT, "in_flight_max"), f"applies to durable sessions only up to {DURABLE_WINDOW_MAX}; lower it"
-    for key in sorted(own.model_fields_set & {"kept_sessions_max", "queues_bytes_max"}):
-        if getattr(own, key) < (most := max(getattr(each, key) for each in every)):
-            yield (MQTT, key), f"durable sessions get the highest value of all listeners, {most}; use one value"
+    for key in ("kept_sessions_max", "queues_bytes_max"):
+        highest = max(getattr(each, key) for each in sections)
+        if key in own.model_fields_set and getattr(own, key) < highest:
+            yield (MQTT, key), f"durable sessions get the highest value of all listeners, {highest}; use one value"
 
 
 def _proxy_warnings(listener: ListenerSettings) -> _Problems:

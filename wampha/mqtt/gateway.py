@@ -27,7 +27,17 @@ _FULL: Final = (
 )
 
 
+def _inbox_limits(listeners: Sequence[MqttSettings], queue_bytes_max: int) -> InboxLimits:
+    """Return the limits of durable sessions, which get the most that any listener allows."""
+    sessions_max = max(each.kept_sessions_max for each in listeners)
+    all_queues_bytes_max = max(each.queues_bytes_max for each in listeners)
+    is_extended = any(each.extended_queues for each in listeners)
+    return InboxLimits(sessions_max, queue_bytes_max, all_queues_bytes_max, is_extended)
+
+
 class Gateway:
+    """The settings, budgets and translators of one MQTT listener in this process."""
+
     def __init__(
         self,
         host: Host,
@@ -43,19 +53,16 @@ class Gateway:
         self._translators: Final[WeakValueDictionary[GuestRealm, Translator]] = WeakValueDictionary()  # while in use
         self.host: Final = host
         self.guests: Final = guests
-        settings = self.settings = section.mqtt
+        self.settings = section.mqtt
         self.endpoint: Final = section.endpoint
         self.listener_auth: Final = listener_auth
         self.hand_over: Final = hand_over
         self.readers: Final = readers
         self._stores: Final = host.router.stores
         self._expiry_key: Final = f"mqtt.session_expiry_max_s of MQTT listener {number}"
-        count = max(each.kept_sessions_max for each in whole)
-        size = max(each.queues_bytes_max for each in whole)
-        is_extended = any(each.extended_queues for each in whole)
-        self.inbox_limits: Final = InboxLimits(count, host.limits.client_queue_bytes_max, size, is_extended)
-        self.budget: Final = QueueBudget(settings.queues_bytes_max)
-        self.repeats: Final = Repeats(host.clock, settings.repeat_max_s)
+        self.inbox_limits: Final = _inbox_limits(whole, host.limits.client_queue_bytes_max)
+        self.budget: Final = QueueBudget(self.settings.queues_bytes_max)
+        self.repeats: Final = Repeats(host.clock, self.settings.repeat_max_s)
         self.online = 0
         self.offline: Final = Counter[str]()  # realm -> its sessions in memory that wait for their clients
 
@@ -70,12 +77,15 @@ class Gateway:
     def translator(self, realm: GuestRealm) -> Translator:
         found = self._translators.get(realm)
         if found is None:
-            found = self._translators[realm] = Translator(self.host, self.settings, realm)
+            found = Translator(self.host, self.settings, realm)
+            self._translators[realm] = found
         return found
 
     def obstacle(self) -> str | None:
         """Return why a session cannot get a new inbox, or None if it can."""
-        return self.host.router.inboxes.obstacle() if self.settings.durable_sessions else "mqtt.durable_sessions is off"
+        if not self.settings.durable_sessions:
+            return "mqtt.durable_sessions is off"
+        return self.host.router.inboxes.obstacle()
 
     def count_offline(self, realm: str, change: int) -> None:
         self.offline[realm] += change
@@ -85,9 +95,13 @@ class Gateway:
     def has_room(self, realm: str, arriving: int = 0) -> bool:
         """Return True if the realm may keep one more session. Below an equal share, it may use the limit twice."""
         limit = self.settings.kept_sessions_max
-        realms = len(self.offline) + (realm not in self.offline)
-        is_modest = realms > 1 and (self.offline[realm] + arriving) * realms < limit
-        return self.offline.total() + arriving < (2 * limit if is_modest else limit)
+        realm_count = len(self.offline)
+        if realm not in self.offline:
+            realm_count += 1
+        is_below_share = self.offline[realm] + arriving < limit / realm_count
+        if realm_count > 1 and is_below_share:
+            limit *= 2
+        return self.offline.total() + arriving < limit
 
     def may_keep(self, wamp: WampSide) -> bool:
         """Return True if one more session may wait for its client. Otherwise, report that."""

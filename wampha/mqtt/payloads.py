@@ -31,8 +31,13 @@ _PUBLISH: Final = 16  # WAMP's message code
 _HEADER_ELEMENTS: Final = 10  # at most, in a PUBLISH without options
 # The first two bytes of a MessagePack list with one string or binary value -> the offset of its content
 _CONTENT_AT: Final = {
-    **{bytes((0x91, head)): 2 for head in range(0xA0, 0xC0)},
-    **{bytes((0x91, head + step)): 2 + 2**step for head in (0xC4, 0xD9) for step in range(3)},
+    **{bytes((0x91, head)): 2 for head in range(0xA0, 0xC0)},  # fixstr
+    b"\x91\xc4": 3,  # bin 8
+    b"\x91\xc5": 4,  # bin 16
+    b"\x91\xc6": 6,  # bin 32
+    b"\x91\xd9": 3,  # str 8
+    b"\x91\xda": 4,  # str 16
+    b"\x91\xdb": 6,  # str 32
 }
 _PASSTHROUGH: Final = {BINARY: "mqtt"}
 _pack: Final = msgspec.msgpack.Encoder().encode
@@ -91,11 +96,15 @@ class Value:
             _check_json(data)
             if len(data) <= self._short and not (_BACKSLASH in data and NUL_ESCAPE in data):
                 self._single = args
-                return None if validation.json_exceeds(args, self._depth_max) else Payload(JSON, 1, args)
+                if validation.json_exceeds(args, self._depth_max):
+                    return None
+                return Payload(JSON, 1, args)
             parsed = self._parsers[JSON](b'[16,1,{},"",%b]' % args)
         except (ValueError, RecursionError, ProtocolViolation):
             return None
-        return parsed.payload if type(parsed) is Publish and parsed.payload.family is JSON else None
+        if type(parsed) is Publish and parsed.payload.family is JSON:
+            return parsed.payload
+        return None
 
     def encode(self, payload: Payload) -> bytes:
         """Convert an event's arguments. Raises Untranscodable."""
@@ -107,17 +116,29 @@ class Value:
                 return data[at:]
             if payload.family is JSON and data[1:2] in _BRACKETS and len(_split_json(data)) == 1:
                 return data[1:-1]
-        args, kwargs = _arguments(payload)
-        if kwargs or len(args) > 1:
-            return dump(JSON, {"args": args, "kwargs": kwargs} if args and kwargs else args or kwargs)
-        value = args[0] if args else b""
+        value = _as_one_value(*_arguments(payload))
         if type(value) is str:
             return value.encode(errors="replace")
-        return value if type(value) is bytes else dump(JSON, value)
+        if type(value) is bytes:
+            return value
+        return dump(JSON, value)
+
+
+def _as_one_value(args: list[Any], kwargs: dict[str, Any]) -> Any:
+    """Return the simplest value that has all of an event's arguments."""
+    if args and kwargs:
+        return {"args": args, "kwargs": kwargs}
+    if kwargs:
+        return kwargs
+    if len(args) > 1:
+        return args
+    return args[0] if args else b""
 
 
 def _arguments(payload: Payload) -> tuple[list[Any], dict[str, Any]]:
-    args, kwargs, *_ = (*(payload.readable(takes_binary=False).elements() or [[]]), {})
+    elements = payload.readable(takes_binary=False).elements()
+    args = elements[0] if elements else []
+    kwargs = elements[1] if len(elements) > 1 else {}
     return args, kwargs
 
 
@@ -150,16 +171,23 @@ class Native(Value):
             return DELETION
         family = self._family
         limits = self._limits
-        if validation.exceeds(family, data, elements_max := min(limits.message_elements_max, _NATIVE_ELEMENTS_MAX)):
+        elements_max = min(limits.message_elements_max, _NATIVE_ELEMENTS_MAX)
+        if validation.exceeds(family, data, elements_max):
             raise _invalid(f"it has more than {elements_max} elements; use the type value for such payloads")
         try:
-            return _from_object(load_untrusted(family, data, depth_max=limits.nesting_depth_max + 1), self._parsers)
+            value = load_untrusted(family, data, depth_max=limits.nesting_depth_max + 1)
+            return _from_object(value, self._parsers)
         except (ValueError, TypeError, RecursionError, Untranscodable, cbor2.CBORError) as error:
             raise _invalid(f"it is not valid {family.name}: {reason_of(error)}") from None
 
     def encode(self, payload: Payload) -> bytes:
         args, kwargs = _arguments(payload)
-        return dump(self._family, {"args": args, "kwargs": kwargs} if kwargs else {"args": args} if args else {})
+        value: dict[str, Any] = {}
+        if args or kwargs:
+            value["args"] = args
+        if kwargs:
+            value["kwargs"] = kwargs
+        return dump(self._family, value)
 
 
 def _from_object(value: Any, parsers: Parsers) -> Decoded:
@@ -167,9 +195,11 @@ def _from_object(value: Any, parsers: Parsers) -> Decoded:
     if type(value) is not dict:
         raise _invalid("it is not an object with `args` and `kwargs`")
     options = {name: value[name] for name in sorted(RECEIVER_LISTS) if name in value}
-    arguments = [value.get("args"), value["kwargs"]] if value.get("kwargs") else [value.get("args")]
+    publish = [_PUBLISH, 1, options, "", value.get("args")]
+    if value.get("kwargs"):
+        publish.append(value["kwargs"])
     try:
-        parsed = parsers[MSGPACK](dump(MSGPACK, [_PUBLISH, 1, options, "", *arguments]))
+        parsed = parsers[MSGPACK](dump(MSGPACK, publish))
     except (ProtocolViolation, Untranscodable) as error:
         raise _invalid(str(error)) from None
     if isinstance(parsed, Uncarried):
@@ -207,8 +237,12 @@ class Dynamic:
             except Refused as refused:
                 done(refused)
                 return
-            value = value.encode(errors="replace") if type(value) is str else value
-            done(value if type(value) is bytes else _invalid(f"{self.encoder} returned neither binary nor a string"))
+            if type(value) is str:
+                done(value.encode(errors="replace"))
+            elif type(value) is bytes:
+                done(value)
+            else:
+                done(_invalid(f"{self.encoder} returned neither binary nor a string"))
 
         args, kwargs = _arguments(payload)
         present = (args, kwargs) if kwargs else (args or None, None)  # as in Crossbar
@@ -218,5 +252,9 @@ class Dynamic:
 def _returned(procedure: str, result: ProcedureResult) -> Any:
     if result.error is None:
         return result.value
-    cause = f"{procedure} failed with {result.error}{f': {result.text}' if result.text else ''}"
-    raise Refused(cause, Reason.UNSPECIFIED) if result.error in UNAVAILABLE else _invalid(cause)
+    cause = f"{procedure} failed with {result.error}"
+    if result.text:
+        cause += f": {result.text}"
+    if result.error in UNAVAILABLE:
+        raise Refused(cause, Reason.UNSPECIFIED)
+    raise _invalid(cause)

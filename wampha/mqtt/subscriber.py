@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from functools import partial
-from typing import Final, NamedTuple, Protocol
+from functools import cache, partial
+from typing import Any, Final, NamedTuple, Protocol
 
 import attrs
 import msgspec
 
 from wampha.errors import InvalidUri, RetryLater
-from wampha.messages.model import NO_OPTIONS, Error, Subscribe, Subscribed, Unsubscribe
+from wampha.messages.model import NO_OPTIONS, Error, Options, Subscribe, Subscribed, Unsubscribe
 from wampha.mqtt.channel import Channel
 from wampha.mqtt.conventions import checked_group
 from wampha.mqtt.message import Copy, Message
@@ -19,7 +19,7 @@ from wampha.mqtt.topics import SHARE, Patterns, split_group
 from wampha.mqtt.waiting import POLL_S
 from wampha.mqtt.wamp_side import WampSide, refusal_of
 from wampha.mqtt.wire.packets import FAILURE, Filter, Reason, Refused
-from wampha.names.uri import EXACT, MATCHES, PREFIX, WILDCARD, is_reserved
+from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.state.stored_event import StoredEvent
@@ -33,13 +33,10 @@ _SHARED_LEVELS: Final = 12  # no permission has both `+` and `#`, so a group's f
 _HIDDEN: Final = ("$", "wamp.", "wampha.")  # a filter that starts with a wildcard matches none of these (4.7.2)
 _SELECTIVE: Final = 3  # in place of a QoS: a filter has options, or shares its subscription with others
 _WHOLE: Final = Patterns(())  # for a filter that accepts all events of its subscriptions
-_ALWAYS, _IF_NEW = 0, 1  # Retain Handling
-# (match, send retained messages) -> SUBSCRIBE.Options
-_OPTIONS: Final = {
-    (match, retained): {**({} if match == EXACT else {"match": match}), **({"get_retained": True} if retained else {})}
-    for match in MATCHES
-    for retained in (False, True)
-}
+_UNMATCHED: Final = -1  # in place of a QoS: no filter matches
+# Values of Retain Handling
+_ALWAYS: Final = 0
+_IF_NEW: Final = 1
 _NO_ROOM: Final = "the realm has no room for another durable filter; raise mqtt.queues_bytes_max or kept_sessions_max"
 
 Stored = Callable[[Collection[str]], None]  # gets the filters that had no room
@@ -66,8 +63,10 @@ class _Active(msgspec.Struct, eq=False, gc=False):
     @staticmethod
     def of(each: Filter, patterns: Patterns) -> _Active:
         patterns = _WHOLE if patterns.is_literal is None else patterns._replace(parts=())
-        is_selective = each.no_local or each.retain_as_published or each.identifier or each.text.startswith(SHARE)
-        return _Active(each, patterns, _SELECTIVE if is_selective else each.qos)
+        has_options = each.no_local or each.retain_as_published or each.identifier
+        if has_options or each.text.startswith(SHARE):
+            return _Active(each, patterns, _SELECTIVE)
+        return _Active(each, patterns, each.qos)
 
 
 @attrs.define(eq=False, repr=False)
@@ -87,7 +86,22 @@ class _Part(NamedTuple):
     request: _Request
     place: int  # of its filter in the request
     active: _Active
-    is_decisive: bool
+    is_decisive: bool  # its failure refuses the filter
+
+    @property
+    def is_refused(self) -> bool:
+        """True if its filter has already been refused."""
+        return self.request.reasons[self.place] >= FAILURE
+
+
+@cache  # all subscriptions share the few results
+def _subscribe_options(match: str, get_retained: bool) -> Options:
+    options: dict[str, Any] = {}
+    if match != EXACT:
+        options["match"] = match
+    if get_retained:
+        options["get_retained"] = True
+    return options or NO_OPTIONS
 
 
 def _can_narrow(actives: tuple[_Active, ...]) -> bool:
@@ -97,13 +111,23 @@ def _can_narrow(actives: tuple[_Active, ...]) -> bool:
 def _may_share(permissions: Permissions, patterns: Patterns) -> bool:
     """Return True if the permissions cover all topics that a filter matches. Its subscription may be wider."""
     is_literal = patterns.is_literal
-    literals = iter(patterns.literals.split("."))
-    starts_open = is_literal is not None and not is_literal.startswith(b"\1")
-    judge = partial(permissions.judge, "subscribe", hidden=_HIDDEN if starts_open else ())
-    if (is_allowed := judge(*patterns.parts[0])[0]) or not (is_literal and patterns.parts[0][0] == PREFIX):
+    starts_with_wildcard = is_literal is not None and not is_literal.startswith(b"\1")
+    hidden = _HIDDEN if starts_with_wildcard else ()
+
+    def allows(match: str, uri: str) -> bool:
+        is_allowed, _ = permissions.judge("subscribe", match, uri, hidden=hidden)
         return is_allowed
+
+    match, uri = patterns.parts[0]
+    if allows(match, uri):
+        return True
+    if match != PREFIX or not is_literal:
+        return False
+    # The filter has both `+` and `#`. Check one wildcard pattern for each length of a topic.
+    literals = iter(patterns.literals.split("."))
     start = ".".join(next(literals) if each else "" for each in is_literal)
-    return all(judge(WILDCARD, start + "." * more)[0] for more in range(max(2, _SHARED_LEVELS + 1 - len(is_literal))))
+    further_levels_max = max(1, _SHARED_LEVELS - len(is_literal))
+    return all(allows(WILDCARD, start + "." * further) for further in range(further_levels_max + 1))
 
 
 class Subscriber:
@@ -130,7 +154,7 @@ class Subscriber:
         self._granted: _Active | None = None  # by the last SUBSCRIBED, which its retained events follow
         self._uncounted = 0  # filters that need no WAMP request, and that the rate limit has not counted yet
         self._last_publication = 0
-        self._plan = -1  # the highest `plan` among the filters for the last message; -1 if none matched
+        self._plan = _UNMATCHED  # the highest `plan` among the filters for the last message
         self._plan_routes: tuple[Route, ...] | None = None  # a message with these routes has the same plan
         self._direct: Channel | None = None  # the last message went straight there; with the same plan, so can the next
 
@@ -157,23 +181,28 @@ class Subscriber:
             return
         qos = self._plan
         self._direct = None
-        if (inbox := self._outgoing.inbox) is not None and inbox.has_queued(message):
+        inbox = self._outgoing.inbox
+        if inbox is not None and inbox.has_queued(message):
             return
         if qos == _SELECTIVE:
             self._add_selected(message)
-        elif qos >= 0:
+        elif qos != _UNMATCHED:
             self._direct = self._outgoing.add(message, message.qos and min(qos, message.qos), False, ())
 
     def _make_plan(self, message: Message) -> None:
-        self._plan = -1
+        """Decide how `append` treats this message, and the next ones with the same routes."""
+        self._plan = _UNMATCHED
         self._plan_routes = message.routes
         for route in message.routes:
-            if actives := self._by_route.get(route.id):
-                plan = actives[0].plan if len(actives) == 1 else _SELECTIVE
-                if plan != _SELECTIVE and (patterns := actives[0].patterns) is not _WHOLE:
-                    plan = plan if patterns.accepts(message.uri) else -1
-                    self._plan_routes = None
-                self._plan = max(self._plan, plan)
+            actives = self._by_route.get(route.id)
+            if not actives:
+                continue
+            plan = actives[0].plan if len(actives) == 1 else _SELECTIVE
+            if plan != _SELECTIVE and actives[0].patterns is not _WHOLE:
+                self._plan_routes = None  # the plan depends on the topic
+                if not actives[0].patterns.accepts(message.uri):
+                    continue
+            self._plan = max(self._plan, plan)
 
     def detach(self) -> None:
         self._direct = None
@@ -188,25 +217,33 @@ class Subscriber:
 
     def select(self, message: Message, is_chosen: Callable[[str], bool] | None = None) -> Copy | None:
         """Compare a message with each filter that is not shared, or with the shared ones that `is_chosen` accepts."""
-        qos = -1
+        qos = _UNMATCHED
         as_published = False
         identifiers = list[int]()
         for route in message.routes:
-            if not (actives := self._by_route.get(route.id)):
+            actives = self._by_route.get(route.id)
+            if not actives:
                 continue
             self._wamp.host.outbox.reached(len(actives))
             for active in actives:
                 each = active.filter
-                if (each.no_local and message.origin == self.origin) or not active.patterns.accepts(message.uri):
+                if each.no_local and message.origin == self.origin:
                     continue
-                if not (is_chosen and is_chosen(each.text)) if each.text.startswith(SHARE) else is_chosen:
+                if not active.patterns.accepts(message.uri):
+                    continue
+                if each.text.startswith(SHARE):
+                    if is_chosen is None or not is_chosen(each.text):
+                        continue
+                elif is_chosen is not None:
                     continue
                 qos = max(qos, each.qos)
                 as_published = as_published or each.retain_as_published
                 if each.identifier:
                     identifiers.append(each.identifier)
+        if qos == _UNMATCHED:
+            return None
         retain = as_published and message.retain
-        return None if qos < 0 else Copy(message, min(qos, message.qos), retain, tuple(identifiers))
+        return Copy(message, min(qos, message.qos), retain, tuple(identifiers))
 
     def on_retained(self, found: Sequence[StoredEvent]) -> None:
         if found and self._granted is not None:
@@ -218,11 +255,13 @@ class Subscriber:
         wanted = active.filter
         if not (active.patterns.accepts(uri) and self._wamp.may_receive(uri)):
             return None
-        if (message := self._wamp.translator.retained(stored.event)) is None:
+        message = self._wamp.translator.retained(stored.event)
+        if message is None:
             return None
         if message.origin == self.origin and wanted.is_of_bridge:  # the other broker may have a newer one by now
             return None
-        return Copy(message, min(wanted.qos, message.qos), True, (wanted.identifier,) if wanted.identifier else ())
+        identifiers = (wanted.identifier,) if wanted.identifier else ()
+        return Copy(message, min(wanted.qos, message.qos), True, identifiers)
 
     # ---- requests
 
@@ -262,26 +301,41 @@ class Subscriber:
         return patterns
 
     def _prepare(self, request: _Request, place: int, wanted: Filter, patterns: Patterns) -> None:
-        active, self._asked, self._pending = _Active.of(wanted, patterns), self._asked or {}, self._pending or {}
+        """Queue the WAMP requests for one filter. The answer to the first one decides if the filter is granted."""
+        self._asked = self._asked or {}  # NO_ITEMS is read-only
+        self._pending = self._pending or {}
+        active = _Active.of(wanted, patterns)
         is_new = wanted.text not in self._filters and wanted.text not in self._asked
-        retained = wanted.retain_handling == _ALWAYS or (wanted.retain_handling == _IF_NEW and is_new)
+        get_retained = wanted.retain_handling == _ALWAYS or (wanted.retain_handling == _IF_NEW and is_new)
         self._asked[wanted.text] = None
-        decisive, *parents = patterns.parts
-        # Asking for the forbidden parent of `a/#` would log a denial, although the filter is granted.
-        for part in (decisive, *(self._as_pattern(uri) for _, uri in parents if self._wamp.may_receive(uri))):
-            request_id = self._wamp.request_id()
-            request.unanswered += 1
-            self._pending[request_id] = _Part(request, place, active, part is decisive)
-            self._unsent.append(Subscribe(request_id, _OPTIONS[part[0], retained] or NO_OPTIONS, part[1]))
+        (match, uri), *parents = patterns.parts
+        self._queue_request(_Part(request, place, active, is_decisive=True), match, uri, get_retained)
+        for _, parent in parents:
+            # Asking for the forbidden parent of `a/#` would log a denial, although the filter is granted.
+            if self._wamp.may_receive(parent):
+                part = _Part(request, place, active, is_decisive=False)
+                self._queue_request(part, self._match_for_parent(parent), parent, get_retained)
 
-    def _as_pattern(self, parent: str) -> tuple[str, str]:
-        """Return the subscription for the parent of `a/#`. An exact one would put the user on its presence list."""
-        return WILDCARD if not is_reserved(parent) and self._wamp.guest.realm.has_presence(parent) else EXACT, parent
+    def _queue_request(self, part: _Part, match: str, uri: str, get_retained: bool) -> None:
+        request_id = self._wamp.request_id()
+        part.request.unanswered += 1
+        self._pending[request_id] = part
+        self._unsent.append(Subscribe(request_id, _subscribe_options(match, get_retained), uri))
+
+    def _match_for_parent(self, parent: str) -> str:
+        """Return the match policy for the parent of `a/#`. An exact one would put the user on its presence list."""
+        has_presence = not is_reserved(parent) and self._wamp.guest.realm.has_presence(parent)
+        return WILDCARD if has_presence else EXACT
 
     def unsubscribe(self, texts: Sequence[str]) -> list[int]:
         """Remove these filters, and return a reason code for each. No SUBSCRIBE may be pending."""
-        reasons: list[int] = [Reason.SUCCESS if self._remove(each) else Reason.NO_SUBSCRIPTION for each in texts]
-        self._uncounted += reasons.count(Reason.NO_SUBSCRIPTION)
+        reasons: list[int] = []
+        for text in texts:
+            if self._remove(text):
+                reasons.append(Reason.SUCCESS)
+            else:
+                reasons.append(Reason.NO_SUBSCRIPTION)
+                self._uncounted += 1
         self._drop_unused()
         return reasons
 
@@ -294,10 +348,12 @@ class Subscriber:
 
     def _remove(self, text: str) -> bool:
         active = self._filters.pop(text, None)
-        for route in () if active is None else active.routes:
+        if active is None:
+            return False
+        for route in active.routes:
             self._replace(route, active)
             self._mark_unused(route)
-        return active is not None
+        return True
 
     def _mark_unused(self, route: int) -> None:
         self._unused = self._unused or {}
@@ -308,17 +364,23 @@ class Subscriber:
         actives = self._by_route[route]
         self._plan_routes = None
         at = actives.index(old) if old in actives else len(actives)
-        self._by_route[route] = actives = actives[:at] + new + actives[at + 1 :]
+        actives = actives[:at] + new + actives[at + 1 :]
+        self._by_route[route] = actives
         if _can_narrow(actives):
             self._wamp.host.clock.call_soon(partial(self._narrow, route))  # SUBSCRIBED precedes the membership
 
     def _narrow(self, route: int) -> None:
         """Let the broker skip this session for the events that its filters with `+` and `#` don't match."""
         actives = self._by_route.get(route, ())
-        uri_of = self._wamp.translator.naming.uri_of
-        if _can_narrow(actives):
-            levels = (uri_of(split_group(each.filter.text)[1]).replace("+", "").split(".")[:-1] for each in actives)
-            self._wamp.guest.narrow(route, [".".join([*each[:_NARROWED_MAX], "#"]) for each in levels])
+        if not _can_narrow(actives):
+            return
+        patterns = []
+        for active in actives:
+            _, text = split_group(active.filter.text)
+            uri = self._wamp.translator.naming.uri_of(text)
+            *levels, _ = uri.replace("+", "").split(".")
+            patterns.append(".".join([*levels[:_NARROWED_MAX], "#"]))
+        self._wamp.guest.narrow(route, patterns)
 
     def send_requests(self) -> None:
         """Pass the prepared requests to the router. If this raises RetryLater, call it again later."""
@@ -330,11 +392,13 @@ class Subscriber:
                 return
             if len(self._pending) - len(self._unsent) >= _PORTION:
                 raise RetryLater(self)
-            part = self._pending.get(self._unsent[0].request)
-            if part is not None and part.request.reasons[part.place] >= FAILURE:  # the parent of a refused `a/#`
-                self._answered(self._pending.pop(self._unsent[0].request).request)
+            message = self._unsent[0]
+            part = self._pending.get(message.request)
+            if part is not None and part.is_refused:  # the parent of a refused `a/#`
+                del self._pending[message.request]
+                self._answered(part.request)
             else:
-                self._wamp.request(self._unsent[0])
+                self._wamp.request(message)
             del self._unsent[0]
         self._wamp.host.clock.call_later(0, self._wamp.host.outbox.unblock, self)
         raise RetryLater(self)
@@ -366,7 +430,7 @@ class Subscriber:
     def _activate(self, part: _Part, route: int) -> None:
         actives = self._by_route.setdefault(route, ())
         active = part.active
-        if part.request.reasons[part.place] >= FAILURE:  # its other part has failed
+        if part.is_refused:  # its other part has failed
             self._mark_unused(route)
             return
         old = self._filters.get(active.filter.text)
@@ -378,7 +442,8 @@ class Subscriber:
                 )
                 raise Refused(message, Reason.QUOTA_EXCEEDED)
             active.routes += (route,)
-        self._filters[active.filter.text] = self._granted = active
+        self._filters[active.filter.text] = active
+        self._granted = active
         for each in active.routes:
             self._replace(each, old, active)
         if not part.request.pauses:
@@ -391,7 +456,7 @@ class Subscriber:
 
     def _finish(self, request: _Request, refused: Collection[str]) -> None:
         self._storing -= 1
-        for place, each in enumerate(request.filters if refused else ()):
+        for place, each in enumerate(request.filters):
             if each.text in refused and request.reasons[place] < FAILURE:
                 self._refuse(request, place, each, Refused(_NO_ROOM, Reason.QUOTA_EXCEEDED))
                 self._remove(each.text)
@@ -400,7 +465,8 @@ class Subscriber:
             self._outgoing.pauses -= 1
             self._outgoing.send()
         if not self._pending:
-            self._pending = self._asked = NO_ITEMS
+            self._pending = NO_ITEMS
+            self._asked = NO_ITEMS
             self._wamp.host.outbox.unblock(self)
             if self._unused:  # left by refused filters
                 self._drop_unused()

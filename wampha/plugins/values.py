@@ -26,6 +26,8 @@ from wampha.messages.values import JSON, MSGPACK, Untranscodable, binary_from_te
 PLUGIN_TEXT_MAX: Final = 500  # characters of a log line, or of an error's text
 _URI: Final = re.compile(r"[\w-]+(\.[\w-]+)*", re.ASCII)
 _ERROR_URI_MAX: Final = 255
+_CBOR_DEPTH_LIMIT: Final = 600
+_NO_VERDICT: Final = "a payload check must answer true, false, {args: [...], kwargs: {...}} or {error, text}"
 _INVALID: Final = (ValueError, RecursionError, cbor2.CBORError, Untranscodable)
 
 Log = Callable[[str, str], None]  # gets the level and the text
@@ -41,11 +43,14 @@ class PluginFailed(WamphaError):
 def printable(text: str) -> str:
     """Shorten a plug-in's text, and escape the characters that could forge a log line or control a terminal."""
     text = text[:PLUGIN_TEXT_MAX]
-    return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+    if text.isprintable():
+        return text
+    return "".join(each if each.isprintable() else ascii(each).strip("'") for each in text)
 
 
 def config_value(value: Any) -> bytes:
-    return (value if isinstance(value, str) else json.dumps(value, default=str)).encode(errors="replace")
+    text = value if isinstance(value, str) else json.dumps(value, default=str)
+    return text.encode(errors="replace")
 
 
 def arguments_of(payload: Payload) -> dict[str, Any]:
@@ -53,14 +58,16 @@ def arguments_of(payload: Payload) -> dict[str, Any]:
     data = payload.as_list()
     try:
         if payload.family is JSON:
-            elements = json.loads(data, object_pairs_hook=_unique)
+            decoded = json.loads(data, object_pairs_hook=_unique)
         elif payload.family is MSGPACK:
-            elements = msgpack.unpackb(data, object_pairs_hook=_unique, strict_map_key=False, ext_hook=_extension)
+            decoded = msgpack.unpackb(data, object_pairs_hook=_unique, strict_map_key=False, ext_hook=_extension)
         else:
-            elements = load_item(data, 600, _CBOR_RULES)
-        args, kwargs = (*_plain(elements, is_json=payload.family is JSON), None, None)[:2]
+            decoded = load_item(data, _CBOR_DEPTH_LIMIT, _CBOR_RULES)
+        elements = _plain(decoded, is_json=payload.family is JSON)
     except _INVALID as error:
         raise Untranscodable(printable(reason_of(error))) from None
+    args = elements[0] if elements else None
+    kwargs = elements[1] if len(elements) > 1 else None
     return {"size": len(payload.data), "args": args or [], "kwargs": kwargs or {}}
 
 
@@ -95,41 +102,57 @@ def _plain(value: Any, *, is_json: bool) -> Any:
         return [_plain(each, is_json=is_json) for each in value]
     if is_map(value):
         return {_plain(key, is_json=is_json): _plain(each, is_json=is_json) for key, each in value.items()}
-    if kind is str and not value.isascii():
-        value.encode()  # refuses a lone surrogate
-    if kind is str and not is_json and value[:1] == "\0":
-        raise ValueError("a string starts with NUL, which marks binary in JSON")
-    if (kind is int and not -(2**63) <= value < 2**64) or (kind is float and not math.isfinite(value)):
-        raise ValueError("a number is NaN, infinite, or an integer of more than 64 bits")
-    if kind in (str, int, float, bool):
-        return value
-    if value is not None and value is not cbor2.undefined and kind is not bytes:
+    if kind is bytes:
+        return text_from_binary(value)
+    if value is None or value is cbor2.undefined:
+        return None
+    if kind is str:
+        if not value.isascii():
+            value.encode()  # refuses a lone surrogate
+        if not is_json and value.startswith("\0"):
+            raise ValueError("a string starts with NUL, which marks binary in JSON")
+    elif kind is int or kind is float:
+        is_portable = -(2**63) <= value < 2**64 if kind is int else math.isfinite(value)
+        if not is_portable:
+            raise ValueError("a number is NaN, infinite, or an integer of more than 64 bits")
+    elif kind is not bool:
         raise ValueError(f"it has a value or key that JSON lacks ({kind.__name__})")
-    return text_from_binary(value) if kind is bytes else None
+    return value
 
 
 def result_of(output: bytes, limits: Limits, *, checks_payload: bool) -> ProcedureResult:
     """Convert a plug-in's answer, or raise PluginFailed. The value of a payload check is a boolean or a `Payload`."""
+    if not output:
+        raise PluginFailed("it has set no output")
     try:
-        answer = binary_from_text(_plain(json.loads(output.decode(), object_pairs_hook=_unique), is_json=True))
+        decoded = json.loads(output.decode(), object_pairs_hook=_unique)
+        answer = binary_from_text(_plain(decoded, is_json=True))
     except _INVALID as error:
-        raise PluginFailed(f"its answer is not valid JSON: {error}" if output else "it has set no output") from None
+        raise PluginFailed(f"its answer is not valid JSON: {error}") from None
     if type(answer) is dict and answer.get("error") is not None:
-        uri = answer["error"]
-        text = answer.get("text")
-        if type(uri) is not str or len(uri) > _ERROR_URI_MAX or not _URI.fullmatch(uri):
-            raise PluginFailed("the `error` in its answer is not a URI, such as com.example.too_long")
-        return ProcedureResult(error=uri, text=None if text is None else printable(str(text)))
+        return _error_result(answer["error"], answer.get("text"))
     if not checks_payload or type(answer) is bool:
         return ProcedureResult(answer)
     return ProcedureResult(_replacement(answer, output, limits))
 
 
+def _error_result(uri: Any, text: Any) -> ProcedureResult:
+    if type(uri) is not str or len(uri) > _ERROR_URI_MAX or not _URI.fullmatch(uri):
+        raise PluginFailed("the `error` in its answer is not a URI, such as com.example.too_long")
+    if text is None:
+        return ProcedureResult(error=uri)
+    return ProcedureResult(error=uri, text=printable(str(text)))
+
+
 def _replacement(answer: Any, output: bytes, limits: Limits) -> Payload:
+    """Return the payload with which a payload check replaces the sender's. Raise PluginFailed if it is invalid."""
     is_payload = type(answer) is dict and ("args" in answer or "kwargs" in answer)
-    args, kwargs = (answer.get("args", []), answer.get("kwargs", {})) if is_payload else (None, None)
+    if not is_payload:
+        raise PluginFailed(_NO_VERDICT)
+    args = answer.get("args", [])
+    kwargs = answer.get("kwargs", {})
     if type(args) is not list or type(kwargs) is not dict:
-        raise PluginFailed("a payload check must answer true, false, {args: [...], kwargs: {...}} or {error, text}")
+        raise PluginFailed(_NO_VERDICT)
     if (
         len(output) > limits.message_bytes_max
         or exceeds(JSON, output, limits.message_elements_max)

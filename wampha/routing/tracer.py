@@ -6,9 +6,9 @@ Without a trace, the hot path contains no code of this module. A trace never rec
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -27,6 +27,7 @@ from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.slow_policy import ABOUT_SLOW, ON_SLOW
 from wampha.routing.sessions.session import PendingCall, Session
 from wampha.state.commands import JOBS, Entrusted
+from wampha.state.tables import Route
 
 _TRACES_MAX: Final = 8  # a further trace ends the oldest one
 _ENTRIES_PER_S_MAX: Final = 20  # of each kind, so that a flood of events hides no refusal
@@ -59,12 +60,19 @@ class Entry(msgspec.Struct, array_like=True):
     duration_s: float | None = None  # of a call
 
 
+class _Receiver(NamedTuple):
+    """A session's user, and the topic of the last traced event that was meant for the session."""
+
+    authid: str
+    topic: str
+
+
 class Trace:
     """This process's part of a trace. It records a limited number of entries, and counts the others as skipped."""
 
     def __init__(self, selection: Selection, ends_at: float, clock: Clock, slower_than_s: float | None = None) -> None:
         self.slower_than_s: Final = slower_than_s  # if set, the trace has only the calls that took longer
-        self.receivers: Final[dict[int, tuple[str, str]]] = {}  # session id -> authid and topic of recent receivers
+        self.receivers: Final[dict[int, _Receiver]] = {}  # the recent ones, by session id
         self.selection = selection
         self.ends_at = ends_at
         self._clock = clock
@@ -78,19 +86,23 @@ class Trace:
 
     def selects(self, uri: str, *users: str) -> bool:
         """Return True for a message between these users whose URI is the traced one, or a misspelling of it."""
-        user = self.selection.user
-        return (not user or user in users) and (self.matches(uri) or is_misspelt(uri, self.selection.uri))
+        if self.selection.user and self.selection.user not in users:
+            return False
+        return self.matches(uri) or is_misspelt(uri, self.selection.uri)
 
     def add(self, kind: str, realm: str, uri: str, user: str, *notes: str) -> Entry | None:
         """Record an entry and return it. Beyond the limits, count it as skipped and return None."""
-        if (second := self._clock.now() // 1) != self._second:
-            self._second, self._counts = second, Counter()
+        second = self._clock.now() // 1
+        if second != self._second:
+            self._second = second
+            self._counts = Counter()
         self._counts[kind] += 1
         if self._counts[kind] > _ENTRIES_PER_S_MAX or len(self.entries) >= _UNFETCHED_MAX:
             self.skipped += 1
             return None
-        self.entries.append(Entry(self._clock.wall_ms(), kind, realm, shortened(uri), shortened(user), [*notes]))
-        return self.entries[-1]
+        entry = Entry(self._clock.wall_ms(), kind, realm, shortened(uri), shortened(user), list(notes))
+        self.entries.append(entry)
+        return entry
 
 
 class Tracer:
@@ -109,21 +121,34 @@ class Tracer:
     def start(self, trace_id: str, selection: Selection, seconds: float, slower_than_s: float | None = None) -> None:
         """Start a trace. It begins with the recent failures, since a subscription is often refused long before."""
         if len(self.traces) >= _TRACES_MAX:
-            self.end(next(iter(self.traces)))
-        trace = self.traces[trace_id] = Trace(selection, self._clock.now() + seconds, self._clock, slower_than_s)
-        for failure in sorted(chain(*map(self._failures.of, GROUPS)), key=lambda each: -each.last_ms):
-            if selection.realm in ("", failure.key.realm) and slower_than_s is None:
-                _add_failure(trace, failure, "Before the trace: ")
+            oldest_id = next(iter(self.traces))
+            self.end(oldest_id)
+        trace = Trace(selection, self._clock.now() + seconds, self._clock, slower_than_s)
+        self.traces[trace_id] = trace
+        if slower_than_s is None:
+            self._add_recent_failures(trace)
         self._clock.call_later(seconds + _KEPT_S, self.end, trace_id)
-        self._clock.call_later(seconds, self._run, trace, False)
-        self._run(trace, True)
+        self._clock.call_later(seconds, self._stop_recording, trace)
+        self._running = [*self._running, trace]
+        self._update_hooks()
+
+    def _add_recent_failures(self, trace: Trace) -> None:
+        failures = [failure for group in GROUPS for failure in self._failures.of(group)]
+        failures.sort(key=lambda failure: failure.last_ms, reverse=True)
+        for failure in failures:
+            if trace.selection.realm in ("", failure.key.realm):
+                _add_failure(trace, failure, "Before the trace: ")
 
     def end(self, trace_id: str) -> None:
         if trace := self.traces.pop(trace_id, None):
-            self._run(trace, False)
+            self._stop_recording(trace)
 
-    def _run(self, trace: Trace, is_running: bool) -> None:
-        self._running = [each for each in self._running if each is not trace] + ([trace] if is_running else [])
+    def _stop_recording(self, trace: Trace) -> None:
+        self._running = [each for each in self._running if each is not trace]
+        self._update_hooks()
+
+    def _update_hooks(self) -> None:
+        """Make failures, calls and brokers report to this object only while a running trace needs them."""
         self._failures.watcher = self if self._running else None
         self._calls.watch(self, bool(self._running))
         for realm in self._realms.values():
@@ -140,8 +165,9 @@ class Tracer:
     def take(self, trace: Trace) -> tuple[list[Entry], int]:
         """Return and reset the entries and the number of skipped ones. Search more subscriptions for mistakes first."""
         if not trace.unchecked and trace.slower_than_s is None:
-            realms = (realm for realm in self._realms.values() if trace.selection.realm in ("", realm.name))
-            trace.unchecked = [*chain(*(realm.subscriptions.by_id.values() for realm in realms))]
+            for realm in self._realms.values():
+                if trace.selection.realm in ("", realm.name):
+                    trace.unchecked.extend(realm.subscriptions.by_id.values())
         for _ in range(min(_EXPLAINED_MAX, len(trace.unchecked))):
             _check_subscription(trace, trace.unchecked.pop())
         taken = (trace.entries, trace.skipped)
@@ -167,14 +193,16 @@ class Tracer:
         target = pending.target
         uri = pending.call.procedure
         callee = self._authid(caller.realm, target.session) if target else ""
-        outcome = "no answer" if answer is None else "an error" if answer else "a result"
         for trace in self._of(caller.realm, duration_s):
-            if trace.selects(uri, caller.authid, callee):
-                to = f"{_name(callee, target.session)} on {node_of(target.owner.name)}" if target else "no callee"
-                note = f"Sent to {to}: {outcome} in {duration_s:.3f} s."
-                if entry := trace.add("call", caller.realm, uri, caller.authid, note):
-                    entry.trace_id = trace_id_of(pending.call.options)
-                    entry.duration_s = round(duration_s, 6)
+            if not trace.selects(uri, caller.authid, callee):
+                continue
+            destination = "no callee"
+            if target:
+                destination = f"{_name(callee, target.session)} on {node_of(target.owner.name)}"
+            note = f"Sent to {destination}: {_describe_answer(answer)} in {duration_s:.3f} s."
+            if entry := trace.add("call", caller.realm, uri, caller.authid, note):
+                entry.trace_id = trace_id_of(pending.call.options)
+                entry.duration_s = round(duration_s, 6)
 
     def call_failed(self, pending: PendingCall) -> None:
         """Do nothing, because `failed` gets the cause."""
@@ -196,26 +224,44 @@ class Tracer:
     def _add_event(self, trace: Trace, realm: str, event: Delivered, unsendable: int) -> None:
         topic = event.topic
         publisher = event.publisher
-        tables = self._ledger.tables
         author = publisher.authid if isinstance(publisher, Originator) else self._authid(realm, publisher)
-        user = "" if trace.selection.user == author else trace.selection.user  # the only receiver to show
-        routes = tables.routes[realm].match(topic) if realm in tables.routes else ()
-        local = [*filter(None, (self._realms[realm].subscriptions.by_id.get(route.id) for route in routes))]
-        if user and not trace.selection.uri and not any(each.members_of(user) for each in local):
+        user = trace.selection.user  # the only receiver to show
+        if user == author:
+            user = ""
+        routes = self._routes(realm, topic)
+        subscriptions = self._realms[realm].subscriptions.by_id
+        local = [subscriptions[route.id] for route in routes if route.id in subscriptions]
+        selects_only_by_user = user and not trace.selection.uri
+        if selects_only_by_user and not any(each.members_of(user) for each in local):
             return
-        if entry := trace.add("event" if trace.matches(topic) else "similar", realm, topic, author):
-            entry.publication = event.publication
-            entry.trace_id = trace_id_of(event.details)
-            if entry.kind == "similar":
-                entry.notes.append(f"This is not {trace.selection.uri!r}. Is one misspelt?")
-            nodes = ", ".join(sorted(nodes_in(owner.name for route in routes for owner in route.owners)))
-            entry.notes.append(f"Subscribers are on {nodes}." if nodes else "No client subscribes to it.")
-            for ring in self._realms[realm].retention.rings(topic, {}):
-                if ring.match == JOBS:
-                    entry.notes.append(f"It is a job in the queue {ring.topic}, unless it is a testament or will.")
-            if (inboxes := tables.kept.inboxes.get(realm)) and inboxes.index.match(topic):
-                entry.notes.append("Durable sessions or groups match too. They keep only acknowledged events.")
-            entry.notes += self._outcomes(trace, event, local, user, unsendable)
+        kind = "event" if trace.matches(topic) else "similar"
+        entry = trace.add(kind, realm, topic, author)
+        if entry is None:
+            return
+        entry.publication = event.publication
+        entry.trace_id = trace_id_of(event.details)
+        if kind == "similar":
+            entry.notes.append(f"This is not {trace.selection.uri!r}. Is one misspelt?")
+        entry.notes += self._destinations(realm, topic, routes)
+        entry.notes += self._outcomes(trace, event, local, user, unsendable)
+
+    def _routes(self, realm: str, topic: str) -> Sequence[Route]:
+        routes = self._ledger.tables.routes
+        return routes[realm].match(topic) if realm in routes else ()
+
+    def _destinations(self, realm: str, topic: str, routes: Sequence[Route]) -> Iterator[str]:
+        """Yield sentences about the nodes and queues that get the events of a topic."""
+        nodes = nodes_in(owner.name for route in routes for owner in route.owners)
+        if nodes:
+            yield f"Subscribers are on {', '.join(sorted(nodes))}."
+        else:
+            yield "No client subscribes to it."
+        for ring in self._realms[realm].retention.rings(topic, {}):
+            if ring.match == JOBS:
+                yield f"It is a job in the queue {ring.topic}, unless it is a testament or will."
+        inboxes = self._ledger.tables.kept.inboxes.get(realm)
+        if inboxes and inboxes.index.match(topic):
+            yield "Durable sessions or groups match too. They keep only acknowledged events."
 
     def _outcomes(
         self, trace: Trace, event: Delivered, local: list[Subscription], user: str, unsendable: int
@@ -231,15 +277,14 @@ class Tracer:
             members = subscription.members_of(user) if user else subscription.members
             if len(members) > _EXPLAINED_MAX:
                 yield f"On {node}, only {_EXPLAINED_MAX} of {len(members)} subscribers are examined. Name a user."
-                members = members if user else dict.fromkeys(islice(chain(chosen, members), 2 * _EXPLAINED_MAX))
+                if not user:  # examine the receivers first
+                    members = dict.fromkeys(islice(chain(chosen, members), 2 * _EXPLAINED_MAX))
             for session in islice(members, _EXPLAINED_MAX):
-                trace.receivers[session.id] = (session.authid, event.topic)
+                trace.receivers[session.id] = _Receiver(session.authid, event.topic)
                 outcome = _outcome(session, subscription, event, wanted, is_chosen=session in chosen)
                 found.setdefault(outcome, []).append(session)
         for outcome, sessions in found.items():
-            names = ", ".join(_name(each.authid, each.id) for each in sessions[:_RECEIVERS_NAMED_MAX])
-            more = f" and {len(sessions) - _RECEIVERS_NAMED_MAX} more" if sessions[_RECEIVERS_NAMED_MAX:] else ""
-            yield f"{names}{more} on {node}: {outcome}."
+            yield f"{_list_sessions(sessions)} on {node}: {outcome}."
         if user and local and not found:
             yield f"The subscribers in the process {self._ledger.owner.name} do not include {user!r}."
         if unsendable:
@@ -260,25 +305,57 @@ def _outcome(
         return "not delivered, because it has subscribed later, and got the retained event then"
     if not session.client.slow:
         return "delivered"
-    return "queued, because the client " + ("reads too slowly" if session.connection else "is disconnected")
+    cause = "reads too slowly" if session.connection else "is disconnected"
+    return f"queued, because the client {cause}"
+
+
+def _describe_answer(error: str | None) -> str:
+    """Describe how a call ended. `error` is "" for a result, and None without an answer."""
+    if error is None:
+        return "no answer"
+    return "an error" if error else "a result"
+
+
+def _list_sessions(sessions: Sequence[Session]) -> str:
+    names = ", ".join(_name(each.authid, each.id) for each in sessions[:_RECEIVERS_NAMED_MAX])
+    unnamed = len(sessions) - _RECEIVERS_NAMED_MAX
+    if unnamed > 0:
+        return f"{names} and {unnamed} more"
+    return names
 
 
 def _add_loss(trace: Trace, realm: str, event: Delivered) -> None:
     """Record the router's announcement that a recent receiver was too slow, if `event` is one."""
-    if event.topic in ABOUT_SLOW and (found := trace.receivers.get(session := event.payload.args()[0])):
-        loss = "was disconnected" if event.topic == ON_SLOW else f"lost {event.payload.kwargs()['count']} events"
-        note = f"Session {session} {loss}, because it reads too slowly. See the realm's `slow_clients`."
-        trace.add("subscriber", realm, found[1], found[0], note)
+    if event.topic not in ABOUT_SLOW:
+        return
+    session = event.payload.args()[0]
+    receiver = trace.receivers.get(session)
+    if receiver is None:
+        return
+    loss = "was disconnected"
+    if event.topic != ON_SLOW:
+        loss = f"lost {event.payload.kwargs()['count']} events"
+    note = f"Session {session} {loss}, because it reads too slowly. See the realm's `slow_clients`."
+    trace.add("subscriber", realm, receiver.topic, receiver.authid, note)
 
 
 def _add_failure(trace: Trace, failure: Failure, prefix: str = "") -> None:
+    if not _concerns(failure, trace):
+        return
     key = failure.key
-    note = f"{prefix}{failure.key.error} {failure.cause}"
-    is_selected = trace.selects(key.subject, failure.authid or key.subject)  # the subject of a login is its user
-    is_pattern = key.request == "subscribe" and _may_cover(key.subject, trace.selection.uri)
-    is_selected = is_selected or (is_pattern and trace.selection.user in ("", failure.authid))
-    if is_selected and (entry := trace.add(key.request, key.realm, key.subject, failure.authid, note)):
+    note = f"{prefix}{key.error} {failure.cause}"
+    if entry := trace.add(key.request, key.realm, key.subject, failure.authid, note):
         entry.at_ms = failure.last_ms
+
+
+def _concerns(failure: Failure, trace: Trace) -> bool:
+    """Return True if the trace selects the failed request, or if that subscribed to a pattern around its topic."""
+    key = failure.key
+    user = failure.authid or key.subject  # the subject of a login is its user
+    if trace.selects(key.subject, user):
+        return True
+    is_traced_user = trace.selection.user in ("", failure.authid)
+    return is_traced_user and key.request == "subscribe" and _may_cover(key.subject, trace.selection.uri)
 
 
 def _check_subscription(trace: Trace, subscription: Subscription) -> None:
@@ -294,7 +371,8 @@ def _check_subscription(trace: Trace, subscription: Subscription) -> None:
         note = f"This is not {uri!r}. Is one misspelt?"
     else:
         return
-    session = next(iter(subscription.members_of(user) if user else subscription.members), None)
+    members = subscription.members_of(user) if user else subscription.members
+    session = next(iter(members), None)
     if session is not None and trace.add("subscription", key.realm, key.uri, session.authid, note):
         trace.mistaken.add(subscription.id)
 

@@ -43,20 +43,25 @@ def store_due(context: ApplyContext, index: int, owner: Owner, first: int) -> No
     news = News()
     for position in range(first, len(changes)):
         change = changes[position]
-        if not (isinstance(change, _DUE) and change.testaments and _takes_log(change)):
+        if not isinstance(change, _DUE) or not _takes_log(change):
             continue
         changes[position] = msgspec.structs.replace(change, from_log=True)
         realm = change.member.realm
         report = max(report, change.report)
         for testament in change.testaments:
-            stored = StoredEvent(index, len(events), event_of(testament, change.member.id, tables.session_table.terms))
+            event = event_of(testament, change.member.id, tables.session_table.terms)
+            stored = StoredEvent(index=index, place=len(events), event=event)
             events.append((realm, stored))
-            if testament.is_retained and not _retain(tables, realm, stored, testament, effects):
-                refused.append(stored.place)
-            if testament.details.get("_acknowledge") is True and (table := tables.kept.inboxes.get(realm)):
-                _post(table, stored, news, effects)
+            if testament.is_retained:
+                had_room = _retain(tables, realm, stored, testament, effects)
+                if not had_room:
+                    refused.append(stored.place)
+            inboxes = tables.kept.inboxes.get(realm)
+            if inboxes and testament.details.get("_acknowledge") is True:
+                _post(inboxes, stored, news, effects)
     if events:
-        tables.kept.last_index, tables.kept.by_testaments = index, tuple(effects)
+        tables.kept.last_index = index
+        tables.kept.by_testaments = tuple(effects)
         changes.insert(first, EventsStored(index, owner, 0, events, tuple(refused), report=report, news=news))
         context.unreported += news.work // REFERENCES_PER_CHANGE
 
@@ -75,18 +80,24 @@ def after_snapshot(change: Change) -> Change:
 
 
 def _takes_log(change: SessionLeft | TestamentsDue) -> bool:
-    return not is_silent(change) and (bool(change.member.key) or any(each.is_retained for each in change.testaments))
+    """Return True if the change has testaments that become stored events."""
+    if not change.testaments or is_silent(change):
+        return False
+    return bool(change.member.key) or any(each.is_retained for each in change.testaments)
 
 
 def _post(table: InboxTable, stored: StoredEvent, news: News, effects: list[Entrusted | Clear]) -> None:
     """Append a testament to the matching inboxes, and add that change to `effects` (protocol rule 225)."""
-    if not (matches := table.index.match(stored.event.topic)):
+    matches = table.index.match(stored.event.topic)
+    if not matches:
         return
     if news.references < REFERENCES_MAX:
         table.post(stored, news)
         effects.append(Posted(table.realm, stored.event, False, ()))
     else:
-        news.dropped.append((table.realm, next(iter(matches[0])), sum(map(len, matches)), "too_many_wills"))
+        first_inbox = next(iter(matches[0]))
+        count = sum(len(inboxes) for inboxes in matches)
+        news.dropped.append((table.realm, first_inbox, count, "too_many_wills"))
 
 
 def _retain(
@@ -99,15 +110,22 @@ def _retain(
     archive = tables.kept.in_realm(realm)
     terms = tables.session_table.terms
     event = stored.event
-    clears = testament.details.get(CLEAR) is True
-    # A standalone node's large events have a budget of their own.
-    if not clears and archive.retain(stored, terms.topics_max, terms.bytes_max + archive.large_bytes):
+
+    def clear_topic() -> None:
+        if archive.retained.of(event.topic):
+            archive.clear(EXACT, event.topic)
+            effects.append(Clear(realm, EXACT, event.topic))
+
+    if testament.details.get(CLEAR) is True:
+        clear_topic()
+        return True
+    bytes_max = terms.bytes_max + archive.large_bytes  # a standalone node's large events have a budget of their own
+    if archive.retain(stored, terms.topics_max, bytes_max):
         effects.append(Entrusted(realm, event, True, ()))
         return True
-    if (clears or not event.lists) and archive.retained.of(event.topic):
-        archive.clear(EXACT, event.topic)
-        effects.append(Clear(realm, EXACT, event.topic))
-    return clears
+    if not event.lists:  # an event for all receivers would have replaced the others
+        clear_topic()
+    return False
 
 
 def event_of(testament: Testament, session: int, terms: Terms) -> KeptEvent:

@@ -27,17 +27,23 @@ def report(document: Document, settings: Settings) -> None:
     for name, section in settings.tokens.items():
         for keys, message in (*_key_problems(section), *_prefix_problems(name, settings)):
             document.report(("tokens", name, *keys), message)
-        if name not in used:
-            document.warn(("tokens", name), f"is unused; give a listener: auth: {{ticket: {{tokens: [{name}]}}}}")
-        if _GOOGLE in listed(section.issuer) and not section.require and section.role is not None:
-            document.warn(("tokens", name), "admits every Google account; to limit it, add require: {hd: your.domain}")
-        if _has_unverified_email(section):
-            message = "is email, which Entra ID does not verify, so a user could get another's name; use oid"
-            document.warn(("tokens", name, "authid_claim"), f"{message}, or add require: {{xms_edov: true}}")
+        for keys, message in _entry_warnings(name, section, is_used=name in used):
+            document.warn(("tokens", name, *keys), message)
     for path, message in (*_fixed_tickets(settings), *_dashboard_problems(settings)):
         document.report(path, message)
     for path, message in _hidden_entries(settings):
         document.warn(path, message)
+
+
+def _entry_warnings(name: str, section: TokenIssuer, *, is_used: bool) -> Iterator[Problem]:
+    if not is_used:
+        yield (), f"is unused; give a listener: auth: {{ticket: {{tokens: [{name}]}}}}"
+    admits_every_user = not section.require and section.role is not None
+    if admits_every_user and _GOOGLE in listed(section.issuer):
+        yield (), "admits every Google account; to limit it, add require: {hd: your.domain}"
+    if _has_unverified_email(section):
+        message = "is email, which Entra ID does not verify, so a user could get another's name; use oid"
+        yield ("authid_claim",), f"{message}, or add require: {{xms_edov: true}}"
 
 
 def _has_unverified_email(section: TokenIssuer) -> bool:
@@ -61,21 +67,27 @@ def _accepted(section: TokenIssuer) -> set[tuple[object, ...]]:
 
 def _fixed_tickets(settings: Settings) -> Iterator[Problem]:
     for path, auth in settings.auth_sections():
-        for name, principal in auth.ticket.principals.items() if auth.ticket and auth.ticket.tokens else ():
+        if not auth.ticket or not auth.ticket.tokens:
+            continue
+        for name, principal in auth.ticket.principals.items():
             if looks_like_token(principal.ticket or ""):
                 message = "has the form of a token, so it would be checked as one; choose another ticket"
                 yield (*path, "ticket", "principals", name, "ticket"), message
 
 
 def _dashboard_problems(settings: Settings) -> Iterator[Problem]:
-    auth = settings.monitoring.auth if settings.monitoring else None
-    for name, access in auth.tokens.items() if auth else ():
-        path = ("monitoring", "auth", "tokens", name)
+    if not settings.monitoring or not settings.monitoring.auth:
+        return
+    for name, access in settings.monitoring.auth.tokens.items():
         section = settings.tokens.get(name)
-        if section is not None and (section.realm or section.realm_claim):
+        if section is None:
+            continue
+        path = ("monitoring", "auth", "tokens", name)
+        if section.realm or section.realm_claim:
             yield path, "is limited to a realm, but the dashboard shows all; give operators their own entry of tokens"
+        given_roles = (section.role, *section.roles.values())
         for role in access:
-            if section is not None and role not in (section.role, *section.roles.values()):
+            if role not in given_roles:
                 yield (*path, role), f'tokens.{name} gives nobody the role "{role}"'
 
 
@@ -83,13 +95,11 @@ def _key_problems(section: TokenIssuer) -> Iterator[Problem]:
     if not section.fetches:
         yield from _fixed_key_problems(section)
         return
-    key, url = ("jwks_url", section.jwks_url) if section.jwks_url is not None else ("issuer", listed(section.issuer)[0])
-    if problem := url_problem(url, allow_http=section.allow_http):
-        yield (key,), problem + ("; or set jwks_url, public_keys or secret" if key == "issuer" else "")
-    elif key == "issuer" and "/.well-known/" in url:
-        yield (key,), "should be the tokens' iss claim, without /.well-known/ and the rest"
-    elif key == "issuer" and "microsoftonline" in url and urlsplit(url).path[1:].partition("/")[0] in _ANY_TENANT:
-        yield (key,), "should name one tenant by its id; add an entry for each further tenant"
+    if section.jwks_url is not None:
+        if problem := url_problem(section.jwks_url, allow_http=section.allow_http):
+            yield ("jwks_url",), problem
+    elif problem := _discovery_problem(section):
+        yield ("issuer",), problem
     if section.proxy is not None and not section.proxy.startswith("http://"):
         yield ("proxy",), "should be a URL such as http://proxy:3128"
     if section.ca is not None:
@@ -99,8 +109,25 @@ def _key_problems(section: TokenIssuer) -> Iterator[Problem]:
             yield ("ca",), "should be certificates in PEM; to read a file, use {file: PATH}"
 
 
+def _discovery_problem(section: TokenIssuer) -> str | None:
+    """Return why OpenID Connect discovery cannot work at the issuer's URL, or None."""
+    url = listed(section.issuer)[0]
+    if problem := url_problem(url, allow_http=section.allow_http):
+        return f"{problem}; or set jwks_url, public_keys or secret"
+    if "/.well-known/" in url:
+        return "should be the tokens' iss claim, without /.well-known/ and the rest"
+    tenant = urlsplit(url).path.removeprefix("/").partition("/")[0]
+    if "microsoftonline" in url and tenant in _ANY_TENANT:
+        return "should name one tenant by its id; add an entry for each further tenant"
+    return None
+
+
+def _looks_like_key(secret: str) -> bool:
+    return "-----BEGIN" in secret or secret.startswith(("ssh-", '{"'))
+
+
 def _fixed_key_problems(section: TokenIssuer) -> Iterator[Problem]:
-    if any("-----BEGIN" in each or each.startswith(("ssh-", '{"')) for each in listed(section.secret)):
+    if any(_looks_like_key(secret) for secret in listed(section.secret)):
         yield ("secret",), "looks like a key, and anybody who knows a public key could sign with it; use public_keys"
     try:
         FixedKeys.of(section)
@@ -114,10 +141,11 @@ def _prefix_problems(name: str, settings: Settings) -> Iterator[Problem]:
     for other_name, other in settings.tokens.items():
         if other_name == name:
             return
-        if other.authid_prefix == section.authid_prefix and _names(other) != _names(section):
+        if other.authid_prefix == section.authid_prefix and not _have_same_users(other, section):
             message = f'could give its users the same names as "{other_name}"; add authid_prefix: "{name}:"'
             yield (), message
 
 
-def _names(section: TokenIssuer) -> tuple[str, tuple[str, ...]]:
-    return listed(section.issuer)[0], listed(section.authid_claim)
+def _have_same_users(one: TokenIssuer, other: TokenIssuer) -> bool:
+    same_issuer: bool = listed(one.issuer)[0] == listed(other.issuer)[0]
+    return same_issuer and listed(one.authid_claim) == listed(other.authid_claim)

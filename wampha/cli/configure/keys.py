@@ -34,16 +34,29 @@ def keygen(kind: str, file: Path | None) -> None:
         wampha keygen cluster cluster.secret
     """
     if kind == "cluster":
-        secret = secrets.token_hex(_SECRET_BYTES)
-        output = secret if file is None else f"Wrote the secret to {file}. Set cluster.secret to {{file: {file}}}"
+        _generate_cluster_secret(file)
     else:
-        key = Ed25519PrivateKey.generate()
-        secret = key.private_bytes_raw().hex()
-        public = key.public_key().public_bytes_raw().hex()
-        output = public if file else f"private: {secret}\npublic: {public}"
-    if file is not None:
+        _generate_key_pair(file)
+
+
+def _generate_cluster_secret(file: Path | None) -> None:
+    secret = secrets.token_hex(_SECRET_BYTES)
+    if file is None:
+        click.echo(secret)
+    else:
         create_private_file(file, f"{secret}\n")
-    click.echo(output)
+        click.echo(f"Wrote the secret to {file}. Set cluster.secret to {{file: {file}}}")
+
+
+def _generate_key_pair(file: Path | None) -> None:
+    key = Ed25519PrivateKey.generate()
+    private = key.private_bytes_raw().hex()
+    public = key.public_key().public_bytes_raw().hex()
+    if file is None:
+        click.echo(f"private: {private}\npublic: {public}")
+    else:
+        create_private_file(file, f"{private}\n")
+        click.echo(public)
 
 
 def create_private_file(file: Path, text: str) -> None:
@@ -91,8 +104,7 @@ def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: in
         folder.mkdir(parents=True, exist_ok=True)
         authority = Authority.of(folder, nodes=node)
         _check_lifetime(authority, folder, days)
-        for host in filter(authority.omits, dict.fromkeys((*names, *hosts))):
-            _warn(f'"{host}" is not a valid host name, so the certificate omits it. For a node name, use --node')
+        _warn_of_omitted(authority, (*names, *hosts))
         for name in names:
             write(folder, name, *authority.sign(name, hosts, days))
             written.append(folder / name)
@@ -107,10 +119,18 @@ def certs(folder: Path, names: tuple[str, ...], hosts: tuple[str, ...], days: in
             click.echo(f"{path}.pem, {path}.key")
 
 
+def _warn_of_omitted(authority: Authority, hosts: tuple[str, ...]) -> None:
+    for host in dict.fromkeys(hosts):
+        if authority.omits(host):
+            _warn(f'"{host}" is not a valid host name, so the certificate omits it. For a node name, use --node')
+
+
 def _checked_host(host: str) -> str:
     """Return the value of a `--host` option, without the brackets of an IPv6 address. Raises click.UsageError."""
+    has_brackets = host.startswith("[") and host.endswith("]")
+    address = host[1:-1] if has_brackets else host
     try:
-        return str(ipaddress.ip_address(host[1:-1] if host[:1] + host[-1:] == "[]" else host))
+        return str(ipaddress.ip_address(address))
     except ValueError:
         if _NAME.fullmatch(host):
             return host
@@ -120,7 +140,8 @@ def _checked_host(host: str) -> str:
 
 def _check_lifetime(authority: Authority, folder: Path, days: int) -> None:
     """Warn if the CA expires within `days`. Raises click.ClickException if it has expired."""
-    ca = f"the {'node ' if authority.for_nodes else ''}CA in {folder}"
+    kind = "node CA" if authority.for_nodes else "CA"
+    ca = f"the {kind} in {folder}"
     end = f"{authority.expires_at:%Y-%m-%d}"
     if authority.expires_at <= in_days(0):
         raise click.ClickException(f"{ca} expired on {end}, so its certificates are rejected. {_NEW_CA}")

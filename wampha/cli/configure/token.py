@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import reduce
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +17,7 @@ from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.config.load import examine
 from wampha.config.schema import Settings
 from wampha.config.text import decoded
-from wampha.config.tokens import listed
+from wampha.config.tokens import TokenIssuer, listed
 from wampha.config.yaml_document import PathInFile
 from wampha.errors import ConfigError, SessionRefused
 from wampha.tokens.checker import FixedKeys, TokenChecker, issuer_lists
@@ -67,10 +66,13 @@ def token(*, file: str, path: Path, realm: str | None, user: str | None, **signi
     places = _places(settings, checker, parsed) or {fallback: []}
     accepted = False
     for name, where in places.items():
-        if (cause := _judge(settings, name, ticket, realm, where)) is None:
+        cause = _judge(settings, name, ticket, realm, where)
+        if cause is None:
             accepted = True
+        elif len(places) > 1:
+            _say(f"refused by tokens.{name}: {cause}")
         else:
-            _say(f"refused by tokens.{name}: {cause}" if len(places) > 1 else f"refused: {cause}")
+            _say(f"refused: {cause}")
     if not accepted:
         raise SystemExit(int(Exit.FAILED))
 
@@ -79,35 +81,55 @@ def _sign(
     settings: Settings, user: str, realm: str | None, *, issuer: str | None, role: str | None, seconds: int | None
 ) -> str:
     """Return a token that the issuer's settings accept for this user and role."""
-    names = [name for name, each in settings.tokens.items() if each.secret and issuer in (None, name)]
-    if not names:
-        where = f"tokens.{issuer} does not exist or has no" if issuer else "no entry of tokens has a"
-        raise CommandFailed(Exit.USAGE, f"{where} secret to sign with; get a token from the provider, or add a secret")
-    section = settings.tokens[names[0]]
-    now = int(time.time())
+    name = _signing_entry(settings, issuer)
+    section = settings.tokens[name]
     realm = realm or section.realm or settings.realms[0].name
-    values = {given: value for value, given in reversed(section.roles.items())}  # role -> the claim that gives it
     role = role or section.role or next(iter(section.roles.values()))
-    if role != section.role and role not in values:
-        raise CommandFailed(Exit.USAGE, f"tokens.{names[0]} does not give the role {role}; see its role and roles")
-    claims: dict[str, Any] = {"iss": listed(section.issuer)[0], "iat": now, "exp": now + (seconds or 3600)}
-    claims |= {name: listed(wanted)[0] for name, wanted in section.require.items()}
-    for claim, value in (
-        (section.audience_claim, listed(section.audience)[0]),
-        (section.authid_claim, user),
-        (section.realm_claim, realm),
-        (section.role_claim, values.get(role)),
-    ):
-        if claim and value is not None:
-            *parents, last = listed(claim)
-            inner = reduce(lambda outer, name: outer.setdefault(name, {}), parents, claims)
-            inner[last] = value if inner.get(last, value) == value else [inner[last], value]
+    if role != section.role and role not in section.roles.values():
+        raise CommandFailed(Exit.USAGE, f"tokens.{name} does not give the role {role}; see its role and roles")
+    claims = _claims(section, user=user, realm=realm, role=role, lifetime_s=seconds or 3600)
     ticket = jwt.encode(claims, listed(section.secret)[0], "HS256")
+    checker = _checker(settings, {name: FixedKeys.of(section)})
     try:
-        next(_checker(settings, {names[0]: FixedKeys.of(section)}).steps(names[:1], ticket, realm), None)
+        next(checker.steps([name], ticket, realm), None)
     except SessionRefused as refused:
         raise CommandFailed(Exit.FAILED, f"a node would refuse this token: {refused.cause}") from None
     return ticket
+
+
+def _signing_entry(settings: Settings, issuer: str | None) -> str:
+    """Return the name of the first entry of `tokens` that has a secret, and is the `issuer` if one is given."""
+    for name, section in settings.tokens.items():
+        if section.secret and issuer in (None, name):
+            return name
+    where = f"tokens.{issuer} does not exist or has no" if issuer else "no entry of tokens has a"
+    raise CommandFailed(Exit.USAGE, f"{where} secret to sign with; get a token from the provider, or add a secret")
+
+
+def _claims(section: TokenIssuer, *, user: str, realm: str, role: str, lifetime_s: int) -> dict[str, Any]:
+    now = int(time.time())
+    claims: dict[str, Any] = {"iss": listed(section.issuer)[0], "iat": now, "exp": now + lifetime_s}
+    for name, accepted in section.require.items():
+        claims[name] = listed(accepted)[0]
+    _add_claim(claims, listed(section.audience_claim), listed(section.audience)[0])
+    _add_claim(claims, listed(section.authid_claim), user)
+    if section.realm_claim:
+        _add_claim(claims, listed(section.realm_claim), realm)
+    values_for_role = [value for value, given in section.roles.items() if given == role]
+    if values_for_role:
+        _add_claim(claims, listed(section.role_claim), values_for_role[0])
+    return claims
+
+
+def _add_claim(claims: dict[str, Any], path: tuple[str, ...], value: str) -> None:
+    """Set the claim at a path of nested names. If it already has another value, make it a list of both."""
+    *parents, name = path
+    for parent in parents:
+        claims = claims.setdefault(parent, {})
+    if name in claims and claims[name] != value:
+        claims[name] = [claims[name], value]
+    else:
+        claims[name] = value
 
 
 def _checker(settings: Settings, keys: Mapping[str, FixedKeys]) -> TokenChecker:
@@ -147,9 +169,11 @@ def _keys(settings: Settings, name: str) -> FixedKeys:
 def _show(parsed: Token) -> None:
     _say(f"algorithm {parsed.algorithm}, key {shown(parsed.header.get('kid'))}, claims:")
     for name, value in parsed.claims.items():
-        inner = value.items() if isinstance(value, dict) and value else ()
-        for label, each in [(f"[{name}, {key}]", part) for key, part in inner] or [(name, value)]:
-            _say(f"  {label}: {shown(each)}")
+        if isinstance(value, dict) and value:
+            for key, inner in value.items():
+                _say(f"  [{name}, {key}]: {shown(inner)}")
+        else:
+            _say(f"  {name}: {shown(value)}")
 
 
 def _places(settings: Settings, checker: TokenChecker, parsed: Token) -> dict[str, list[PathInFile]]:
@@ -157,21 +181,25 @@ def _places(settings: Settings, checker: TokenChecker, parsed: Token) -> dict[st
     found: dict[str, list[PathInFile]] = {}
     for path, names in issuer_lists(settings):
         with suppress(SessionRefused):
-            found.setdefault(checker.issuer_of(names, parsed)[0], []).append(path)
+            name, _ = checker.issuer_of(names, parsed)
+            found.setdefault(name, []).append(path)
     return found
 
 
 def _judge(settings: Settings, name: str, ticket: str, realm: str | None, places: list[PathInFile]) -> str | None:
     """Check the token with one entry of `tokens`. Print the result and return None, or return why it is refused."""
     checker = _checker(settings, {name: _keys(settings, name)})
+    requested_realm = realm or settings.tokens[name].realm or settings.realms[0].name
     try:
-        next(checker.steps([name], ticket, realm or settings.tokens[name].realm or settings.realms[0].name))
+        next(checker.steps([name], ticket, requested_realm))
     except SessionRefused as refused:
         return refused.cause
     except StopIteration as end:  # fixed keys need no step
         grant: Grant = end.value
-    if any(each.name == realm and all(role.name != grant.authrole for role in each.roles) for each in settings.realms):
-        return f"the token is valid, but realm {realm} has no role {grant.authrole}"
+    for section in settings.realms:
+        role_names = [role.name for role in section.roles]
+        if section.name == realm and grant.authrole not in role_names:
+            return f"the token is valid, but realm {realm} has no role {grant.authrole}"
     accepting = [text for path in places if (text := _describe(settings, path, name, grant.authrole))]
     if not accepting:
         return f"the token is valid for tokens.{name} with role {grant.authrole}, but nothing accepts that"
@@ -190,7 +218,10 @@ def _describe(settings: Settings, path: PathInFile, name: str, role: str) -> str
     listener = settings.listeners[int(path[1])]
     if "mqtt" in path:
         return f"{listener.endpoint} (MQTT)"
-    return f"{listener.endpoint} {listener.paths[int(path[3])].path}" if "paths" in path else listener.endpoint
+    if "paths" in path:
+        http_path = listener.paths[int(path[3])].path
+        return f"{listener.endpoint} {http_path}"
+    return listener.endpoint
 
 
 def _say(line: str) -> None:

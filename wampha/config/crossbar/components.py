@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from importlib.metadata import entry_points
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 import attrs
@@ -41,6 +41,13 @@ _THIS_MACHINE: Final = ("localhost", "127.", "::1", "0.0.0.0")
 AccessByEndpoint = Mapping[str, Mapping[str | None, AnonymousAccess]]
 
 
+class _Code(NamedTuple):
+    """The Python code of a component."""
+
+    setting: dict[str, Any]  # `class` or `callbacks`
+    default_name: str  # for a component without an id
+
+
 @attrs.define(eq=False, repr=False)
 class Components:
     _access: AccessByEndpoint
@@ -71,16 +78,18 @@ class Components:
                 yield result, worker
             return
         restart = worker.section("options").take("restart", str)
-        program_settings = program_settings_of(worker, self._relocation, self._start_dir) | (
-            {} if restart == "restart-always" else _RESTART_ON_FAILURE
-        )
-        count = 0
+        program_settings = program_settings_of(worker, self._relocation, self._start_dir)
+        if restart != "restart-always":
+            program_settings = program_settings | _RESTART_ON_FAILURE
+        with_own_code = 0
         for part in worker.parts("components"):
             result = self._class(part, hosted=kind == "container")
-            if result is not None:
-                count += result.get("class") not in _REPLACEMENTS.values()
-                yield {**result, **program_settings}, part
-        if count > 1:
+            if result is None:
+                continue
+            if result.get("class") not in _REPLACEMENTS.values():
+                with_own_code += 1
+            yield {**result, **program_settings}, part
+        if with_own_code > 1:
             worker.skip("components", "each runs in its own process, so they share no variables")
         worker.close()
 
@@ -90,7 +99,7 @@ class Components:
         package = part.take("package", str, "") if kind == "wamplet" else None
         code = _callbacks(part) if kind == "function" else _classname(part, kind, package)
         identity = part.take("id", str, package)
-        extra = part.take("extra", Mapping)
+        extra = dict(part.take("extra", Mapping) or {})
         role = part.take("role", str, None if hosted else "anonymous")
         login = {"role": role} if role else self._login(part.section("transport"))
         part.ignore("auth", "references", "classname", "callbacks")
@@ -103,10 +112,13 @@ class Components:
         if login is None:
             part.note("has no role and no transport endpoint to connect to")
             return None
-        setting, default_name = code
-        result = {"name": self._names.take(identity or default_name), **setting, "realm": realm, **login}
-        extra = {**(extra or {}), **({"cbdir": self._relocation.apply(".")} if part.notes.variables.known else {})}
-        return {**result, "extra": extra} if extra else result
+        name = self._names.take(identity or code.default_name)
+        result = {"name": name, **code.setting, "realm": realm, **login}
+        if part.notes.variables.known:
+            extra["cbdir"] = self._relocation.apply(".")
+        if extra:
+            result["extra"] = extra
+        return result
 
     def _login(self, transport: Part) -> dict[str, Any] | None:
         """Return the `role` or `router` setting for a component of a container worker, or None without an endpoint.
@@ -128,25 +140,40 @@ class Components:
             access = by_path.get(None) if raw else _access_at(joined("", url.path), by_path)
             if access is not None and access.role is not None and access.only_method:
                 return {"role": access.role}
-        return {"router": self._router(place, "rs" if raw else "ws", host, "" if raw else url.path)}
+        if raw:
+            return {"router": self._router(place, "rs", host, path="")}
+        return {"router": self._router(place, "ws", host, url.path)}
 
     def _router(self, place: Part, scheme: str, host: str, path: str) -> dict[str, Any]:
+        """Return a component's `router`. It has an `address` only if the URL does not lead to the endpoint."""
         socket = place.take("path", str)
         port = place.take("port", (int, str))
         tls = place.part("tls")
-        result: dict[str, Any] = {}
-        name = host
+        server_name = host
+        tls_files = {}
         if tls is not None:
-            name = tls.take("hostname", str, host)
-            result = {
-                key: self._relocation.apply(file) for key in ("certificate", "key") if (file := tls.take(key, str))
-            }
-            if ca_files := tls.strings("ca_certificates"):
-                result["ca"] = [self._relocation.apply(each) for each in ca_files]
-        own = f"{_bracketed(name)}:{port}" if socket is None else name
-        address = f"unix:{self._relocation.apply(socket)}" if socket is not None else f"{_bracketed(host)}:{port}"
-        elsewhere = {"address": address} if address != own else {}
-        return {"url": f"{scheme}{'s' if tls is not None else ''}://{own}{path}", **elsewhere, **result}
+            scheme += "s"
+            server_name = tls.take("hostname", str, host)
+            tls_files = self._tls_files(tls)
+        if socket is None:
+            authority = f"{_bracketed(server_name)}:{port}"
+            address = f"{_bracketed(host)}:{port}"
+        else:
+            authority = server_name
+            address = f"unix:{self._relocation.apply(socket)}"
+        router = {"url": f"{scheme}://{authority}{path}"}
+        if address != authority:
+            router["address"] = address
+        return router | tls_files
+
+    def _tls_files(self, tls: Part) -> dict[str, Any]:
+        files: dict[str, Any] = {}
+        for key in ("certificate", "key"):
+            if file := tls.take(key, str):
+                files[key] = self._relocation.apply(file)
+        if ca_files := tls.strings("ca_certificates"):
+            files["ca"] = [self._relocation.apply(each) for each in ca_files]
+        return files
 
     def _guest(self, part: Part, options: Part) -> dict[str, Any] | None:
         program = part.take("executable", str)
@@ -161,7 +188,9 @@ class Components:
         options.expect("stdout", "log")
         options.expect("stderr", "log")
         options.ignore("disabled")
-        program_settings = environment(options) | ({"watch": watched} if watched else {})
+        program_settings = environment(options)
+        if watched:
+            program_settings = program_settings | {"watch": watched}
         options.close()
         part.close()
         if program is None:
@@ -179,7 +208,7 @@ class Components:
         }
 
 
-def _classname(part: Part, kind: str, package: str | None) -> tuple[dict[str, Any], str] | None:
+def _classname(part: Part, kind: str, package: str | None) -> _Code | None:
     """Return the `class` setting and a default component name, or None if the part names no class or WAMPlet."""
     if kind not in ("class", "wamplet"):
         part.note(f'a component of type "{kind}" is not supported; use an Autobahn|Python class')
@@ -193,7 +222,7 @@ def _classname(part: Part, kind: str, package: str | None) -> tuple[dict[str, An
         name = _REPLACEMENTS[given]
     elif name.startswith(_PART_OF_CROSSBAR) and not _is_crossbar_installed():
         part.note(f"{name} is a part of Crossbar.io; install Crossbar.io too, or write an equivalent class")
-    return {"class": name}, given
+    return _Code({"class": name}, default_name=given)
 
 
 def _is_crossbar_installed() -> bool:
@@ -202,7 +231,7 @@ def _is_crossbar_installed() -> bool:
     return spec is not None and spec.submodule_search_locations is not None
 
 
-def _callbacks(part: Part) -> tuple[dict[str, Any], str] | None:
+def _callbacks(part: Part) -> _Code | None:
     """Return the `callbacks` setting and a default component name, or None if there are no callbacks."""
     named = part.section("callbacks")
     found = {event: name for event in _EVENTS if (name := named.take(event, str))}
@@ -210,7 +239,9 @@ def _callbacks(part: Part) -> tuple[dict[str, Any], str] | None:
     if not found:
         part.note("has no callbacks, and so would do nothing")
         return None
-    return {"callbacks": found}, next(iter(found.values())).rpartition(".")[0].rpartition(".")[2]
+    first_function = next(iter(found.values()))
+    module = first_function.rpartition(".")[0]
+    return _Code({"callbacks": found}, default_name=module.rpartition(".")[2])
 
 
 def _wamplet(part: Part, package: str) -> str | None:
@@ -230,8 +261,11 @@ def _normalize(package: str) -> str:
 
 def _access_at(path: str, by_path: Mapping[str | None, AnonymousAccess]) -> AnonymousAccess | None:
     """Return the anonymous access of the longest WebSocket path that is `path` or a parent of it, or None."""
-    below = [each for each in by_path if each is not None and f"{path}/".startswith(f"{each.rstrip('/')}/")]
-    return by_path[max(below, key=len)] if below else None
+    websocket_paths = [each for each in by_path if each is not None]
+    for candidate in sorted(websocket_paths, key=len, reverse=True):
+        if f"{path}/".startswith(candidate.rstrip("/") + "/"):
+            return by_path[candidate]
+    return None
 
 
 def _bracketed(host: str) -> str:
@@ -240,5 +274,9 @@ def _bracketed(host: str) -> str:
 
 def _name_from_command(command: list[str]) -> str:
     """Derive a component name from a command: `backend` for `node backend.js`."""
-    script = next((each for each in command[1:] if re.search(r"\.\w+$", each) and "://" not in each), command[0])
-    return Path(script).stem
+    program, *arguments = command
+    for argument in arguments:
+        is_script = re.search(r"\.\w+$", argument) and "://" not in argument
+        if is_script:
+            return Path(argument).stem
+    return Path(program).stem

@@ -33,7 +33,9 @@ class Relocation:
             return path
         if self.target is None:
             return os.path.normpath(self.source / path)
-        return path if os.path.isabs(path) or path.startswith("$") else os.path.relpath(self.source / path, self.target)
+        if os.path.isabs(path) or path.startswith("$"):
+            return path
+        return os.path.relpath(self.source / path, self.target)
 
 
 def endpoint(part: Part, relocation: Relocation, *, is_optional: bool = False) -> dict[str, Any] | None:
@@ -63,12 +65,15 @@ def _tcp(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     tls = _tls(part.part("tls"), relocation)
     if port is None:
         return None
-    text = f"{'tcp6' if version == 6 else 'tcp'}:{port}"
+    text = f"tcp6:{port}" if version == 6 else f"tcp:{port}"
     if interface:
         text += f":interface={escaped(interface)}"
     if backlog:
         text += f":backlog={backlog}"
-    return {"endpoint": part.notes.variables.text(text), **({"tls": tls} if tls else {})}
+    listener: dict[str, Any] = {"endpoint": part.notes.variables.text(text)}
+    if tls:
+        listener["tls"] = tls
+    return listener
 
 
 def _port(part: Part) -> str | None:
@@ -83,20 +88,27 @@ def _port(part: Part) -> str | None:
         part.skip("portrange", f"only port {first} is used, because all processes share one port")
         return None if first is None else str(first)
     given = part.take("port", (int, str))
-    matched = PORT.fullmatch(given) if isinstance(given, str) else None
-    if matched is not None:
-        value = part.notes.variables.value(matched[1])
-        if value is None:
-            part.fail("port", f"the environment variable {matched[1]} is not set")
-            return None
-        if isinstance(value, str) and not value.strip().isdigit():
-            part.fail("port", f'the environment variable {matched[1]} holds "{value}", which is not a port number')
-            return None
-        return embed(value).strip()
-    if given is None or (isinstance(given, str) and not re.fullmatch(r"[0-9]+", given)):
-        part.note("has no port" if given is None else f'has the port "{given}", which is not a number')
+    if given is None:
+        part.note("has no port")
         return None
+    if isinstance(given, str):
+        if variable := PORT.fullmatch(given):
+            return _port_from_environment(part, variable[1])
+        if not re.fullmatch(r"[0-9]+", given):
+            part.note(f'has the port "{given}", which is not a number')
+            return None
     return str(given)
+
+
+def _port_from_environment(part: Part, name: str) -> str | None:
+    value = part.notes.variables.value(name)
+    if value is None:
+        part.fail("port", f"the environment variable {name} is not set")
+        return None
+    if isinstance(value, str) and not value.strip().isdigit():
+        part.fail("port", f'the environment variable {name} holds "{value}", which is not a port number')
+        return None
+    return embed(value).strip()
 
 
 def _unix(part: Part, relocation: Relocation) -> dict[str, Any] | None:
@@ -106,16 +118,17 @@ def _unix(part: Part, relocation: Relocation) -> dict[str, Any] | None:
         part.note("has no path")
         return None
     variables = part.notes.variables
-    return {"endpoint": variables.text("unix:" + escaped(relocation.apply(variables.path(path))))}
+    relocated = relocation.apply(variables.path(path))
+    return {"endpoint": variables.text(f"unix:{escaped(relocated)}")}
 
 
 def _twisted(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     text = part.take("server_string", str)
     if text is None:
         return None
-    inner = text.removeprefix(_BEHIND_PROXY)
-    if inner == text:
+    if not text.startswith(_BEHIND_PROXY):
         return {"endpoint": text}
+    inner = text.removeprefix(_BEHIND_PROXY)
     part.note("any client of this endpoint can forge its address; list your proxies in trusted_proxies", missing=False)
     addresses = [UNIX] if inner.startswith("unix:") else ["0.0.0.0/0", "::/0"]
     return {"endpoint": inner, "trusted_proxies": {"addresses": addresses, "header": PROXY_PROTOCOL}}
@@ -135,9 +148,8 @@ def _tls(part: Part | None, relocation: Relocation) -> dict[str, Any] | None:
     if chain:
         result["chain_certificates"] = [relocation.apply(each) for each in chain]
     if "ca_certificates" in part:  # requires client certificates; validation rejects an empty list later
-        result["client_ca"] = (
-            relocation.apply(ca_files[0]) if len(ca_files) == 1 else [relocation.apply(a) for a in ca_files]
-        )
+        relocated = [relocation.apply(each) for each in ca_files]
+        result["client_ca"] = relocated[0] if len(relocated) == 1 else relocated
     if version is not None:
         result["minimum_version"] = version
     return result

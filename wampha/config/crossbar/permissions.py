@@ -55,23 +55,31 @@ def convert_permissions(stated: Iterable[Mapping[str, Any]]) -> Converted:
     """
     rules = _Rules(stated)
     result = [*rules.literal_permissions(), *rules.wildcard_permissions()]
-    if (meta := rules.meta_permission()) is not None:
+    meta = rules.meta_permission()
+    if meta is not None:
         result.append(meta)
-    valid = [
-        permission for each in result if (permission := _permission(each)) is not None
-    ]  # invalid ones are removed later
+    parsed = [_permission(each) for each in result]
+    valid = [each for each in parsed if each is not None]  # invalid ones are removed later
     permissions = Permissions(valid)
-    differences = [message] if rules.wild and (message := _difference(rules, permissions, valid)) else []
-    patterns = [(each.match, each.uri) for each in valid if each.match != EXACT]
-    filtered = any(_is_partly_allowed(permissions, "subscribe", *pattern) for pattern in patterns)
-    partly = next((pattern for pattern in patterns if _is_partly_allowed(permissions, "register", *pattern)), None)
-    if partly is not None:
-        refusing = next(each for each in permissions.judge("register", *partly)[1] if "register" not in each.allow)
-        name = with_stars(refusing.match, refusing.uri)
-        differences.append(
-            f'cannot register a pattern that also matches "{name}", since the role may not register that URI'
-        )
+    patterns = [each for each in valid if each.match != EXACT]
+    filtered = any(_is_partly_allowed(permissions, "subscribe", each.match, each.uri) for each in patterns)
+    differences = []
+    if rules.wild and (message := _difference(rules, permissions, valid)):
+        differences.append(message)
+    if message := _register_difference(permissions, patterns):
+        differences.append(message)
     return Converted(result, filtered, differences)
+
+
+def _register_difference(permissions: Permissions, patterns: Iterable[Permission]) -> str | None:
+    """Describe the first denial that keeps the role from registering one of its patterns, or return None."""
+    for pattern in patterns:
+        if _is_partly_allowed(permissions, "register", pattern.match, pattern.uri):
+            _, deciding = permissions.judge("register", pattern.match, pattern.uri)
+            refusing = next(each for each in deciding if "register" not in each.allow)
+            name = with_stars(refusing.match, refusing.uri)
+            return f'cannot register a pattern that also matches "{name}", since the role may not register that URI'
+    return None
 
 
 class _Rules:
@@ -81,7 +89,11 @@ class _Rules:
         self.plain: Final[dict[str, _Rule]] = {}  # exact and prefix permissions, by their text
         self.wild: Final[dict[str, _Rule]] = {}  # wildcards, by the text before the first star
         for each in stated:
-            match, uri = (each["match"], each["uri"]) if "match" in each else parse_stars(each["uri"])
+            if "match" in each:
+                match = each["match"]
+                uri = each["uri"]
+            else:
+                match, uri = parse_stars(each["uri"])
             rule = _Rule(match, uri, each)
             if ".." in uri:
                 self.wild[uri.partition("..")[0]] = rule
@@ -99,18 +111,26 @@ class _Rules:
                 continue  # no URI can match it
             if rule.match == PREFIX:
                 yield dict(rule.stated)
-            else:
-                if not uri.endswith("."):
-                    yield {**rule.stated, "uri": uri, **({} if "*" not in uri else {"match": EXACT})}
-                if "*" not in uri and any(self._allowed_below(uri[:-1]).values()):
-                    yield {**_prefix(uri, rule.stated), "allow": {}}
+                continue
+            if not uri.endswith("."):
+                exact = {**rule.stated, "uri": uri}
+                if "*" in uri:  # or else the star would be a wildcard
+                    exact["match"] = EXACT
+                yield exact
+            hides_grant = any(self._allowed_below(uri[:-1]).values())
+            if hides_grant and "*" not in uri:
+                yield {**_prefix(uri, rule.stated), "allow": {}}
 
     def wildcard_permissions(self) -> Iterator[dict[str, Any]]:
         """Yield the wildcard permissions that have an effect in Crossbar."""
         for rule in self.wild.values():
-            if _is_possible(rule.uri):
-                uses_stars = rule.match == WILDCARD and "match" not in rule.stated
-                yield {**rule.stated, **({} if uses_stars else {"uri": rule.uri, "match": WILDCARD})}
+            if not _is_possible(rule.uri):
+                continue
+            uses_stars = rule.match == WILDCARD and "match" not in rule.stated
+            if uses_stars:
+                yield dict(rule.stated)
+            else:
+                yield {**rule.stated, "uri": rule.uri, "match": WILDCARD}
 
     def _allowed_below(self, text: str) -> Mapping[str, bool]:
         """Find the exact or prefix permission with the longest URI that `text` starts with. Return its `allow`.
@@ -118,10 +138,26 @@ class _Rules:
         Return {} if there is no such permission, or if it is not a prefix permission.
         """
         rule = self._longest(text)
-        return rule.allow if rule is not None and rule.match == PREFIX else _NOTHING
+        if rule is None or rule.match != PREFIX:
+            return _NOTHING
+        return rule.allow
 
     def _longest(self, uri: str) -> _Rule | None:
-        return next((self.plain[uri[:end]] for end in range(len(uri), -1, -1) if uri[:end] in self.plain), None)
+        """Return the exact or prefix permission with the longest text that the URI starts with, or None."""
+        for length in reversed(range(len(uri) + 1)):
+            if rule := self.plain.get(uri[:length]):
+                return rule
+        return None
+
+    def _wildcard_for(self, uri: str) -> _Rule | None:
+        """Return the only wildcard that Crossbar tries for a URI, if that matches."""
+        starts = [text for text in self.wild if uri.startswith(text)]
+        if not starts:
+            return None
+        rule = self.wild[max(starts, key=len)]
+        if _is_possible(rule.uri) and matcher(WILDCARD, rule.uri)(uri):
+            return rule
+        return None
 
     def meta_permission(self) -> dict[str, Any] | None:
         """Return an extra permission for the prefix `wamp.` if the role needs one, or else None.
@@ -140,14 +176,10 @@ class _Rules:
         if rule is not None and rule.match != PREFIX and rule.uri != uri:
             rule = None
         if rule is None or rule.match != EXACT:
-            longest = max((text for text in self.wild if uri.startswith(text)), key=len, default=None)
-            if (
-                longest is not None
-                and _is_possible(pattern := self.wild[longest].uri)
-                and matcher(WILDCARD, pattern)(uri)
-            ):
-                rule = self.wild[longest]
-        return frozenset(action for action in ACTIONS if rule is not None and rule.allow.get(action))
+            rule = self._wildcard_for(uri) or rule
+        if rule is None:
+            return frozenset()
+        return frozenset(action for action in ACTIONS if rule.allow.get(action))
 
 
 def _prefix(text: str, like: Mapping[str, Any]) -> dict[str, Any]:
@@ -172,9 +204,11 @@ def _permission(result: Mapping[str, Any]) -> Permission | None:
 
 def _is_partly_allowed(permissions: Permissions, action: str, match: str, pattern: str) -> bool:
     """Return True if the action is allowed for a pattern in general, but denied for some URIs that match it."""
-    return (
-        permissions.judge(action, match, pattern, mostly=True)[0] and not permissions.judge(action, match, pattern)[0]
-    )
+    in_general, _ = permissions.judge(action, match, pattern, mostly=True)
+    if not in_general:
+        return False
+    everywhere, _ = permissions.judge(action, match, pattern)
+    return not everywhere
 
 
 def _difference(rules: _Rules, permissions: Permissions, result: Sequence[Permission]) -> str | None:

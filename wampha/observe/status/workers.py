@@ -27,18 +27,21 @@ def merge_cluster_status(found: ClusterReport) -> ClusterReport:
         groups.setdefault(node_of(status["name"]), []).append(status)
     leader = found.get("leader")
     linked = linked_nodes(found)
-    return {
+    report: ClusterReport = {
         **found,
         "node": node_of(local_name),
-        "cluster": None if alone else found["cluster"],
-        "voters": [] if alone else voters,
-        "leader": None if alone or leader is None else node_of(leader),
+        "leader": None if leader is None else node_of(leader),
         "missing": [name for name in nodes_in(found["missing"]) if name not in groups],
         "nodes": [
             node_status(name, groups[name], alone=alone, timed_out=found["missing"], linked=linked)
             for name in sorted(groups)
         ],
     }
+    if alone:
+        report["cluster"] = None
+        report["voters"] = []
+        report["leader"] = None
+    return report
 
 
 def node_status(
@@ -57,10 +60,14 @@ def node_status(
     by_name = {status["name"]: status for status in statuses}
     first = by_name.get(name, statuses[0])
     node = merged(NodeStatus, [first, *(status for status in statuses if status is not first)])
-    node["name"], node["links"] = name, {} if alone else _links(name, statuses)
+    node["name"] = name
     if alone:
+        node["links"] = {}
         node["role"] = "single"
-    node["nodes"] = len(nodes_in(member.partition("/")[0] for member in first.get("members", ()))) or first["nodes"]
+    else:
+        node["links"] = _links(name, statuses)
+    member_names = [member.partition("/")[0] for member in first.get("members", ())]
+    node["nodes"] = len(nodes_in(member_names)) or first["nodes"]
     if config := first.get("config"):
         differing = {node_of(other): parts for other, parts in config["differing"].items() if node_of(other) != name}
         node["config"] = {**config, "differing": differing}
@@ -69,22 +76,38 @@ def node_status(
     count = first.get("workers", 1)
     if count == 1 and len(statuses) == 1:
         return node
-    node["turns"] = merged(TurnsStatus, [each["turns"] for each in statuses if each["connections"] or each is first])
-    expected = range(1, (max(count, VOTERS) if alone else count) + 1)
-    absent = [number for number in expected if worker_name(name, number) not in by_name]
-    reasons = [f"worker {number} {_absence(worker_name(name, number), timed_out, linked)}" for number in absent]
-    down = [Problem("worker_down", text, str(each))._asdict() for each, text in zip(absent, reasons, strict=True)]
-    node["reasons"] = list(dict.fromkeys([*reasons, *(text for each in statuses for text in each.get("reasons", ()))]))
-    node["problems"] = [*down, *(problem for status in statuses for problem in status.get("problems", ()))]
-    node["ready"] = not any(number <= count for number in absent) and all(status["ready"] for status in statuses)
+    in_use = [status for status in statuses if status["connections"] or status is first]
+    node["turns"] = merged(TurnsStatus, [status["turns"] for status in in_use])
+    process_count = max(count, VOTERS) if alone else count  # a standalone node may have further ones that only vote
+    absent = [number for number in range(1, process_count + 1) if worker_name(name, number) not in by_name]
+    down = []
+    for number in absent:
+        cause = _absence(worker_name(name, number), timed_out, linked)
+        down.append(Problem("worker_down", f"worker {number} {cause}", str(number)))
+    _merge_problems(node, down, statuses)
+    lacks_worker = any(number <= count for number in absent)
+    node["ready"] = not lacks_worker and all(status["ready"] for status in statuses)
     return node
+
+
+def _merge_problems(node: NodeStatus, down: Sequence[Problem], statuses: Sequence[NodeStatus]) -> None:
+    """Give the node the problems about its absent workers, and then those that the other workers report."""
+    reasons = [problem.message for problem in down]
+    problems = [problem._asdict() for problem in down]
+    for status in statuses:
+        reasons += status.get("reasons", ())
+        problems += status.get("problems", ())
+    node["reasons"] = list(dict.fromkeys(reasons))
+    node["problems"] = problems
 
 
 def _absence(worker: str, timed_out: Collection[str], linked: Collection[str]) -> str:
     """Explain why a worker has sent no status. One that still copies the tables has links, but is no member."""
     if worker in timed_out:
         return "did not answer in time"
-    return "is catching up; see its log" if worker in linked else "is not running"
+    if worker in linked:
+        return "is catching up; see its log"
+    return "is not running"
 
 
 def _links(name: str, statuses: Sequence[NodeStatus]) -> dict[str, LinkStatus]:

@@ -6,7 +6,7 @@ import operator
 from collections.abc import Callable, Generator, Iterator, Mapping
 from functools import lru_cache, partial
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -34,13 +34,25 @@ _TIMES: Final[Mapping[str, Callable[[float, float], bool]]] = {
     "before_time": operator.lt,
     "until_time": operator.le,
 }
-# Argument name -> function that narrows the open range (after, before) to one side of the event at (index, place).
-_PUBLICATIONS: Final[Mapping[str, Callable[[Order, Order, int, int], tuple[Order, Order]]]] = {
-    "from_publication": lambda after, before, index, place: (max(after, (index, place - 1)), before),
-    "after_publication": lambda after, before, index, place: (max(after, (index, place)), before),
-    "before_publication": lambda after, before, index, place: (after, min(before, (index, place))),
-    "until_publication": lambda after, before, index, place: (after, min(before, (index, place + 1))),
-}
+_PUBLICATIONS: Final = ("from_publication", "after_publication", "before_publication", "until_publication")
+
+
+class _Range(NamedTuple):
+    """The part of the log between two places, without these."""
+
+    after: Order = FIRST
+    before: Order = LAST
+
+    def narrowed(self, argument: str, event: Order) -> _Range:
+        """Return the part of this range that one of the `_PUBLICATIONS` selects if it names this event."""
+        index, place = event
+        if argument == "from_publication":
+            return self._replace(after=max(self.after, (index, place - 1)))
+        if argument == "after_publication":
+            return self._replace(after=max(self.after, event))
+        if argument == "before_publication":
+            return self._replace(before=min(self.before, event))
+        return self._replace(before=min(self.before, (index, place + 1)))
 
 
 class HistoryApi:
@@ -69,11 +81,11 @@ class HistoryApi:
         search.run(self._search(call, search, is_current=is_current))
 
     def _search(self, call: MetaCall, search: Search, *, is_current: bool) -> Iterator[None]:
-        after = FIRST
-        before = LAST
+        wanted = _Range()
         try:
-            for name, narrow in _PUBLICATIONS.items():
-                if (publication := call.kwargs.get(name)) is None:
+            for name in _PUBLICATIONS:
+                publication = call.kwargs.get(name)
+                if publication is None:
                     continue
                 found = yield from _find(search, name, publication)
                 if found is None and is_current:
@@ -81,39 +93,59 @@ class HistoryApi:
                 if found is None:  # another node may have delivered it before this one has applied it
                     call.read(partial(self.get_events, is_current=True))
                     return
-                after, before = narrow(after, before, *found.order)
-            yield from self._answer(call, search, after, before)
+                wanted = wanted.narrowed(name, found.order)
+            yield from self._answer(call, search, wanted)
         except InvalidArgument as error:
             call.refuse(error)
 
-    def _answer(self, call: MetaCall, search: Search, after: Order, before: Order) -> Iterator[None]:
-        as_list = self._realm.rules.history_as_list
+    def _answer(self, call: MetaCall, search: Search, wanted: _Range) -> Iterator[None]:
+        as_crossbar = self._realm.rules.history_as_list  # one list, with the newest events first by default
         family = call.payload.family
         reverse = call.optional(-1, "reverse", bool, "true or false")
+        if reverse is None:
+            reverse = as_crossbar
         topic = call.optional(-1, "topic", str, "a topic")
-        limit = limit_of(call, 1) or (_CROSSBAR_LIMIT if as_list else None)
+        limit = limit_of(call, 1)
+        if limit is None and as_crossbar:
+            limit = _CROSSBAR_LIMIT
+        events = search.candidates(wanted.after, wanted.before, backwards=reverse, topic=topic)
+        found, omitted = yield from search.choose(events, self._event_filter(call), limit)
+        described = []
+        for stored in found:
+            described.append(describe(search.route, stored, family, as_crossbar=as_crossbar))
+            yield
+        args = [described] if as_crossbar else described
+        if omitted:
+            call.answer_with(result_of(family, args, {"more": True}))
+        else:
+            call.answer_with(result_of(family, args))
+
+    def _event_filter(self, call: MetaCall) -> Callable[[StoredEvent], bool]:
+        """Return a test for the events within the call's times whose topics still have a history."""
         times = [(test, _instant(call, name)) for name, test in _TIMES.items() if call.kwargs.get(name) is not None]
         # An event of a removed history counts only if a configured history has its topic, as after a change of pattern.
-        is_kept = lru_cache(partial(self._realm.retention.has_history_of, EXACT))
+        has_history = lru_cache(partial(self._realm.retention.has_history_of, EXACT))
 
         def wants(stored: StoredEvent) -> bool:
-            return all(test(stored.event.time_ms, instant) for test, instant in times) and is_kept(stored.event.topic)
+            is_in_time = all(test(stored.event.time_ms, instant) for test, instant in times)
+            return is_in_time and has_history(stored.event.topic)
 
-        events = search.candidates(after, before, backwards=as_list if reverse is None else reverse, topic=topic)
-        found, omitted = yield from search.choose(events, wants, limit)
-        answered = []
-        for stored in found:
-            answered.append(describe(search.route, stored, family, as_crossbar=as_list))
-            yield
-        call.answer_with(result_of(family, [answered] if as_list else answered, *([{"more": True}] if omitted else [])))
+        return wants
 
 
 def result_of(family: Family, *elements: Any) -> Payload:
     """Return the payload with these args and kwargs, which contain results of `describe`."""
     if family is Family.CBOR:
         return Payload.of_cbor(*elements)
-    data = msgspec.json.encode(elements)[1:-1] if family is Family.JSON else msgspec.msgpack.encode(elements)[1:]
-    return Payload(family, len(elements), data)
+    encode = msgspec.json.encode if family is Family.JSON else msgspec.msgpack.encode
+    return Payload(family, len(elements), _list_content(family, encode(elements)))
+
+
+def _list_content(family: Family, short_list: bytes) -> bytes:
+    """Remove the brackets, or the header of one byte, from a serialized list."""
+    if family is Family.JSON:
+        return short_list[1:-1]
+    return short_list[1:]
 
 
 def limit_of(call: MetaCall, position: int) -> int | None:
@@ -128,7 +160,9 @@ def _find(search: Search, name: str, publication: Any) -> Generator[None, None, 
     if type(publication) not in (int, float):  # JavaScript clients encode large ids in CBOR as floats
         raise InvalidArgument(f"{GET_EVENTS}: {name} must be a publication id.")
     index, place = order_at(int(publication)) if 0 < publication <= ID_MAX else FIRST
-    for stored in chain(search.candidates((index, place - 1), (index, place + 1)), search.candidates(backwards=True)):
+    at_position = search.candidates(after=(index, place - 1), before=(index, place + 1))
+    newest_first = search.candidates(backwards=True)
+    for stored in chain(at_position, newest_first):
         if stored.event.publication == publication and search.matches(stored.event.topic):
             return stored
         yield
@@ -149,8 +183,10 @@ def describe(route: Route, stored: StoredEvent, family: Family, *, as_crossbar: 
     in_cbor = family is Family.CBOR
     if route.match != EXACT:
         details["topic"] = event.topic
-    described: dict[str, Any] = {
-        **({"time_ns": event.time_ms * 1_000_000, "args": [], "kwargs": {}} if as_crossbar else {}),
+    described: dict[str, Any] = {}
+    if as_crossbar:
+        described = {"time_ns": event.time_ms * 1_000_000, "args": [], "kwargs": {}}
+    described |= {
         "timestamp": iso(event.time_ms),
         "subscription": route.id,
         "publication": event.publication,
@@ -159,16 +195,18 @@ def describe(route: Route, stored: StoredEvent, family: Family, *, as_crossbar: 
     }
     try:
         payload = payload_of(event).readable(takes_binary=False)
-        described.update(zip(("args", "kwargs"), _cbor_items(payload) if in_cbor else _elements(payload), strict=False))
+        elements = _cbor_items(payload) if in_cbor else _elements(payload)
+        described.update(zip(("args", "kwargs"), elements, strict=False))
     except Untranscodable as error:
         details["unreadable"] = str(error)
-    in_list = (Payload.of_cbor if in_cbor else Payload.of)([described]).data_in(family)
-    return msgspec.Raw(in_list[1:-1] if family is Family.JSON else in_list[1:])
+    in_list = Payload.of_cbor([described]) if in_cbor else Payload.of([described])
+    return msgspec.Raw(_list_content(family, in_list.data_in(family)))
 
 
 def _cbor_items(payload: Payload) -> list[msgspec.Raw]:
     """Return args and kwargs encoded as a CBOR subscriber gets them. Decoding would change dates, sets and map keys."""
-    return list(map(msgspec.Raw, split(Payload(Family.CBOR, payload.count, payload.data_in(Family.CBOR)).as_list())))
+    in_cbor = Payload(Family.CBOR, payload.count, payload.data_in(Family.CBOR))
+    return [msgspec.Raw(item) for item in split(in_cbor.as_list())]
 
 
 def _elements(payload: Payload) -> list[Any]:

@@ -46,13 +46,17 @@ def _clear(realm: Realm, erasures: Erasures, audit: Audit, call: MetaCall) -> No
     """Delete the events that the call names. Answer once all serving nodes have applied that."""
     match = match_of(call)
     topic = call.text(0, "topic")
-    is_partial = call.procedure == DELETE
     realm.uris.check_pattern(match, topic)
     options = deletion_options(call, audit)
     target = Target(realm.name, match, topic, rewrites=options.get("erase") is not False)
-    target = _part(options, target) if is_partial else target
-    is_configured = realm.retention.has_history_of if match == EXACT or is_partial else realm.retention.is_configured
-    if not (is_configured(match, topic) or erasures.covers_jobs(target) or erasures.amount(target).history_events):
+    if call.procedure == DELETE:
+        target = _part(options, target)
+    if match == EXACT or call.procedure == DELETE:
+        is_configured = realm.retention.has_history_of(match, topic)
+    else:
+        is_configured = realm.retention.is_configured(match, topic)
+    exists = is_configured or erasures.covers_jobs(target) or erasures.amount(target).history_events
+    if not exists:
         raise HistoryUnavailable(
             f"No history is configured or stored for {match} {topic!r}. Give a history's own pattern and match policy, "
             f"or one exact topic. Only {DELETE} takes a prefix within a history."
@@ -66,13 +70,18 @@ def deletion_options(call: MetaCall, audit: Audit) -> dict[str, Any]:
     options = call.given(1, "options") or {}
     is_strict = call.procedure == DELETE
     known = ("match", "erase", "publication") if is_strict else ("match", "erase")
-    unknown = " ".join(sorted(map(str, options.keys() - known | call.kwargs.keys() - {"topic", "topic_id", "options"})))
+    unknown_options = options.keys() - known
+    unknown_keywords = call.kwargs.keys() - {"topic", "topic_id", "options"}
+    unknown = " ".join(sorted(str(name) for name in unknown_options | unknown_keywords))
+    may_mean_less = any(_is_narrowing(name) for name in unknown.split())
     has_further_argument = any(each not in (None, {}) for each in call.args[2:])
-    if (unknown and is_strict) or any(map(_is_narrowing, unknown.split())) or has_further_argument:
+    if (unknown and is_strict) or may_mean_less or has_further_argument:
         raise InvalidArgument(f"Nothing was deleted: {call.procedure} takes a topic, and only the options {known}.")
     if unknown:
-        audit.record("options_ignored", {**audit_fields(call.caller), "procedure": call.procedure, "options": unknown})
-    if type(options.get("erase", True)) is not bool and call.procedure != CLEAR:  # it takes any value
+        fields = {**audit_fields(call.caller), "procedure": call.procedure, "options": unknown}
+        audit.record("options_ignored", fields)
+    erase = options.get("erase", True)
+    if type(erase) is not bool and call.procedure != CLEAR:  # CLEAR takes any value
         raise InvalidArgument(f"{call.procedure}: the option erase must be true or false.")
     return options
 
@@ -84,14 +93,22 @@ def _is_narrowing(name: str) -> bool:
         return True
     if _REQUEST_WORDS.intersection(words):
         return False
-    return name.lower().startswith("if") or name.lower().removesuffix("[]").endswith(_NARROWING_ENDS)
+    whole = name.lower().removesuffix("[]")
+    is_condition = whole.startswith("if")
+    return is_condition or whole.endswith(_NARROWING_ENDS)
+
+
+def _is_id(value: Any) -> bool:
+    if type(value) not in (int, float):  # JavaScript clients encode large ids in CBOR as floats
+        return False
+    return bool(0 < value <= ID_MAX and value == int(value))
 
 
 def _part(options: dict[str, Any], target: Target) -> Target:
     """Return the target of `wampha.history.delete`: one event, or all topics with a prefix."""
-    given = options.get("publication", 0)  # JavaScript clients encode large ids in CBOR as floats
-    if target.match == EXACT and type(given) in (int, float) and 0 < given <= ID_MAX and given == int(given):
-        return target._replace(publication=int(given))
+    publication = options.get("publication", 0)
+    if target.match == EXACT and _is_id(publication):
+        return target._replace(publication=int(publication))
     if target.match == PREFIX and target.topic and "publication" not in options:
         return target._replace(match=BELOW)
     raise InvalidArgument(f"{DELETE} needs a topic and an id as option `publication`, or a prefix and `match: prefix`.")

@@ -18,7 +18,8 @@ from wampha.routing.runtime.work import Job
 from wampha.state.stored_event import FIRST, LAST, PLACES, Order, StoredEvent, order_of
 from wampha.state.tables import Route
 
-_FIRST_PART, _FULL_PART = 32, 2000  # events that one step takes from the tables, in up to 5 ms
+_FIRST_PART: Final = 32  # events that the first step takes from the tables
+_FULL_PART: Final = 2000  # later steps take more, up to this number, which needs up to 5 ms
 _SHORT_STEPS: Final = 2100  # enough for a result of 1,000 events
 
 
@@ -56,13 +57,17 @@ class Search:
         while archive := self._ports.ledger.tables.kept.of(self.route.realm):
             histories = filter(None, map(archive.histories.get, self._histories))
             found = [history.candidates(*pattern, after, before, backwards=backwards) for history in histories]
-            merged = groupby(heapq.merge(*found, key=order_of, reverse=backwards), order_of)
-            # The events from a damaged journal may be out of order.
-            part = list(islice((next(same) for order, same in merged if after < order < before), size))
+            merged = heapq.merge(*found, key=order_of, reverse=backwards)
+            # Several histories may have one event. The events from a damaged journal may be out of order.
+            distinct = (next(copies) for order, copies in groupby(merged, order_of) if after < order < before)
+            part = list(islice(distinct, size))
             yield from part
             if len(part) < size:
                 return
-            after, before = (after, part[-1].order) if backwards else (part[-1].order, before)
+            if backwards:
+                before = part[-1].order
+            else:
+                after = part[-1].order
             size = min(8 * size, _FULL_PART)
 
     def choose(
@@ -78,8 +83,11 @@ class Search:
         for stored in events:
             is_overdue = ages is not None and ages.is_overdue(stored)
             if not is_overdue and self.matches(stored.event.topic) and wants(stored) and self._may_see(stored):
-                size += len(stored.event.data) + (len(stored.event.details) if counts_details else 0)
-                if found and (len(found) == count_max or size > limits.history_bytes_answered_max):
+                size += len(stored.event.data)
+                if counts_details:
+                    size += len(stored.event.details)
+                is_full = len(found) == count_max or size > limits.history_bytes_answered_max
+                if is_full and found:  # the first event may have any size
                     self._ports.counters.add("history_answers_cut")
                     return found, stored
                 found.append(stored)
@@ -91,7 +99,10 @@ class Search:
     def _former_ages(self) -> Ages | None:
         """Return the ages in effect if the search includes a former history, which may keep overdue events."""
         stores = self._ports.stores.of(self.route.realm)
-        if self._ports.stores.unknown or all(stores.history_index.get(*each) for each in self._histories):
+        if self._ports.stores.unknown:
+            return None
+        all_are_configured = all(stores.history_index.get(match, topic) for match, topic in self._histories)
+        if all_are_configured:
             return None
         return Ages(stores.histories_by_file, self._ports.ledger.time)
 
@@ -99,5 +110,6 @@ class Search:
         """Return True if the caller's permissions and the event's lists of authids and roles let it see the event."""
         caller = self._call.caller
         lists = lists_of(stored.event)
-        is_listed = lists is None or bool(ReceiverFilter(lists).select((caller,)))
-        return is_listed and caller.permissions.may_receive(stored.event.topic)
+        if lists is not None and not ReceiverFilter(lists).select((caller,)):
+            return False
+        return caller.permissions.may_receive(stored.event.topic)

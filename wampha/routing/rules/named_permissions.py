@@ -46,9 +46,14 @@ class _Rule:
         self.places: Final = [[at for at, each in enumerate(self.components) if each == one] for one in PLACEHOLDERS]
         parts = [re.escape(each) or "[^.]*" for each in self.components]
         for kind, places in enumerate(self.places):
-            for at in places:
-                parts[at] = f"(?P<name{kind}>[^.]+)" if at == places[0] else f"(?P=name{kind})"
-        self._finder: Final = re.compile(r"\.".join(parts) + ("" if match == PREFIX else r"\Z"))
+            if places:
+                parts[places[0]] = f"(?P<name{kind}>[^.]+)"
+            for at in places[1:]:  # a repeated placeholder must match the same name
+                parts[at] = f"(?P=name{kind})"
+        expression = r"\.".join(parts)
+        if match != PREFIX:
+            expression += r"\Z"
+        self._finder: Final = re.compile(expression)
 
     def pattern(self, names: _Names) -> tuple[str, str]:
         replaced = dict(zip(PLACEHOLDERS, names, strict=True))
@@ -83,25 +88,40 @@ def _rules(permission: Permission) -> Iterator[_Rule]:
 
 def _combine(literal: Sequence[Permission], matching: dict[_Rule, _Names], names: _Names) -> Sequence[Permission]:
     """Return the deciding permissions for a URI, from the narrowest literal ones and the rules that match it."""
-    rules = [rule for rule, (user, client) in matching.items() if user in ("", names[0]) and client in ("", names[1])]
-    return [
-        *(each for each in literal if not any(rule.overrides((each.match, each.uri)) for rule in rules)),
-        *(
-            rule.permission
-            for rule in rules
-            if not any(other is not rule and other.overrides(rule.pattern(_SOMEBODY)) for other in rules)
-            and not any(rule.yields_to(each, names) for each in literal)
-        ),
-    ]
+    user, client = names
+    rules = []
+    for rule, (needed_user, needed_client) in matching.items():
+        if needed_user in ("", user) and needed_client in ("", client):
+            rules.append(rule)
+    deciding = []
+    for permission in literal:
+        if not any(rule.overrides((permission.match, permission.uri)) for rule in rules):
+            deciding.append(permission)
+    for rule in rules:
+        has_narrower_rule = any(other.overrides(rule.pattern(_SOMEBODY)) for other in rules if other is not rule)
+        if not has_narrower_rule and not any(rule.yields_to(permission, names) for permission in literal):
+            deciding.append(rule.permission)
+    return deciding
+
+
+def _names_to_judge(found: Iterable[str]) -> list[str]:
+    """Return the distinct names that a URI contains, after the stand-in for all other names."""
+    names = [_OTHERS]
+    for name in found:
+        if name and name not in names:
+            names.append(name)
+    return names
 
 
 def _for_anybody(verdicts: Sequence[Verdict]) -> Verdict:
     """Combine the verdicts of all names. The first one is for those that the URI does not contain."""
-    first = verdicts[0]
-    checks = tuple(sorted({check for each in verdicts for check in each.checks}))
     if REFUSED in verdicts:
         return REFUSED
-    return first if checks == first.checks else Verdict(True, first.disclose, first.trustlevel, checks)
+    first = verdicts[0]
+    checks = tuple(sorted({check for each in verdicts for check in each.checks}))
+    if checks == first.checks:
+        return first
+    return Verdict(True, first.disclose, first.trustlevel, checks)
 
 
 class NamedPermissions(Permissions):
@@ -123,17 +143,24 @@ class NamedPermissions(Permissions):
         self._rules: Final = tuple(rule for each in distinct if has_placeholder(each.uri) for rule in _rules(each))
         # action -> URI -> names -> verdict. `_verdicts` has only the URIs for which the names make no difference.
         self._by_name: Final[dict[str, dict[str, dict[_Names, Verdict]]]] = {action: {} for action in ACTIONS}
-        self._names: _Names = tuple(  # `_OTHERS` for a placeholder that the role does not use
-            _UNVERIFIED if any(each in rule.components for rule in self._rules) else _OTHERS for each in PLACEHOLDERS
-        )
+        used = {component for rule in self._rules for component in rule.components}
+        # `_OTHERS` stands for a placeholder that the role does not use.
+        self._names: _Names = tuple(_UNVERIFIED if each in used else _OTHERS for each in PLACEHOLDERS)
         self._everywhere.clear()
-        self._depth = max([self._depth, *(len(rule.components) for rule in self._rules if rule.match == WILDCARD)])
+        for rule in self._rules:
+            if rule.match == WILDCARD:
+                self._depth = max(self._depth, len(rule.components))
 
     def for_name(self, authid: str, spell: Callable[[str], str] | None = None, client_id: str = "") -> Permissions:
         if not (authid or client_id):
             return self
-        given = zip((authid, client_id), self._names, strict=True)  # an empty component would be a wildcard
-        return self._as(tuple((spell or uri_component)(new) if new and old != _OTHERS else old for new, old in given))
+        spell = spell or uri_component
+        names = list(self._names)
+        for kind, given in enumerate((authid, client_id)):
+            is_used = names[kind] != _OTHERS
+            if is_used and given:  # an empty component would be a wildcard
+                names[kind] = spell(given)
+        return self._as(tuple(names))
 
     def _as(self, names: _Names) -> NamedPermissions:
         named = copy.copy(self)
@@ -150,33 +177,43 @@ class NamedPermissions(Permissions):
     def judge(
         self, action: str, match: str, pattern: str, *, mostly: bool = False, hidden: tuple[str, ...] = ()
     ) -> tuple[bool, Sequence[Permission]]:
-        if _UNVERIFIED not in self._names:
-            # A wildcard in the first place also matches the router's URIs, for which only literal permissions count.
-            if match == WILDCARD and pattern.startswith("."):
-                literal = self._literal.judge(action, match, pattern, mostly=mostly, hidden=hidden)
-                own = super().judge(action, match, pattern, mostly=mostly, hidden=hidden)
-                return literal if own[0] else own
-            return super().judge(action, match, pattern, mostly=mostly, hidden=hidden)
-        variants = self.variants(match, pattern)
-        anybody, *named = (each.judge(action, match, pattern, mostly=mostly, hidden=hidden) for each in variants)
-        return next((each for each in (anybody, *named) if not each[0]), anybody)
+        if _UNVERIFIED in self._names:  # every name must be allowed
+            variants = self.variants(match, pattern)
+            judgements = [each.judge(action, match, pattern, mostly=mostly, hidden=hidden) for each in variants]
+            for is_allowed, deciding in judgements:
+                if not is_allowed:
+                    return False, deciding
+            return judgements[0]
+        is_allowed, deciding = super().judge(action, match, pattern, mostly=mostly, hidden=hidden)
+        # A wildcard in the first place also matches the router's URIs, for which only literal permissions count.
+        if is_allowed and match == WILDCARD and pattern.startswith("."):
+            return self._literal.judge(action, match, pattern, mostly=mostly, hidden=hidden)
+        return is_allowed, deciding
 
     def variants(self, match: str, pattern: str) -> Sequence[Permissions]:
-        choices = []
-        for kind, name in enumerate(self._names):
-            components = (pattern + _SOMEBODY[kind] if match == PREFIX else pattern).split(".")
-            found = (components[at] for rule in self._rules for at in rule.places[kind] if at < len(components))
-            choices.append(dict.fromkeys((_SOMEBODY[kind], *filter(None, found)) if name == _UNVERIFIED else (name,)))
+        choices = [self._possible_names(kind, match, pattern) for kind in range(len(PLACEHOLDERS))]
         return [self._as(names) for names in product(*choices)]
 
+    def _possible_names(self, kind: int, match: str, pattern: str) -> list[str]:
+        """Return the session's name for one placeholder, or else each name that could get its own verdict."""
+        if self._names[kind] != _UNVERIFIED:
+            return [self._names[kind]]
+        if match == PREFIX:
+            pattern += _SOMEBODY[kind]
+        components = pattern.split(".")
+        names = [_SOMEBODY[kind]]
+        for rule in self._rules:
+            names += [components[at] for at in rule.places[kind] if at < len(components)]
+        return [name for name in dict.fromkeys(names) if name]
+
     def _subject(self) -> str:
-        shown = (
-            f"without {'a verified name' if each == PLACEHOLDER else 'an MQTT client id'} for {each}"
-            if name == _UNVERIFIED
-            else f"with {name[:_SHOWN_MAX]!r} for {each}"
-            for each, name in zip(PLACEHOLDERS, self._names, strict=True)
-            if name != _OTHERS
-        )
+        shown = []
+        for placeholder, name in zip(PLACEHOLDERS, self._names, strict=True):
+            if name == _UNVERIFIED:
+                missing = "a verified name" if placeholder == PLACEHOLDER else "an MQTT client id"
+                shown.append(f"without {missing} for {placeholder}")
+            elif name != _OTHERS:
+                shown.append(f"with {name[:_SHOWN_MAX]!r} for {placeholder}")
         return f"{super()._subject()}, {' and '.join(shown)},"
 
     def _denials(self, action: str) -> Iterator[tuple[str, str]]:
@@ -203,19 +240,22 @@ class NamedPermissions(Permissions):
 
     def _decide_by_name(self, action: str, uri: str) -> dict[_Names, Verdict] | None:
         """Return and cache the verdicts of all names. Return None if no rule matches the URI."""
-        if not (matching := self._matching(uri)):
+        matching = self._matching(uri)
+        if not matching:
             return None
         literal = self._index.narrowest(uri)
-        users, clients = (
-            dict.fromkeys((_OTHERS, *filter(None, each))) for each in zip(*matching.values(), strict=True)
-        )
-        verdicts: dict[_Names, Verdict]
-        verdicts = {names: verdict_of(_combine(literal, matching, names), action) for names in product(users, clients)}
+        users = _names_to_judge(user for user, _ in matching.values())
+        clients = _names_to_judge(client for _, client in matching.values())
+        verdicts: dict[_Names, Verdict] = {}
+        for names in product(users, clients):
+            verdicts[names] = verdict_of(_combine(literal, matching, names), action)
         if len(users) > 1:
-            verdicts |= {(_UNVERIFIED, c): _for_anybody([verdicts[u, c] for u in users]) for c in clients}
-            users[_UNVERIFIED] = None
+            for client in clients:
+                verdicts[_UNVERIFIED, client] = _for_anybody([verdicts[user, client] for user in users])
+            users.append(_UNVERIFIED)
         if len(clients) > 1:
-            verdicts |= {(u, _UNVERIFIED): _for_anybody([verdicts[u, c] for c in clients]) for u in users}
+            for user in users:
+                verdicts[user, _UNVERIFIED] = _for_anybody([verdicts[user, client] for client in clients])
         cache = self._by_name[action]
         if len(cache) >= VERDICTS_MAX:
             cache.clear()

@@ -48,66 +48,61 @@ class Acl:
         self._patterns: Final[list[Rule]] = []
         self._files: Final = files
         self._is_open: Final = source is None
+        if source is not None:
+            self._read(files.lines(files.path(source)))
+
+    def _read(self, lines: Iterable[Line]) -> None:
         user = None
-        for line in files.lines(files.path(source)) if source else ():
+        for line in lines:
             if found := re.fullmatch(r"user +[ \t]*(.+)", line.text):
                 user = found[1]
                 continue
-            if not (found := _RULE.fullmatch(line.text)):
-                raise line.error("should be `user NAME`, or `topic` or `pattern` [read|write|readwrite|deny] TOPIC")
-            kind, access, topic = found.groups()
-            rule = Rule(line, frozenset(_ACCESS[access or "readwrite"]), topic, kind == "pattern")
-            try:
-                check_filter(rule.topic)
-            except Violation as error:
-                raise line.error(f"{error}; a comment needs its own line") from None
-            (rules := self._patterns if rule.is_pattern else self.users.setdefault(user, [])).append(rule)
+            rule = _parse_rule(line)
+            rules = self._patterns if rule.is_pattern else self.users.setdefault(user, [])
+            rules.append(rule)
             if len(rules) > ROLE_PERMISSIONS_MAX:
                 raise line.error(f"a user has over {ROLE_PERMISSIONS_MAX} rules; use wider ones")
 
     def is_special(self, name: str) -> bool:
         """Return True if the user needs its own role, because `{authid}` cannot express its rights."""
-        is_partial = any("%u" in each != "%u" for rule in self._patterns for each in rule.topic.split("/"))
-        return name in self.users or (not self._is_open and (is_partial or not set("/+#").isdisjoint(name)))
+        if name in self.users:
+            return True
+        if self._is_open:
+            return False
+        levels = [level for rule in self._patterns for level in rule.topic.split("/")]
+        has_name_within_level = any("%u" in level and level != "%u" for level in levels)
+        return has_name_within_level or not set("/+#").isdisjoint(name)
 
     def permissions(self, user: str | None, *, id_is_name: bool) -> list[dict[str, Any]]:
         """Return the permissions of a user, of anonymous clients (None), or of all ordinary users ("")."""
+        router_denials = [{"uri": f"{name}.*"} for name in _ROUTER]
         if self._is_open:
-            return [_entry(_BELOW, _BOTH), *({"uri": f"{each}.*"} for each in _ROUTER)]
-        patterns = self._patterns if set("+#").isdisjoint(user or "") else []
-        own = self.users.get(user, [])
-        rules = [*filter(None, (self._for_role(each, user, id_is_name=id_is_name) for each in (*own, *patterns)))]
-        pieces: dict[_Filter, None] = {}
-        levels_max = max([_GRANTED_LEVELS, *(len(rule.levels) + 1 for rule in rules)])
-        for rule in rules:
-            for piece in _pieces(rule.levels, _GRANTED_LEVELS if rule.actions else _DENIED_LEVELS):
-                overlaps = filter(None, (_overlap(each, piece) for each in pieces))
-                pieces |= dict.fromkeys((piece, *(each for each in overlaps if len(each) <= levels_max)))
-                if len(pieces) > ROLE_PERMISSIONS_MAX:
-                    raise rule.line.error(f"a user needs over {ROLE_PERMISSIONS_MAX} permissions; use fewer rules")
+            return [_entry(_BELOW, _BOTH), *router_denials]
+        rules = self._rules_of(user, id_is_name=id_is_name)
+        pieces = _pieces_and_overlaps(rules)
         self._note_clashes(rules)
         entries = [_entry(piece, _actions(rules, piece)) for piece in pieces]
-        is_wide = any(rule.levels[0] in _BELOW for rule in rules)  # in Mosquitto, wildcards skip topics with `$`
-        return [*entries, *({"uri": uri} for uri in ("$*", *(f"{each}.*" for each in _ROUTER)) if is_wide)]
+        if any(rule.levels[0] in _BELOW for rule in rules):
+            entries.append({"uri": "$*"})  # in Mosquitto, wildcards skip topics with `$`
+            entries.extend(router_denials)
+        return entries
+
+    def _rules_of(self, user: str | None, *, id_is_name: bool) -> list[Rule]:
+        """Return the rules that apply to a user, with their `levels`."""
+        candidates = list(self.users.get(user, []))
+        name_has_wildcard = not set("+#").isdisjoint(user or "")
+        if not name_has_wildcard:
+            candidates += self._patterns
+        rules = [self._for_role(rule, user, id_is_name=id_is_name) for rule in candidates]
+        return [rule for rule in rules if rule is not None]
 
     def _for_role(self, rule: Rule, user: str | None, *, id_is_name: bool) -> Rule | None:
         """Return the rule with its `levels`, or None if it does not apply. A denial may become wider."""
         levels: list[str] = []
         for written in rule.topic.split("/"):
-            level = written.replace("%c", "%u") if rule.is_pattern and id_is_name else written
-            named = level.replace("%u", user) if rule.is_pattern and user else level
-            components = Naming(dots_separate=False).uri_of(named).split(".")
-            open_names = [each for each in ("%c", *(() if user else ("%u",))) if rule.is_pattern and each in level]
-            if "%u" in open_names and user is None:
+            components = self._convert_level(rule, written, user, id_is_name=id_is_name)
+            if components is None:
                 return None
-            if level in open_names:
-                components = [CLIENT_ID if level == "%c" else PLACEHOLDER]
-            elif open_names or not set(PLACEHOLDERS).isdisjoint(components):
-                outcome = "it grants nothing" if rule.actions else "it denies all names at that level"
-                self._files.note(rule.line, f"no permission can express {written}, so {outcome}", is_missing=True)
-                if rule.actions:
-                    return None
-                components = ["+"] * len(components)
             levels += components
         if levels[0] in _ROUTER:
             self._files.note(rule.line, f"grants nothing, because the router reserves {levels[0]}", is_missing=True)
@@ -117,25 +112,97 @@ class Acl:
             self._files.note(rule.line, f"has both + and #, so topics above {_GRANTED_LEVELS} levels may be denied")
         return rule._replace(levels=tuple(levels))
 
+    def _convert_level(self, rule: Rule, written: str, user: str | None, *, id_is_name: bool) -> list[str] | None:
+        """Return the WAMP components for one level of a rule's topic, or None if the rule does not apply."""
+        level = written
+        variables = []  # those in the level whose values differ among the role's clients
+        if rule.is_pattern:
+            if id_is_name:
+                level = level.replace("%c", "%u")
+            if "%c" in level:
+                variables.append("%c")
+            if "%u" in level and not user:
+                variables.append("%u")
+        if "%u" in variables and user is None:
+            return None
+        if level in variables:
+            return [CLIENT_ID if level == "%c" else PLACEHOLDER]
+        if rule.is_pattern and user:
+            level = level.replace("%u", user)
+        components = Naming(dots_separate=False).uri_of(level).split(".")
+        if not variables and not _has_placeholder(components):
+            return components
+        problem = f"no permission can express {written}"
+        if rule.actions:
+            self._files.note(rule.line, f"{problem}, so it grants nothing", is_missing=True)
+            return None
+        self._files.note(rule.line, f"{problem}, so it denies all names at that level", is_missing=True)
+        return ["+"] * len(components)
+
     def _note_clashes(self, rules: Sequence[Rule]) -> None:
-        for rule in (each for each in rules if not set(PLACEHOLDERS).isdisjoint(each.levels)):
-            anybody = tuple("+" if each in PLACEHOLDERS else each for each in rule.levels)
+        for rule in rules:
+            if not _has_placeholder(rule.levels):
+                continue
+            for_any_name = tuple("+" if each in PLACEHOLDERS else each for each in rule.levels)
             for other in rules:
-                clashes = _overlap(anybody, other.levels) and not _overlap(rule.levels, other.levels)
+                clashes = _overlap(for_any_name, other.levels) and not _overlap(rule.levels, other.levels)
                 if clashes and rule.actions != other.actions:
                     remark = f"where {other.line.place} has the same topics for some name, fewer rights may apply"
                     self._files.note(rule.line, remark)
 
 
+def _parse_rule(line: Line) -> Rule:
+    found = _RULE.fullmatch(line.text)
+    if found is None:
+        raise line.error("should be `user NAME`, or `topic` or `pattern` [read|write|readwrite|deny] TOPIC")
+    kind, access, topic = found.groups()
+    try:
+        check_filter(topic)
+    except Violation as error:
+        raise line.error(f"{error}; a comment needs its own line") from None
+    actions = frozenset(_ACCESS[access or "readwrite"])
+    return Rule(line, actions, topic, is_pattern=kind == "pattern")
+
+
+def _has_placeholder(components: Iterable[str]) -> bool:
+    return any(component in PLACEHOLDERS for component in components)
+
+
 def _overlap(one: _Filter, other: _Filter) -> _Filter | None:
-    """Return the filter for the topics that match both. A placeholder differs from all names."""
-    for at, (mine, theirs) in enumerate(zip((*one, ""), (*other, ""), strict=False)):
-        if "#" in (mine, theirs) or mine == theirs == "":
-            start = (b if a == "+" else a for a, b in zip(one[:at], other, strict=False))
-            return (*start, *(other if mine == "#" else one)[at:])
-        if "" in (mine, theirs) or (mine != theirs and "+" not in (mine, theirs)):
-            break
-    return None
+    """Return the filter for the topics that match both, or None. A placeholder differs from all names."""
+    common: list[str] = []
+    for at, (mine, theirs) in enumerate(zip_longest(one, other)):
+        if mine == "#":
+            return (*common, *other[at:])
+        if theirs == "#":
+            return (*common, *one[at:])
+        if mine is None or theirs is None:
+            return None
+        if mine == "+":
+            common.append(theirs)
+        elif theirs in ("+", mine):
+            common.append(mine)
+        else:
+            return None
+    return tuple(common)
+
+
+def _pieces_and_overlaps(rules: Sequence[Rule]) -> list[_Filter]:
+    """Return the filters that need a permission: the pieces of each rule, and their overlaps."""
+    pieces: dict[_Filter, None] = {}  # an ordered set
+    longest_rule = max((len(rule.levels) for rule in rules), default=0)
+    overlap_levels_max = max(_GRANTED_LEVELS, longest_rule + 1)
+    for rule in rules:
+        levels_max = _GRANTED_LEVELS if rule.actions else _DENIED_LEVELS
+        for piece in _pieces(rule.levels, levels_max):
+            overlaps = [_overlap(earlier, piece) for earlier in pieces]
+            pieces[piece] = None
+            for overlap in overlaps:
+                if overlap and len(overlap) <= overlap_levels_max:
+                    pieces[overlap] = None
+            if len(pieces) > ROLE_PERMISSIONS_MAX:
+                raise rule.line.error(f"a user needs over {ROLE_PERMISSIONS_MAX} permissions; use fewer rules")
+    return list(pieces)
 
 
 def _pieces(levels: _Filter, levels_max: int) -> Iterator[_Filter]:
@@ -143,36 +210,61 @@ def _pieces(levels: _Filter, levels_max: int) -> Iterator[_Filter]:
     start = levels[:-1]
     if levels[-1] != "#":
         yield levels
-    elif "+" in start[:-1]:
-        yield from ((*start, *"+" * more) for more in range(max(levels_max - len(start), 0) + 1))
+    elif "+" in start[:-1]:  # one wildcard pattern for each length
+        yield start
+        for length in range(len(start) + 1, levels_max + 1):
+            yield start + ("+",) * (length - len(start))
     elif start[-1:] == ("+",):
         yield levels
     else:
-        yield from filter(None, (start, (*start, *_BELOW)))
+        if start:  # `a/#` also matches `a`
+            yield start
+        yield start + _BELOW
 
 
 def _actions(rules: Iterable[Rule], piece: _Filter) -> frozenset[str]:
     """Return the rights on all topics of a filter. `topic` rules come before patterns, and denials first in each."""
-    found: tuple[list[frozenset[str]], ...] = ([], [])
-    for rule in rules:
-        levels = rule.levels
-        if not rule.actions:  # a permission that spells out a name would override this denial
-            levels = tuple(
-                "+" if a in PLACEHOLDERS and b not in _BELOW else a for a, b in zip_longest(levels, piece) if a
-            )
-        if _overlap(levels, piece) == piece and not (piece[0][0] == "$" and levels[0] in _BELOW):
-            found[rule.is_pattern].append(rule.actions)
-    own, patterns = found
-    return (
-        frozenset().union(*own, *(patterns if all(patterns) else ()))
-        if all(own) and piece[0] not in _ROUTER
-        else frozenset()
-    )
+    if piece[0] in _ROUTER:
+        return frozenset()
+    covering = [rule for rule in rules if _covers(rule, piece)]
+    topic_rules = [rule for rule in covering if not rule.is_pattern]
+    pattern_rules = [rule for rule in covering if rule.is_pattern]
+    granted: frozenset[str] = frozenset()
+    for group in (topic_rules, pattern_rules):
+        if any(not rule.actions for rule in group):
+            break
+        for rule in group:
+            granted |= rule.actions
+    return granted
+
+
+def _covers(rule: Rule, piece: _Filter) -> bool:
+    """Return True if the rule matches all topics of a filter."""
+    levels = list(rule.levels)
+    if not rule.actions:  # a permission that spells out a name would override this denial
+        for at, level in enumerate(rule.levels):
+            faces_wildcard = at < len(piece) and piece[at] in _BELOW
+            if level in PLACEHOLDERS and not faces_wildcard:
+                levels[at] = "+"
+    if piece[0].startswith("$") and levels[0] in _BELOW:
+        return False
+    return _overlap(tuple(levels), piece) == piece
 
 
 def _entry(piece: _Filter, actions: frozenset[str]) -> dict[str, Any]:
-    match = PREFIX if piece[-1] == "#" else WILDCARD if "+" in piece else EXACT
-    uri = ".".join("" if each == "+" else each for each in (piece[:-1] if match == PREFIX else piece))
+    """Return the permission for a filter, as a configuration file has it."""
+    if piece[-1] == "#":
+        match = PREFIX
+        piece = piece[:-1]
+    elif "+" in piece:
+        match = WILDCARD
+    else:
+        match = EXACT
+    uri = ".".join("" if level == "+" else level for level in piece)
     starred = with_stars(match, uri)
-    written = {"uri": starred} if parse_stars(starred) == (match, uri) else {"match": match, "uri": uri}
-    return {**written, "allow": dict.fromkeys(sorted(actions), True)} if actions else written
+    entry: dict[str, Any] = {"uri": starred}
+    if parse_stars(starred) != (match, uri):
+        entry = {"match": match, "uri": uri}
+    if actions:
+        entry["allow"] = dict.fromkeys(sorted(actions), True)
+    return entry

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from tempfile import NamedTemporaryFile
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from wampha.cli.configure.mosquitto.acl import Acl
 from wampha.cli.configure.mosquitto.files import Files, Line
@@ -49,7 +49,16 @@ _HARMLESS: Final = {
     r"|retry_interval|store_clean_interval": "it has no counterpart",
 }
 
+_BOOLEANS: Final = {"true": "true", "1": "true", "false": "false", "0": "false"}
+
 _Options = dict[str, Line]  # option -> its line, whose text is only the value
+
+
+class _Policy(NamedTuple):
+    """The options of a listener that decide its users' rights. Listeners with the same policy share their roles."""
+
+    acl_file: Line | None
+    id_is_name: bool
 
 
 class Conversion(Files):
@@ -58,9 +67,7 @@ class Conversion(Files):
     def __init__(self, source: Path) -> None:
         super().__init__(source)
         self._roles: Final[dict[str, list[dict[str, Any]]]] = {}  # name -> permissions
-        self._policies: Final[
-            dict[tuple[Line | None, bool], str]
-        ] = {}  # (ACL, id is name) -> start of its roles' names
+        self._role_prefixes: Final[dict[_Policy, str]] = {}  # policy -> the start of its roles' names
         self._general: Final[_Options] = {}
         self._listeners: Final[list[_Options]] = [{}]  # the first one is Mosquitto's default listener
         self._problems: Final[list[str]] = []
@@ -71,15 +78,18 @@ class Conversion(Files):
         if self._problems:
             raise ConfigError(self._problems)
         self._mqtt: Final = self._queues()
-        listeners = [*filter(None, map(self._listener, self._opened(Line(str(source), ""))))]
+        listeners = []
+        for options in self._opened(Line(str(source), "")):
+            if listener := self._listener(options):
+                listeners.append(listener)
         if not listeners:
             raise ConfigError([*self.missing, f"{source}: no listener admits any client"])
         roles = [{"name": name, "permissions": permissions} for name, permissions in self._roles.items()]
-        self.settings: Final = {
-            **({"node": {"data_dir": "data"}} if _is_on(self._general, "persistence") else {}),
-            "listeners": listeners,
-            "realms": [{"name": "realm1", "pattern_subscriptions": "any", "roles": roles}],
-        }
+        self.settings: Final[dict[str, Any]] = {}
+        if _is_on(self._general, "persistence"):
+            self.settings["node"] = {"data_dir": "data"}
+        self.settings["listeners"] = listeners
+        self.settings["realms"] = [{"name": "realm1", "pattern_subscriptions": "any", "roles": roles}]
 
     def text(self, source: str) -> str:
         """Return the settings as YAML, with the remarks as comments. Raise ConfigError if a node would reject them."""
@@ -92,9 +102,8 @@ class Conversion(Files):
                 error_messages.validate(document)
                 document.raise_problems()
             except ConfigError as error:
-                raise ConfigError(
-                    [f"{source}: the result: {each.partition(' ')[2]}" for each in error.problems]
-                ) from None
+                without_places = [problem.partition(" ")[2] for problem in error.problems]
+                raise ConfigError([f"{source}: the result: {each}" for each in without_places]) from None
         return text
 
     def _read(self, path: Path, *, is_main: bool) -> None:
@@ -102,7 +111,8 @@ class Conversion(Files):
         for whole in self.lines(path):
             key, line = _parsed(whole)
             if key == "listener":
-                self._listeners.append(listener := {key: line})
+                listener = {key: line}
+                self._listeners.append(listener)
             elif key in ("port", "bind_address"):
                 self._listeners[0][key] = line
             elif key in _SECURITY:
@@ -110,13 +120,11 @@ class Conversion(Files):
                 if key in scope and key != "allow_anonymous":
                     raise line.error(f"{key} is already set at {scope[key].place}; remove one of them")
                 scope[key] = line
-            elif key in ("persistence", "per_listener_settings"):
-                if key != "persistence" and any(
-                    each in _SECURITY for scope in (self._general, *self._listeners) for each in scope
-                ):
+            elif key == "per_listener_settings":
+                if self._has_security_option():
                     raise line.error(f"{key} must come before {', '.join(_SECURITY)}")
                 self._general[key] = line
-            elif _OF_QUEUES.fullmatch(key):
+            elif key == "persistence" or _OF_QUEUES.fullmatch(key):
                 self._general[key] = line
             elif _OF_LISTENER.fullmatch(f"{key} {line.text}"):
                 listener[key] = line
@@ -126,44 +134,72 @@ class Conversion(Files):
             else:
                 self._leave_out(key, line)
 
+    def _has_security_option(self) -> bool:
+        scopes = (self._general, *self._listeners)
+        return any(key in scope for scope in scopes for key in _SECURITY)
+
     def _included(self, line: Line) -> list[Path]:
+        """Return the files of an `include_dir`, in the order in which Mosquitto reads them."""
         try:
-            names = os.listdir(directory := self.path(line))
+            directory = self.path(line)
+            names = os.listdir(directory)
         except OSError as error:
             raise line.error(f"the directory cannot be read: {error.strerror}") from None
-        return [directory / each for each in sorted(names, key=lambda n: (n.lower(), n)) if each[1:].endswith(".conf")]
+        names.sort(key=lambda name: (name.lower(), name))
+        return [directory / name for name in names if name.endswith(".conf") and name != ".conf"]
 
     def _leave_out(self, key: str, line: Line) -> None:
         if _OF_BRIDGE.fullmatch(key):
             self.note(line, f"{key}: a node opens no bridges; let the other broker connect to it", is_missing=True)
-        elif hint := next((hint for keys, hint in _HARMLESS.items() if re.fullmatch(keys, key)), None):
-            self.note(line, f"{key} is left out; {hint}")
-        else:
-            self._problems.append(
-                f"{line.place}: {key[:40]} or its value is unknown or unsupported, and clients might get more rights "
-                "without it; convert a copy without this line, or without its listener"
-            )
+            return
+        for keys, hint in _HARMLESS.items():
+            if re.fullmatch(keys, key):
+                self.note(line, f"{key} is left out; {hint}")
+                return
+        self._problems.append(
+            f"{line.place}: {key[:40]} or its value is unknown or unsupported, and clients might get more rights "
+            "without it; convert a copy without this line, or without its listener"
+        )
 
     def _queues(self) -> dict[str, int]:
         """Return each listener's `mqtt`, and name the settings of queues that it lacks."""
-        options = self._general
-        room = Limits().client_queue_bytes_max
-        mqtt: dict[str, int] = dict.fromkeys(("durable_sessions", "extended_queues", "groups_across_roles"), True)
-        mqtt["session_expiry_max_s"] = _NEVER_S
-        if line := options.get("persistent_client_expiration"):
-            if found := re.fullmatch(r"0*([1-9][0-9]{0,9})([shdwmy])", line.text.split()[0]):
-                mqtt["session_expiry_max_s"] = min(int(found[1]) * _UNITS_S[found[2]], _NEVER_S)
-            else:
-                self.note(line, "this is no duration such as 14d, so sessions never expire", is_missing=True)
-        if line := options.get("max_inflight_messages"):
-            mqtt["in_flight_max"] = min(_number(line) or DURABLE_WINDOW_MAX, DURABLE_WINDOW_MAX)
-        for key, unit, unlimited in (("max_queued_messages", KIB, room + 1), ("max_queued_bytes", 1, 0)):
-            if line := options.get(key):
-                hint = f"a queue holds {room // MIB} MiB and drops its oldest; see `limits.client_queue_bytes_max`"
-                self.note(line, f"{key} is left out; {hint}", is_missing=(_number(line) * unit or unlimited) > room)
-        for key in filter(partial(_is_on, options), ("queue_qos0_messages", "upgrade_outgoing_qos")):
-            self.note(options[key], f"{key} is left out; to queue a message, publish it with QoS 1", is_missing=True)
+        mqtt: dict[str, int] = {
+            "durable_sessions": True,
+            "extended_queues": True,
+            "groups_across_roles": True,
+            "session_expiry_max_s": self._expiry_s(),
+        }
+        if line := self._general.get("max_inflight_messages"):
+            wanted = _number(line) or DURABLE_WINDOW_MAX
+            mqtt["in_flight_max"] = min(wanted, DURABLE_WINDOW_MAX)
+        self._note_queue_sizes()
+        for key in ("queue_qos0_messages", "upgrade_outgoing_qos"):
+            if _is_on(self._general, key):
+                remark = f"{key} is left out; to queue a message, publish it with QoS 1"
+                self.note(self._general[key], remark, is_missing=True)
         return mqtt
+
+    def _expiry_s(self) -> int:
+        line = self._general.get("persistent_client_expiration")
+        if line is None:
+            return _NEVER_S
+        found = re.fullmatch(r"0*([1-9][0-9]{0,9})([shdwmy])", line.text.split()[0])
+        if found is None:
+            self.note(line, "this is no duration such as 14d, so sessions never expire", is_missing=True)
+            return _NEVER_S
+        number, unit = found.groups()
+        return min(int(number) * _UNITS_S[unit], _NEVER_S)
+
+    def _note_queue_sizes(self) -> None:
+        """Note each limit of Mosquitto's queues. It counts as missing if it allows more than a queue holds here."""
+        room = Limits().client_queue_bytes_max
+        hint = f"a queue holds {room // MIB} MiB and drops its oldest; see `limits.client_queue_bytes_max`"
+        if line := self._general.get("max_queued_messages"):
+            count = _number(line)
+            allows_more = count == 0 or count * KIB > room
+            self.note(line, f"max_queued_messages is left out; {hint}", is_missing=allows_more)
+        if line := self._general.get("max_queued_bytes"):
+            self.note(line, f"max_queued_bytes is left out; {hint}", is_missing=_number(line) > room)
 
     def _opened(self, main: Line) -> list[_Options]:
         """Return the options of each listener that Mosquitto opens, each with a line `listener`."""
@@ -171,13 +207,18 @@ class Conversion(Files):
         port = default.get("port")
         host = default.get("bind_address")
         if port or host:
-            address = f"{port.text.split()[0] if port else 1883} {host.text if host else ''}"
-            others.insert(0, {**default, "listener": (port or host or main)._replace(text=address)})
+            number = port.text.split()[0] if port else "1883"
+            address = host.text if host else ""
+            source = port or host or main
+            others.insert(0, {**default, "listener": source._replace(text=f"{number} {address}")})
         elif not others:
             self.note(main, "has no listener, so only this machine can connect, as in Mosquitto 2")
             is_open = not _is_on(self._general, "per_listener_settings")
-            local = {"listener": "1883 127.0.0.1", "allow_anonymous": str(is_open).lower()}
-            return [{**{key: main._replace(text=text) for key, text in local.items()}, **self._general, **default}]
+            implied = {
+                "listener": main._replace(text="1883 127.0.0.1"),
+                "allow_anonymous": main._replace(text=str(is_open).lower()),
+            }
+            return [implied | self._general | default]
         else:
             for key, line in default.items():
                 self.note(line, f"{key} is left out, because it follows no `listener` in its file", is_missing=True)
@@ -186,20 +227,28 @@ class Conversion(Files):
     def _listener(self, options: _Options) -> dict[str, Any] | None:
         line = options["listener"]
         tls = self._tls(options)
-        if not (auth := self._auth(options, tls)):
+        auth = self._auth(options, tls)
+        if not auth:
             self.note(line, "this listener admits no client, and is left out", is_missing=True)
             return None
         is_websocket = "protocol" in options and options["protocol"].text == "websockets"
-        section = {"endpoint": _endpoint(line), "protocols": ["mqtt"], "origins": ["*"] if is_websocket else []}
-        return {**section, **({"tls": tls} if tls else {}), "mqtt": dict(self._mqtt), "auth": auth}
+        section: dict[str, Any] = {"endpoint": _endpoint(line), "protocols": ["mqtt"]}
+        section["origins"] = ["*"] if is_websocket else []
+        if tls:
+            section["tls"] = tls
+        section["mqtt"] = dict(self._mqtt)
+        section["auth"] = auth
+        return section
 
     def _tls(self, options: _Options) -> dict[str, str]:
         files = {"certificate": "certfile", "key": "keyfile"}
         if _is_on(options, "require_certificate"):
-            files |= {"client_ca": "cafile"} | ({"crl": "crlfile"} if "crlfile" in options else {})
-        elif options.keys().isdisjoint(files.values()):
+            files["client_ca"] = "cafile"
+            if "crlfile" in options:
+                files["crl"] = "crlfile"
+        elif "certfile" not in options and "keyfile" not in options:
             return {}
-        if not options.keys() >= {*files.values()}:
+        if any(option not in options for option in files.values()):
             raise options["listener"].error(f"this listener's TLS needs all of {', '.join(files.values())}")
         tls = {ours: str(self.path(options[theirs])) for ours, theirs in files.items()}
         if "ciphers" in options:
@@ -211,20 +260,24 @@ class Conversion(Files):
     def _auth(self, options: _Options, tls: dict[str, str]) -> dict[str, Any]:
         acl = self._acl(options.get("acl_file"))
         auth = dict[str, Any]()
-        if id_is_name := _is_on(options, "use_username_as_clientid"):
+        id_is_name = _is_on(options, "use_username_as_clientid")
+        if id_is_name:
             message = "clients keep their own ids, so users cannot share one; %c is still the user's name"
             self.note(options["use_username_as_clientid"], message, is_missing=True)
         if tls and _is_on(options, "use_identity_as_username"):
-            named = {name: {"role": self._role(options, name)} for name in filter(None, acl.users)}
-            return {"tls": {"role": self._role(options, ""), "principals": named}} if "client_ca" in tls else {}
+            named = {name: {"role": self._role(options, name)} for name in acl.users if name}
+            if "client_ca" not in tls:
+                return {}
+            return {"tls": {"role": self._role(options, ""), "principals": named}}
         if _is_on(options, "allow_anonymous") and not id_is_name:
             auth["anonymous"] = {"role": self._role(options, None)}
         hashes = self._hashes(options["password_file"]) if "password_file" in options else {}
         if hashes:
-            roles = {name: self._role(options, name if acl.is_special(name) else "") for name in hashes}
-            auth["ticket"] = {
-                "principals": {name: {"role": roles[name], "ticket_hash": hashes[name]} for name in roles}
-            }
+            principals = {}
+            for name, ticket_hash in hashes.items():
+                user = name if acl.is_special(name) else ""
+                principals[name] = {"role": self._role(options, user), "ticket_hash": ticket_hash}
+            auth["ticket"] = {"principals": principals}
         elif "acl_file" in options:
             self.note(
                 options["acl_file"],
@@ -235,18 +288,23 @@ class Conversion(Files):
 
     def _role(self, options: _Options, user: str | None) -> str:
         """Return the name of the role for a user, for anonymous clients (None), or for all ordinary users ("")."""
-        source = options.get("acl_file")
-        id_is_name = _is_on(options, "use_username_as_clientid")
-        start = self._policies.setdefault(
-            (source, id_is_name), f"acl{len(self._policies) + 1}-" if self._policies else ""
-        )
-        name = start + ("anonymous" if user is None else f"user-{user}" if user else "user")
+        policy = _Policy(options.get("acl_file"), id_is_name=_is_on(options, "use_username_as_clientid"))
+        if policy not in self._role_prefixes:
+            number = len(self._role_prefixes) + 1
+            self._role_prefixes[policy] = "" if number == 1 else f"acl{number}-"
+        name = self._role_prefixes[policy] + _role_name(user)
         if name not in self._roles:
-            self._roles[name] = self._acl(source).permissions(user, id_is_name=id_is_name)
+            self._roles[name] = self._acl(policy.acl_file).permissions(user, id_is_name=policy.id_is_name)
             self._permissions_left -= len(self._roles[name])
             if self._permissions_left < 0:
                 raise options["listener"].error(f"needs more than {PERMISSIONS_MAX} permissions; use patterns with %u")
         return name
+
+
+def _role_name(user: str | None) -> str:
+    if user is None:
+        return "anonymous"
+    return f"user-{user}" if user else "user"
 
 
 def _parsed(line: Line) -> tuple[str, Line]:
@@ -255,10 +313,11 @@ def _parsed(line: Line) -> tuple[str, Line]:
     if found is None:
         raise line.error("should be an option of mosquitto.conf in lower case, a space, and a value")
     key, value = found.groups()
-    if _SWITCHES.fullmatch(key) and not (
-        value := {"true": "true", "1": "true", "false": "false", "0": "false"}.get(value.split()[0], "")
-    ):
-        raise line.error(f"{key} should be true or false")
+    if _SWITCHES.fullmatch(key):
+        word = value.split()[0]
+        if word not in _BOOLEANS:
+            raise line.error(f"{key} should be true or false")
+        value = _BOOLEANS[word]
     return key, line._replace(text=value)
 
 
@@ -280,5 +339,9 @@ def _endpoint(line: Line) -> str:
     host = re.sub(r"[\\:=]", r"\\\g<0>", found[2] or "")
     if not port:
         return f"unix:{host}:mode=600"
-    interface = f":interface={'127.0.0.1' if host == 'localhost' else host}" if host else ""
-    return f"{'tcp6' if ':' in host else 'tcp'}:{port}{interface}"
+    if not host:
+        return f"tcp:{port}"
+    if host == "localhost":
+        host = "127.0.0.1"
+    kind = "tcp6" if ":" in host else "tcp"
+    return f"{kind}:{port}:interface={host}"

@@ -51,7 +51,7 @@ class Limits(BaseModel):
         16 * MIB,
         ge=64 * KIB,
         description="size of one client's outgoing queue, in bytes; when it is full, the realm's `slow_clients` "
-        "policy applies",
+        "policy applies. Calls for a callee count separately: at this size, their callers are slowed down",
     )
     clients_queue_bytes_max: PerNode[Divided[int]] = Field(
         512 * MIB,
@@ -211,6 +211,19 @@ class Limits(BaseModel):
         "with more is refused, because each node checks them",
     )
     session_calls_max: Live[int] = Field(10_000, ge=1, description="maximum number of pending calls per session")
+    session_calls_bytes_max: Live[Added[int]] = Field(
+        0,
+        ge=0,
+        description="total payload of one session's pending calls, in bytes, at which its next call waits. Only calls "
+        "of over 4 KiB count and wait. 0: no limit, because a single session may be the node's main workload",
+    )
+    calls_bytes_max: Live[PerNode[Divided[int]]] = Field(
+        128 * MIB,
+        ge=1 * MIB,
+        description="total payload that this node keeps for pending calls, in bytes, at which the next calls of its "
+        "largest users wait. Only calls of over 4 KiB count and wait. Calls that others may depend on can take twice "
+        "as much",
+    )
     session_messages_per_s: Live[float] = Field(
         0.0,
         ge=0,
@@ -441,6 +454,11 @@ class RoleLimits(BaseModel):
         ge=1,
         description="burst size: messages that a session may send at once before `session_messages_per_s` applies",
     )
+    session_calls_bytes_max: Added[int | None] = Field(
+        None,
+        ge=0,
+        description="total payload of one session's pending calls, in bytes, at which its next call waits; 0: no limit",
+    )
 
 
 class ConnectionLimits(BaseModel):
@@ -490,6 +508,7 @@ class SessionLimits(NamedTuple):
     calls: int
     messages_per_s: float
     messages_burst: int
+    calls_bytes: int = 0
 
     @classmethod
     def of(cls, limits: Limits, role: RoleLimits | None = None) -> SessionLimits:

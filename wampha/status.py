@@ -152,6 +152,7 @@ class NodeStatus(TypedDict, total=False):
     sessions: Sum[int]
     detached: SumByKey
     slow: Annotated[SlowStatus, partial(merged, SlowStatus)]
+    call_bytes: Sum[int]  # of the large payloads that are kept for pending calls
     counters: SumByKey
     turns: Special[TurnsStatus]
     pid: First[int]

@@ -330,6 +330,7 @@ class RecorderClient:
         self.sent: list[Any] = []
         self.finished = False
         self.slow = False
+        self.call_bytes = 0
         self.group: Any = self  # None simulates a closing connection
         self.shown: Any = None  # the client's certificate
         self.brought: Any = None  # the client's cookie

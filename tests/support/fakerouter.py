@@ -71,9 +71,13 @@ class FakeConversation:
         self.undeliverable: list[Any] = []
         self.violations: list[str] = []
         self.losses = 0
+        self.times_full = 0
         self.ending: Ending | None = None
         self.told: list[tuple[str, Any]] = []
         self._router = router
+
+    def on_connection_full(self) -> None:
+        self.times_full += 1
 
     def slow_policy(self) -> SlowPolicy:
         return self._router.slow_clients

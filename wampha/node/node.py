@@ -372,6 +372,7 @@ class Node:
             "components": {},
             **self.extensions.status(),
             "sessions": self.router.sessions(),
+            "call_bytes": self.router.call_bytes.kept_bytes,
             "detached": self.router.session_manager.resumes.status(),
             **process_usage(),
             "log_lines_lost": self._log_lines_lost(),

@@ -187,6 +187,11 @@ GAUGES: Final[tuple[Family, ...]] = (
     ),
     Family("wampha_slow_clients_bytes", "bytes queued for slow clients", lambda now: now.status["slow"]["bytes"]),
     Family(
+        "wampha_call_bytes",
+        "bytes of large payloads that this node keeps for pending calls",
+        lambda now: now.status.get("call_bytes"),
+    ),
+    Family(
         "wampha_routes",
         "subscribed topics and patterns in the cluster, as seen by this node",
         lambda now: now.status.get("routes"),

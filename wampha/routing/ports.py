@@ -53,6 +53,10 @@ class Client(Protocol):
     def slow(self) -> bool:
         """True if the client reads too slowly: the transport is full, and further messages wait in the router."""
 
+    @property
+    def call_bytes(self) -> int:
+        """The bytes of the INVOCATIONs that wait because the transport is full. Their callers pay for them."""
+
     def finish(self) -> None:
         """Close the connection once the queued messages are written, or by force after a timeout. Idempotent."""
 

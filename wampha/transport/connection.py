@@ -443,6 +443,16 @@ class ClientConnection:
         """Return a function that publishes meta events about this client being slow, or None without a session."""
         return None if self._client_handler is None else self._client_handler.slow_announcer()
 
+    def has_invocations(self) -> bool:
+        """Return True if the client's session has unanswered INVOCATIONs."""
+        session = None if self._client_handler is None else self._client_handler.session
+        return session is not None and bool(session.invocations)
+
+    def on_full_of_calls(self) -> None:
+        """Let the router slow down this client's callers."""
+        if self._client_handler is not None:
+            self._client_handler.on_connection_full()
+
     def on_drained(self) -> None:
         """Restart the silence timer: a slow client has read all that the transport had buffered, so it is alive."""
         if self.phase is Phase.OPEN:

@@ -9,6 +9,7 @@
 - /limits/call_attempts_max
 - /limits/call_held_s
 - /limits/call_wait_s
+- /limits/calls_bytes_max
 - /limits/calls_held_bytes_max
 - /limits/calls_waiting_bytes_max
 - /limits/calls_waiting_max
@@ -37,6 +38,7 @@
 - /limits/retained_bytes_max
 - /limits/retained_events_sent_max
 - /limits/retained_topics_max
+- /limits/session_calls_bytes_max
 - /limits/session_calls_max
 - /limits/session_details_bytes_max
 - /limits/session_messages_burst

@@ -54,6 +54,7 @@ def status(**changes: Any) -> dict[str, Any]:
         "started_s": 1.7e9,
         "connections": 7,
         "sessions": 6,
+        "call_bytes": 5000,
         "detached": {"sessions": 1, "bytes": 20},
         "slow": {"clients": 1, "bytes": 100, "largest_bytes": [100]},
         "routes": 3,

@@ -10,6 +10,7 @@ from autobahn.wamp import message as autobahn
 from tests.support.core import EVERYTHING, Node, Peer, Reconnect
 from tests.unit.routing.resuming import GRACE_S, NO_GAP, RULES, back, gap_of, joined, token_of
 from tests.unit.routing.steps import number, numbers
+from wampha.errors import RetryLater
 from wampha.limits import MIB, Limits
 from wampha.messages.model import Abort, Error, Event, Goodbye, Interrupt, Invocation, Result, Subscribed, Welcome
 from wampha.messages.payload import Payload
@@ -429,16 +430,33 @@ def test_drop_policies_drop_events_and_count_them_in_the_gap(policy: SlowPolicy)
 @pytest.mark.parametrize("policy", SlowPolicy)
 def test_too_many_queued_answers_end_the_session(policy: SlowPolicy) -> None:
     node = Node(resumption=RULES, slow_clients=policy)
+    callee, caller = node.join(), joined(node)
+    callee.registered("p")
+    for _ in range(100):
+        caller.call("p")
+    caller.client_handler.lost()
+    for invocation in callee.take():
+        callee.result(invocation.request, KIB)
+    node.clock.advance(0)
+    assert node.counters["resumable_sessions_overflowed"] == 1
+
+
+def test_calls_for_a_detached_callee_slow_their_caller_and_do_not_end_its_session() -> None:
+    node = Node(resumption=RULES, limits=Limits(client_queue_bytes_max=2 * RULES.buffer_bytes))
     callee, caller = joined(node), node.join()
     callee.registered("p")
     callee.client_handler.lost()
-    for _ in range(100):
-        caller.call("p", KIB)
-    node.clock.advance(0)
-    assert node.counters["resumable_sessions_overflowed"] == 1
-    answers = caller.take()
-    assert {answer.error for answer in answers[:80]} == {"wamp.error.canceled"}
-    assert len(answers) == 100
+    with pytest.raises(RetryLater):
+        for _ in range(200):
+            caller.call("p", KIB)
+    sent = len(caller.client_handler.session.calls)
+    assert sent > 150
+    node.run(1)
+    again = back(node, callee)
+    node.run(1)
+    caller.call("p", KIB)
+    assert [type(each) for each in (*again.opening[1:], *again.take())] == [Invocation] * (sent + 1)
+    assert caller.take() == []
 
 
 def test_answers_keep_their_order_when_events_are_dropped() -> None:

@@ -53,7 +53,7 @@ def test_what_a_role_does_not_say_is_as_the_node_says() -> None:
         limits.model_copy(update={"session_messages_burst": 5})
     )
     assert SessionLimits.of(limits, RoleLimits(session_messages_per_s=0)).messages_per_s == 0
-    assert SessionLimits.of(limits) == (100_000, 10_000, 7, 3, 1000)
+    assert SessionLimits.of(limits) == (100_000, 10_000, 7, 3, 1000, 0)
 
 
 @pytest.mark.parametrize("bounded", [True, False])

@@ -28,6 +28,9 @@ class FixedLimit:
     def queue_changed(self) -> None:
         pass
 
+    def call_queued(self) -> None:
+        pass
+
     def overflowed(self) -> None:
         self.overflows += 1
 

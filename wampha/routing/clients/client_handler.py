@@ -168,6 +168,11 @@ class ClientHandler:
             ending = session.departure.ending
         self._session_manager.resumes.lost(self, session, proved, ending)
 
+    def on_connection_full(self) -> None:
+        """Slow down this client's callers, because its queue of INVOCATIONs has reached `client_queue_bytes_max`."""
+        if self._realm is not None and self._session is not None:
+            self._realm.dealer.callees.measure_connection(self._session)
+
     def slow_policy(self) -> SlowPolicy:
         """Return the realm's policy for slow clients. Without a session no message may be dropped."""
         return SlowPolicy.DISCONNECT if self._realm is None else self._realm.rules.slow_clients

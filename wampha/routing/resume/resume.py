@@ -206,6 +206,10 @@ class ResumeCoordinator:
         else:
             self._manager.end_session(session, ending)
 
+    def on_call_queued(self, session: Session) -> None:
+        """Slow down the session's callers if too many INVOCATIONs wait for its next connection."""
+        self._realms[session.realm].dealer.callees.measure_connection(session)
+
     def ended(self, session: Session) -> None:
         self._resumptions.ended(session)
 

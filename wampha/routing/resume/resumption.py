@@ -99,6 +99,9 @@ class Resumption:
     def queue_changed(self) -> None:
         self._resumptions.queue_changed(self)
 
+    def call_queued(self) -> None:
+        self._resumptions.on_call_queued(self.session)
+
     def overflowed(self) -> None:
         self._resumptions.overflowed(self)
 
@@ -106,6 +109,8 @@ class Resumption:
 class ResumableEnder(Protocol):
     def end(self, session: Session, ending: Ending) -> None:
         """End a session, with or without a connection (`ResumeCoordinator.end`)."""
+
+    def on_call_queued(self, session: Session) -> None: ...
 
 
 class Resumptions:
@@ -118,6 +123,7 @@ class Resumptions:
         self._clock: Final = ports.clock
         self._work: Final = ports.work
         self._coordinator: Final = coordinator
+        self.on_call_queued: Final = coordinator.on_call_queued
         self._cookies: Final = cookies
         self._detached: Final[dict[Resumption, None]] = {}  # without a connection, oldest first
         self._of_realm: Final[dict[str, int]] = {}  # realm -> number of detached sessions

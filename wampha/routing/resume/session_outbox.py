@@ -35,7 +35,7 @@ class WaitingMessages:
     and a sequence number restores the order between them.
     """
 
-    __slots__ = ("_count", "_events", "_others", "_policy", "dropped", "used_bytes")
+    __slots__ = ("_count", "_events", "_others", "_policy", "call_bytes", "dropped", "used_bytes")
 
     def __init__(self, policy: SlowPolicy) -> None:
         self._policy: Final = policy
@@ -43,6 +43,7 @@ class WaitingMessages:
         self._others: Final[deque[tuple[int, Any, int]]] = deque()
         self._count = 0
         self.used_bytes = 0
+        self.call_bytes = 0  # the part of `used_bytes` that INVOCATIONs take
         self.dropped = 0  # events, in total
 
     def __len__(self) -> int:
@@ -55,9 +56,12 @@ class WaitingMessages:
     def add(self, message: Any, room_bytes: int) -> bool:
         """Queue a message, and drop events by the slow-client policy if the queue exceeds `room_bytes`.
 
-        Return False if the queue is still too large. The message is queued even then.
+        Return False if the queue is still too large. The message is queued even then. INVOCATIONs need no room.
         """
         size = _size(message)
+        if type(message) is Invocation:
+            self.call_bytes += size
+        room_bytes += self.call_bytes
         is_event = type(message) is Event and not message.is_ordered
         if self._policy is SlowPolicy.DROP_NEWEST and is_event and self.used_bytes + size > room_bytes:
             self.dropped += 1
@@ -80,8 +84,13 @@ class WaitingMessages:
         """Remove and return the oldest message. The queue must not be empty."""
         other_first = bool(self._others) and (not self._events or self._others[0][0] < self._events[0][0])
         _, message, size = (self._others if other_first else self._events).popleft()
-        self.used_bytes -= size
+        self._discount(message, size)
         return message
+
+    def _discount(self, message: Any, size: int) -> None:
+        self.used_bytes -= size
+        if type(message) is Invocation:
+            self.call_bytes -= size
 
     def remove(self, unwanted: Callable[[Any], bool]) -> None:
         """Remove the unwanted messages and keep the order of the others."""
@@ -89,7 +98,7 @@ class WaitingMessages:
             for _ in range(len(queue)):
                 entry = queue.popleft()
                 if unwanted(entry[1]):
-                    self.used_bytes -= entry[2]
+                    self._discount(entry[1], entry[2])
                 else:
                     queue.append(entry)
 
@@ -97,6 +106,7 @@ class WaitingMessages:
         self._events.clear()
         self._others.clear()
         self.used_bytes = 0
+        self.call_bytes = 0
 
 
 def _size(message: Any) -> int:
@@ -138,6 +148,9 @@ class QueueOwner(Protocol):
     def queue_changed(self) -> None:
         """Update the node's total of queued bytes, because this outbox's queue has changed."""
 
+    def call_queued(self) -> None:
+        """Slow down the session's callers if it has too many INVOCATIONs queued (protocol rule 246)."""
+
     def overflowed(self) -> None:
         """End the session in a later event-loop iteration, because the queue is full and nothing can be dropped."""
 
@@ -148,6 +161,9 @@ class _NoOwner:
     room_bytes = 0
 
     def queue_changed(self) -> None:
+        pass
+
+    def call_queued(self) -> None:
         pass
 
     def overflowed(self) -> None:
@@ -209,6 +225,11 @@ class SessionOutbox:
         """True if the client is slow or disconnected."""
         return self._client is None or self._client.slow
 
+    @property
+    def call_bytes(self) -> int:
+        in_connection = 0 if self._client is None else self._client.call_bytes
+        return in_connection + self._waiting_messages.call_bytes
+
     def send(self, message: Any) -> None:
         if self.queue:
             self.flush()
@@ -220,7 +241,8 @@ class SessionOutbox:
             return
         postponed = self._postponed
         if postponed is not None and type(message) in _OF_CALLEE and message.request > self._last_invocation:
-            if not postponed.add(message, self._owner.room_bytes):
+            postponed.add(message, self._owner.room_bytes)
+            if postponed.used_bytes > self._owner.room_bytes:
                 self.release_invocations()
         elif client is None or self._waiting_messages or client.group is None:
             self._keep(message)
@@ -434,6 +456,8 @@ class SessionOutbox:
         if not self._waiting_messages.add(message, self._owner.room_bytes):
             self._overflow()
         self._owner.queue_changed()
+        if type(message) is Invocation:
+            self._owner.call_queued()
 
     def _overflow(self) -> None:
         if not self.ended:

@@ -2,7 +2,8 @@
 
 Such a callee stays registered, but gets a call only if no other callee can. The replicated tables do not show this, so
 each node sends its list to the others. An outdated list is harmless: it only changes which callee is tried first.
-The list also has the unresponsive callees and the long calls that `callee_health.py` finds.
+The list also has the unresponsive callees and the long calls that `callee_health.py` finds, and the
+callees whose connection is full (`full_connections.py`).
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ class CalleesAway(Question, frozen=True, tag="CalleesAway"):
     long_calls: dict[int, dict[int, int]] = msgspec.field(
         default_factory=dict
     )  # session id -> registration id -> calls
+    full_levels: dict[int, int] = msgspec.field(default_factory=dict)  # session id -> level of its connection
 
 
 class CallReturner(Protocol):
@@ -56,6 +58,8 @@ class AwayCallees(Part):
         self._remote_unresponsive: Final[dict[Owner, dict[int, float]]] = {}  # the same nodes -> session id -> since
         self._unresponsive: Final[dict[int, float]] = {}  # local session id -> since when
         self._long_calls: Final[dict[int, dict[int, int]]] = {}  # local session id -> registration id -> calls
+        self._local_levels: Final[dict[int, int]] = {}  # local session id -> level of its full connection
+        self.full_levels: Final[dict[int, int]] = {}  # the same for the callees of all nodes
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._cluster_queries: Final = cluster_queries
@@ -119,6 +123,22 @@ class AwayCallees(Part):
         if counts:
             self._long_calls[session.id] = dict(counts)
 
+    def set_full_level(self, session: Session, level: int) -> None:
+        if level == self._local_levels.get(session.id, 0):
+            return
+        if level:
+            self._local_levels[session.id] = level
+        else:
+            del self._local_levels[session.id]
+        self._merge_levels()
+        self._report_soon()
+
+    def _merge_levels(self) -> None:
+        self.full_levels.clear()
+        for report in self._reports.values():
+            self.full_levels.update(report.full_levels)
+        self.full_levels.update(self._local_levels)
+
     def add(self, session: Session, returner: CallReturner) -> None:
         """Mark a local callee as disconnected or being drained, so that all nodes prefer other callees.
 
@@ -134,7 +154,8 @@ class AwayCallees(Part):
     def ticked(self) -> None:
         """Resend the list of disconnected or drained callees every `_REPEAT_S`, and drop other nodes' expired lists."""
         now = self._clock.now()
-        if (self._local or self._unresponsive or self._long_calls) and now >= self._repeat_at:
+        has_entries = self._local or self._unresponsive or self._long_calls or self._local_levels
+        if has_entries and now >= self._repeat_at:
             self._report_soon()
         for owner in [owner for owner, (_, valid_until) in self._remote.items() if now >= valid_until]:
             self._forget(owner)
@@ -143,6 +164,7 @@ class AwayCallees(Part):
         self._remote.pop(owner, None)
         self._reports.pop(owner, None)
         self._remote_unresponsive.pop(owner, None)
+        self._merge_levels()
 
     def _report_soon(self) -> None:
         if not self._scheduled:
@@ -154,7 +176,7 @@ class AwayCallees(Part):
         self._repeat_at = self._clock.now() + _REPEAT_S
         owner, sessions = self._ledger.owner, tuple(self._local)
         others = [each for each in self._ledger.tables.up if each != owner]
-        report = CalleesAway(owner, sessions, frozenset(self._unresponsive), self._long_calls)
+        report = CalleesAway(owner, sessions, frozenset(self._unresponsive), self._long_calls, self._local_levels)
         with suppress(Unavailable):  # the list is repeated
             self._cluster_queries.ask(report, partial(self._known, sessions), nodes=others)
 
@@ -165,12 +187,13 @@ class AwayCallees(Part):
                 returner.return_shared_calls(session)
 
     def _reported(self, report: CalleesAway) -> bool:
-        if report.sessions or report.unresponsive or report.long_calls:
+        if report.sessions or report.unresponsive or report.long_calls or report.full_levels:
             now = self._clock.now()
             known = self._remote_unresponsive.get(report.owner, {})
             self._reports[report.owner] = report
             self._remote[report.owner] = (frozenset(report.sessions), now + _VALID_S)
             self._remote_unresponsive[report.owner] = {each: known.get(each, now) for each in report.unresponsive}
+            self._merge_levels()
         else:
             self._forget(report.owner)
         return True

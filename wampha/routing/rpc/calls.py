@@ -198,6 +198,8 @@ class Calls:
         if pending.running is not None:
             pending.running.record.end(pending.running, answer, caller.authid, self._clock.now())
             pending.running = None
+        if pending.charge is not None:
+            pending.charge.settle(pending)
         if pending.step is not None:
             pending.step.finish()
         if pending.more:
@@ -382,7 +384,9 @@ class Calls:
         work = callee.invocations.pop(invocation, None)
         if work is None:
             return self.find_invocation(callee, invocation)
-        self.release(work)
+        work.callee = None  # `release`, inlined for speed
+        if isinstance(work, IncomingCall):
+            self._incoming.get(work.source, {}).pop(work.number, None)
         return work
 
     def find_invocation(self, callee: Session, invocation: int) -> PendingCall | IncomingCall | None:

@@ -6,6 +6,7 @@ The replicated registration table lists the callees. `registrations.py` handles 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final
@@ -15,6 +16,7 @@ from wampha.errors import (
     ConcurrencyReached,
     FeatureNotSupported,
     ProtocolViolation,
+    RetryLater,
     TimedOut,
     Unavailable,
     WampError,
@@ -26,6 +28,7 @@ from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Invoke, InvokeMor
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Ports
 from wampha.routing.replies import payload_options
+from wampha.routing.rpc.call_bytes import FREED, LARGE_CALL_BYTES
 from wampha.routing.rpc.callee_choice import CalleeChoice
 from wampha.routing.rpc.calls import KILLNOWAIT, canceled_by_caller, forget_attempt
 from wampha.routing.rpc.delayed_calls import DelayedCalls
@@ -76,6 +79,10 @@ class Dealer:
         self._outages: Final = rpc.failovers.outages
         self.waits: Final = WaitPolicy(ports, realm=rules.name, failovers=rpc.failovers, rules=rules.procedures)
         self._away: Final = rpc.away_callees
+        self._call_bytes: Final = rpc.call_bytes
+        self._pacing: Final = rpc.pacing
+        self._connections: Final = rpc.full_connections
+        self._full_callees: Final = rpc.full_connections.levels
         self._procedures: Final = procedures
         self._payload_checks: Final = scope.payload_checks
         self.timeout_unit_s = rules.timeout_unit_s
@@ -110,6 +117,9 @@ class Dealer:
         self._uris.check(procedure)
         if self._delaying and self.delays.is_full and self._has_room_soon(caller, procedure):
             raise self.delays.pause()
+        is_paced = self._full_callees or len(call.payload.data) > LARGE_CALL_BYTES
+        if is_paced:
+            self._admit(caller, call)
         verdict = caller.permissions.require("call", procedure, options)
         if options or verdict is not PLAIN:
             details = call_details(caller, options, verdict)
@@ -129,6 +139,8 @@ class Dealer:
                 "This node is being stopped or drained; the call was not delivered. Repeat it after reconnecting."
             )
         pending = self._calls.open(caller, call, details)
+        if is_paced:
+            self._charge(pending)
         if options and options.get("timeout"):
             self._calls.set_timeout(pending, self.timeout_s(caller, call))
         elif self.waits.rules.has_timeouts and (timeout_s := self.waits.rules.timeout_s(procedure)):
@@ -155,6 +167,50 @@ class Dealer:
         self._calls.end_attempt(pending)
         is_repeatable = pending.target is not None and pending.target.repeatable
         self._calls.refuse(pending, job_call_error(reason, is_repeatable=is_repeatable))
+
+    # ---- the bytes of calls (`caller_pacing.py`)
+
+    def _admit(self, caller: Session, call: Call) -> None:
+        """Raise RetryLater if the caller must slow down, or Unavailable if it has waited too long for room."""
+        if caller.is_internal or is_reserved(call.procedure):
+            return
+        if call.options.get("timeout"):
+            timeout_s = self.timeout_s(caller, call)
+        else:
+            timeout_s = self.waits.rules.timeout_s(call.procedure) or math.inf
+        try:
+            self._pacing.admit(caller, call, self._fullest_candidate(call.procedure), timeout_s)
+        except RetryLater:
+            fixed = caller.permissions.fixed
+            if fixed is not None:  # a forbidden call need not wait for its refusal
+                fixed.require("call", call.procedure, call.options)
+            raise
+
+    def _fullest_candidate(self, procedure: str) -> Callee | None:
+        row = self.registration(procedure) if self._full_callees else None
+        return None if row is None else self._connections.fullest_candidate(row)
+
+    def _charge(self, pending: PendingCall) -> None:
+        """Count the bytes of a call that `_admit` has let pass."""
+        call = pending.call
+        if pending.caller.is_internal or is_reserved(call.procedure):
+            return
+        if len(call.payload.data) > LARGE_CALL_BYTES:
+            self._call_bytes.add(pending, self.waits)
+        callee = self._fullest_candidate(call.procedure)
+        if callee is not None:
+            self._pacing.note_sent(pending.caller, call, callee)
+
+    def _admit_part(self, pending: PendingCall, part: Call) -> None:
+        """Raise RetryLater if a later part must wait for its callee. End the call if it has waited too long."""
+        if pending.target is None:
+            return
+        try:
+            self._pacing.admit_part(pending.caller, part, pending.target)
+        except Unavailable:
+            message = "A part of the call was not delivered, because the callee gets calls faster than it reads them."
+            self._calls.abandon(pending, KILLNOWAIT, Canceled.uri)
+            self._calls.refuse(pending, Canceled(message, {"outcome": "unknown"}))
 
     # ---- delayed calls (`call_delays.py`)
 
@@ -333,7 +389,9 @@ class Dealer:
         """
         pending = caller.calls.get(call.request)
         more = call.options.get("progress") is True
-        if pending is None or pending.call.procedure != call.procedure:
+        if self._full_callees and pending is not None and pending.more:
+            self._admit_part(pending, call)
+        if pending is None or pending.ended or pending.call.procedure != call.procedure:
             self._counters.add("late_parts")
             if not more:
                 caller.unfinished.pop(call.request, None)
@@ -443,6 +501,8 @@ class Dealer:
             listed, present = reachable, self.failovers.reachable(present)
         if pending.refusals is not None and self.waits.may_wait(pending):  # these callees' outage has ended
             pending.refusals.forget(NotTaken.SUSPENDED, self.failovers.reachable(present))
+        if self._full_callees:
+            present = self._connections.emptiest(registration, present)
         if self.has_one_queue(registration) and self._queue_or_send(pending, registration, present or listed):
             return
         if not self._search(pending, registration, present, listed):
@@ -640,7 +700,8 @@ class Dealer:
         if reason < NotTaken.BEHIND:
             forget_attempt(pending, pending.target)
             self.waits.note_returned(pending, pending.target, reason)
-        if reason is NotTaken.LOST and self.waits.repeats(pending):
+        has_payload = pending.call.payload is not FREED  # a reload may have made the procedure repeatable since
+        if reason is NotTaken.LOST and has_payload and self.waits.repeats(pending):
             reason = NotTaken.ABSENT  # only the link may have failed, so the same callee may get the call again
         elif reason is NotTaken.LOST and (not pending.target.repeatable or pending.failed_attempts().losses):
             self._calls.refuse(pending, self.waits.lost(pending))

@@ -5,7 +5,7 @@ A call comes from this node's dealer or from another node (protocol rule 3). Its
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
 from wampha.errors import (
@@ -42,7 +42,7 @@ from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
 from wampha.state.apply_registrations import LAST, SINGLE
 from wampha.state.commands import JOB_RUNS_SINCE, Owner
-from wampha.state.tables import Registration
+from wampha.state.tables import Callee, Registration
 
 # The URI with which a node reports each reason for returning a call.
 _REASONS: Final = {
@@ -84,6 +84,8 @@ class Callees:
         self._calls: Final = rpc.calls
         self._away: Final = rpc.away_callees
         self._free_slots: Final = rpc.free_slots
+        self._connections: Final = rpc.full_connections
+        self.measure_connection: Final = rpc.full_connections.measure
         self._reachable: Final = rpc.failovers.reachable
         self._health: Final = rpc.health
         self._largest_users: Final = rpc.largest_users
@@ -289,7 +291,9 @@ class Callees:
     def free_slots(self, row: Registration) -> list[FreeCallee]:
         """Return the local callees that should get a queued call now, best first."""
         free = []
-        callees = self._reachable(self._away.present(row)) or row.callees
+        callees: Sequence[Callee] = self._reachable(self._away.present(row)) or row.callees
+        if self._connections.levels:
+            callees = self._connections.emptiest(row, callees)
         responsive = {callee.session for callee in self._away.responsive(row, callees)}
         for callee in callees:
             offer = self._active.get((row.id, callee.session))

@@ -9,12 +9,15 @@ from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.gaps import Gaps
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.away_callees import AwayCallees
+from wampha.routing.rpc.call_bytes import CallBytes
 from wampha.routing.rpc.call_delays import CallDelays
 from wampha.routing.rpc.call_queues import CallQueues
 from wampha.routing.rpc.callee_health import CalleeHealth, HealthHost
+from wampha.routing.rpc.caller_pacing import CallerPacing
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.free_slots import FreeSlots, SlotHost
+from wampha.routing.rpc.full_connections import FullConnections
 from wampha.routing.rpc.largest_users import LargestUsers
 from wampha.routing.rpc.restarts import Restarts
 from wampha.routing.rules.procedure_rules import ProcedureRule
@@ -40,6 +43,9 @@ class CallParts(Group):
             ports, calls=self.calls, failovers=self.failovers, cluster_queries=queries, largest_users=self.largest_users
         )
         self.away_callees: Final = AwayCallees(ports, cluster_queries=queries)
+        self.full_connections: Final = FullConnections(ports, self.away_callees)
+        self.call_bytes: Final = CallBytes(ports, queries, self.calls)
+        self.pacing: Final = CallerPacing(ports, self.call_bytes, self.full_connections)
         self.health: Final = CalleeHealth(ports, self.away_callees, host)
         self.queues: Final = CallQueues(ports, queries, self.failovers.outages)
         self.free_slots: Final = FreeSlots(ports, queries, host)

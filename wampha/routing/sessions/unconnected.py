@@ -27,6 +27,10 @@ class Unconnected(Client):
         return False
 
     @property
+    def call_bytes(self) -> int:
+        return 0
+
+    @property
     def group(self) -> None:
         """Always None: this client subscribes to nothing, so it needs no key for sharing serialized events."""
 

@@ -20,6 +20,7 @@ from zope.interface import implementer
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.errors import WamphaError
 from wampha.messages.headers import Unwanted, read_header
+from wampha.messages.model import Invocation
 from wampha.names.peer import ClientAddress
 from wampha.routing.rules.slow_policy import ON_EVENTS_DROPPED, ON_SLOW, SlowPolicy
 from wampha.system.logger import Logger
@@ -72,6 +73,10 @@ class OutboxConnection(Protocol):
 
     def on_drained(self) -> None: ...
 
+    def has_invocations(self) -> bool: ...
+
+    def on_full_of_calls(self) -> None: ...
+
     def slow_policy(self) -> SlowPolicy: ...
 
     def slow_announcer(self) -> Callable[[str, Mapping[str, Any]], None] | None: ...
@@ -120,7 +125,15 @@ class ClientOutbox:
             _log.failure("internal error while encoding a message for {client}", client=self._connection.describe())
             self._connection.force_close()
         else:
-            self.write(frame)
+            if self._backlog is None:  # `write`, inlined for speed
+                if not self.queue:
+                    self._write_batcher.mark(self)
+                self.queue.append(frame)
+            elif type(message) is Invocation:
+                self._backlog.add_call(frame)
+                self._check_calls()
+            else:
+                self.write(frame)
 
     def send_frames(self, frames: list[bytes]) -> None:
         """Queue events that are already framed in this client's wire format, unless the connection is closing."""
@@ -270,18 +283,17 @@ class ClientOutbox:
             backlog.drop(events_bytes // 2 + 1)
             backlog.update_total()
             return
-        self._disconnect_slow("clients_cut_crowded", backlog.used_bytes + self.unsent(), "clients_queue_bytes_max")
+        waiting = backlog.used_bytes + backlog.queued_call_bytes + self.unsent()
+        self._disconnect_slow("clients_cut_crowded", waiting, "clients_queue_bytes_max")
 
-    def _disconnect_slow(self, counter: str, waiting: int, limit: str) -> None:
+    def _disconnect_slow(self, counter: str, waiting: int, limit: str, cause: str = "it does not read") -> None:
         """Discard the backlog now. Disconnect in a later iteration: the broker may be iterating over subscribers."""
         self._slow.counters.add(counter)
         publish = self._connection.slow_announcer()
         if publish is not None:
             self._slow.later(partial(publish, ON_SLOW, {"waiting": waiting, "limit": limit}))
         self.drop()
-        self._slow.later(
-            partial(self._connection.force_close, f"it does not read, and {waiting} bytes are queued for it")
-        )
+        self._slow.later(partial(self._connection.force_close, f"{cause}, and {waiting} bytes are queued for it"))
 
     def report_dropped(self, count: int) -> None:
         publish = self._connection.slow_announcer()
@@ -295,6 +307,24 @@ class ClientOutbox:
             self.queue = []
             self._slow.leave(self)
             backlog.leave()
+
+    # ---- full_callees.FullCallee
+
+    @property
+    def call_bytes(self) -> int:
+        return 0 if self._backlog is None else self._backlog.call_bytes
+
+    def _check_calls(self) -> None:
+        if self.call_bytes >= self._slow.bytes_max:
+            self._slow.full_callees.watch(self)
+            self._connection.on_full_of_calls()
+
+    def read_position(self) -> object:
+        return None if self._backlog is None else (self._backlog.drains, self._unacknowledged())
+
+    def disconnect_stalled(self, stalled_s: float) -> None:
+        cause = f"it does not read: it has taken none of its calls for {stalled_s:.0f} s"
+        self._disconnect_slow("clients_cut_slow", self.used_bytes, "client_queue_bytes_max", cause)
 
     # ---- closing
 
@@ -347,11 +377,13 @@ class ClientOutbox:
         backlog = self._backlog
         if backlog is None:
             queued = b"".join(self.queue)  # may mix events and other messages
-            backlog = BACKLOGS[self._connection.slow_policy()](self, self._slow, queued)
+            is_callee = self._connection.has_invocations()
+            backlog = BACKLOGS[self._connection.slow_policy()](self, self._slow, queued, is_callee=is_callee)
             self._backlog = self.queue = backlog
             self._slow.enter(self)
         backlog.unacknowledged = self._unacknowledged()
         backlog.in_transport(self.unsent())
+        self._check_calls()
 
     def resumeProducing(self) -> None:  # noqa: N802 - Twisted's name
         """Write the backlog until the transport is full again. Twisted calls this when its buffer is empty."""
@@ -360,6 +392,7 @@ class ClientOutbox:
         if backlog is None:
             return
         self._connection.on_drained()
+        backlog.drains += 1
         while not self._paused and not backlog.empty:
             self._transport.write(backlog.take())
         if self._paused:

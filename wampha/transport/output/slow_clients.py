@@ -6,7 +6,7 @@ import heapq
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
-from typing import Any, ClassVar, Final, Protocol
+from typing import Any, ClassVar, Final, NamedTuple, Protocol
 
 from wampha.limits import Limits
 from wampha.metrics import Counters
@@ -14,6 +14,7 @@ from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.status import SlowStatus
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import Reactor
+from wampha.transport.output.full_callees import FullCallees
 
 _REPORT_S: Final = 1.0  # minimum interval between two meta events about one client's dropped events
 _LOG_TICKS: Final = 10  # minimum interval between two log lines, in units of `_REPORT_S`
@@ -51,6 +52,7 @@ class SlowClients:
         self.counters: Final = counters
         self.bytes_max: Final = limits.client_queue_bytes_max
         self.total_bytes = 0  # memory queued for all slow clients
+        self.full_callees: Final = FullCallees(limits, reactor)
         self._total_bytes_max: Final = limits.clients_queue_bytes_max
         self._reactor: Final = reactor
         self._clients: Final[dict[SlowClient, None]] = {}
@@ -176,6 +178,14 @@ class RequiredFrame(bytes):
     __slots__ = ()
 
 
+class _Required(NamedTuple):
+    """Queued frames that must not be dropped."""
+
+    position: int  # the number of events ever queued before them
+    frames: bytes
+    is_call: bool = False
+
+
 _add: Final = deque.append  # `super()` would double the cost per event
 
 _JOINED: Final = -1  # the position of the frames that were queued before the backlog began, joined into one piece
@@ -190,17 +200,23 @@ class Backlog(deque[bytes]):
 
     Other frames are *required* and kept in a second queue, each with the number of events before it. So events can be
     dropped from either end without changing the order of the rest.
+
+    INVOCATIONs are required too, but do not count toward the client's limit: the router slows their callers down. A
+    callee's first frames and its transport's buffer may hold any messages, and count as INVOCATIONs.
     """
 
     __slots__ = (
         "_accounted",
         "_in_transport",
+        "_is_callee",
         "_removed",
         "_required",
         "_required_bytes",
         "_room_bytes",
         "_slow",
         "client",
+        "drains",
+        "queued_call_bytes",
         "unacknowledged",
         "unreported",
         "used_bytes",
@@ -208,22 +224,25 @@ class Backlog(deque[bytes]):
 
     COUNTER: ClassVar = ""  # the counter for dropped events; empty if the policy drops none
 
-    def __init__(self, client: SlowClient, slow: SlowClients, required: bytes) -> None:
+    def __init__(self, client: SlowClient, slow: SlowClients, required: bytes, *, is_callee: bool = False) -> None:
         """`required` holds the frames that were already queued. They are never dropped, even if they are events."""
         super().__init__()
         self.client: Final = client
         self.used_bytes = 0  # memory use, assuming that no frame is shared with other clients
         self.unacknowledged = 0  # bytes that the client's TCP stack had not acknowledged at the last check
         self.unreported = 0  # dropped events that are not reported yet
+        self.queued_call_bytes = 0  # the memory of the INVOCATIONs, which `used_bytes` omits
+        self.drains = 0  # times that the transport's buffer has run empty
+        self._is_callee = is_callee
         self._slow: Final = slow
         self._in_transport = 0  # upper estimate of the bytes in the transport's buffer
         self._room_bytes = slow.bytes_max  # the limit for `used_bytes`
         self._accounted = 0  # this backlog's share of the node's total
         self._removed = 0  # events removed from the front, sent or dropped
-        self._required: Final[deque[tuple[int, bytes]]] = deque()  # (number of events ever queued before, frames)
-        self._required_bytes = 0
+        self._required: Final[deque[_Required]] = deque()
+        self._required_bytes = 0  # their part of `used_bytes`
         if required:
-            self._keep(required, _JOINED)
+            self._keep(_Required(_JOINED, required, is_callee))
 
     @property
     def empty(self) -> bool:
@@ -232,18 +251,26 @@ class Backlog(deque[bytes]):
     @property
     def required_used_bytes(self) -> int:
         """Return the memory, in bytes, of the queued frames that must not be dropped, such as results."""
-        return self._required_bytes + FRAME_OVERHEAD_BYTES * len(self._required)
+        return self._required_bytes
 
     @property
     def all_bytes(self) -> int:
         """Return the queued memory, including the transport's buffer."""
-        return self.used_bytes + self._in_transport
+        return self.used_bytes + self.queued_call_bytes + self._in_transport
+
+    @property
+    def call_bytes(self) -> int:
+        """Return the memory of the INVOCATIONs, including those in the transport's buffer."""
+        return self.queued_call_bytes + self._in_transport if self._is_callee else 0
 
     def in_transport(self, unsent: int) -> None:
         """Record the bytes in Twisted's write buffer, which count toward the client's and the node's queue limits."""
-        self._in_transport = unsent
-        self._room_bytes = self._slow.bytes_max - unsent
+        self._set_in_transport(unsent)
         self.update_total()
+
+    def _set_in_transport(self, unsent: int) -> None:
+        self._in_transport = unsent
+        self._room_bytes = self._slow.bytes_max if self._is_callee else self._slow.bytes_max - unsent
 
     def _full(self, used_bytes: int) -> bool:
         """Return True if `used_bytes` plus the bytes in Twisted's write buffer exceed the client's queue limit.
@@ -251,12 +278,11 @@ class Backlog(deque[bytes]):
         If that buffer was large when last measured, measure it again first.
         """
         if self._in_transport > _RECHECK_BYTES:
-            self._in_transport = unsent = self.client.unsent()
-            self._room_bytes = self._slow.bytes_max - unsent
+            self._set_in_transport(self.client.unsent())
         return used_bytes > self._room_bytes
 
     def update_total(self) -> None:
-        more = self.used_bytes + self._in_transport - self._accounted
+        more = self.used_bytes + self.queued_call_bytes + self._in_transport - self._accounted
         if more:
             self._accounted += more
             self._slow.changed(more)
@@ -275,28 +301,40 @@ class Backlog(deque[bytes]):
         if used > self._room_bytes and self._full(used):
             self._overflow()
             return
-        self._keep(frames, self._removed + len(self))
+        self._keep(_Required(self._removed + len(self), frames))
         if not keeps_all and self.used_bytes > self._room_bytes and self._full(self.used_bytes):
             # Drop at least an eighth of the limit, because each drop renumbers the required frames behind it.
             self.drop(max(self.used_bytes - self._room_bytes, self._slow.bytes_max // 8))
         self.update_total()
 
-    def _keep(self, frames: bytes, position: int) -> None:
-        self._required.append((position, frames))
-        self._required_bytes += len(frames)
-        self.used_bytes += len(frames) + FRAME_OVERHEAD_BYTES
+    def add_call(self, frame: bytes) -> None:
+        """Queue an INVOCATION, even if the backlog is full."""
+        self._is_callee = True
+        self._keep(_Required(self._removed + len(self), frame, is_call=True))
+        self.in_transport(self._in_transport)
+
+    def _keep(self, required: _Required) -> None:
+        self._required.append(required)
+        self._count(required, len(required.frames) + FRAME_OVERHEAD_BYTES)
+
+    def _count(self, required: _Required, delta_bytes: int) -> None:
+        if required.is_call:
+            self.queued_call_bytes += delta_bytes
+        else:
+            self._required_bytes += delta_bytes
+            self.used_bytes += delta_bytes
 
     def _overflow(self) -> None:
         self.client.overflowed(self.used_bytes + self.client.unsent())
 
     def take(self) -> bytes:
         """Remove and return the next frame. The backlog must not be empty."""
-        if self._required and self._required[0][0] <= self._removed:
-            frames = self._required.popleft()[1]
-            self._required_bytes -= len(frames)
-        else:
-            frames = self.popleft()
-            self._removed += 1
+        if self._required and self._required[0].position <= self._removed:
+            required = self._required.popleft()
+            self._count(required, -len(required.frames) - FRAME_OVERHEAD_BYTES)
+            return required.frames
+        frames = self.popleft()
+        self._removed += 1
         self.used_bytes -= len(frames) + FRAME_OVERHEAD_BYTES
         return frames
 
@@ -305,17 +343,17 @@ class Backlog(deque[bytes]):
         events, required = list(self), list(self._required)
         self.clear()
         self._required.clear()
-        self.used_bytes = self._required_bytes = done = 0
-        for position, frames in (*required, (self._removed + len(events), b"")):
+        self.used_bytes = self._required_bytes = self.queued_call_bytes = done = 0
+        for position, frames, is_call in (*required, _Required(self._removed + len(events), b"")):
             for frame in events[done : max(done, position - self._removed)]:
                 if not unwanted(frame):
                     _add(self, frame)
                     self.used_bytes += len(frame) + FRAME_OVERHEAD_BYTES
             done = max(done, position - self._removed)
             if position == _JOINED:
-                self._keep(frames, _JOINED)
+                self._keep(_Required(_JOINED, frames, is_call))
             elif frames and not unwanted(frames):
-                self._keep(frames, self._removed + len(self))
+                self._keep(_Required(self._removed + len(self), frames, is_call))
         self.update_total()
         return len(events) + len(required) - len(self) - len(self._required)
 
@@ -381,10 +419,10 @@ class DropNewest(Backlog):
         Otherwise, events that are queued later would overtake those frames.
         """
         end = self._removed + len(self)
-        behind: list[bytes] = []
-        while self._required and self._required[-1][0] > end:
-            behind.append(self._required.pop()[1])
-        self._required.extend((end, frames) for frames in reversed(behind))
+        behind: list[_Required] = []
+        while self._required and self._required[-1].position > end:
+            behind.append(self._required.pop())
+        self._required.extend(each._replace(position=end) for each in reversed(behind))
 
 
 class DropOldest(Backlog):
@@ -402,7 +440,8 @@ class DropOldest(Backlog):
         self.used_bytes = used = self.used_bytes + len(frame) + FRAME_OVERHEAD_BYTES
         if used > self._room_bytes and (self._in_transport <= _RECHECK_BYTES or self._full(used)):
             self.drop(used - self._room_bytes)
-        if self.used_bytes + self._in_transport != self._accounted:  # the new event and the dropped ones differ in size
+        all_bytes = self.used_bytes + self.queued_call_bytes + self._in_transport  # the property would cost a call
+        if all_bytes != self._accounted:  # the new event and the dropped ones differ in size
             self.update_total()
 
     def drop(self, excess_bytes: int) -> None:

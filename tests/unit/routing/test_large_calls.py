@@ -1,0 +1,314 @@
+"""The sender pays for its bytes: limits on pending payloads, and callees with a full connection (rules 246-248)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.core import Cluster, Node, Peer, refusal
+from wampha.errors import RetryLater
+from wampha.limits import KIB, MIB, Limits, LiveLimits, RoleLimits
+from wampha.messages.model import Invocation, Result
+from wampha.messages.payload import Payload
+from wampha.messages.relayed import Query
+from wampha.routing.replies import CALL
+from wampha.routing.rpc.call_bytes import CallsTaken
+from wampha.routing.rpc.caller_pacing import STALL_S
+from wampha.routing.rules.procedure_rules import ProcedureRule
+
+PIECE = Payload.of(["x" * (512 * KIB)])
+SMALL = Payload.of(["x"])
+REROUTES = {"callee": ["call_reroute"]}
+PLACES = pytest.mark.parametrize("home", ["a", "b"], ids=["one node", "two nodes"])
+
+
+def serve(cluster: Cluster, home: str, procedure: str = "work", features: Any = None, **options: Any) -> Peer:
+    callee = cluster[home].join(features=features or {})
+    callee.register(procedure, **options)
+    cluster.settle()
+    callee.take()
+    return callee
+
+
+def run(cluster: Cluster, seconds: float = 0.25) -> None:
+    for _ in range(round(seconds / 0.05)):
+        for node in cluster.nodes.values():
+            node.tick(0.05)
+        cluster.settle()
+
+
+def accepted(caller: Peer, count: int, procedure: str = "work", payload: Payload = PIECE, **options: Any) -> int:
+    """Make up to `count` calls, and return how many the node has read before it paused the caller."""
+    for done in range(count):
+        try:
+            caller.call(procedure, payload, **options)
+        except RetryLater:
+            return done
+    return count
+
+
+def stall(cluster: Cluster, caller: Peer, seconds: float, **options: Any) -> None:
+    """Retry a call as the transport does, for this long. The call must wait all the time."""
+    for _ in range(round(seconds / 0.25)):
+        assert accepted(caller, 1, **options) == 0
+        run(cluster)
+    run(cluster, 0.05)
+
+
+def fill(cluster: Cluster, callee: Peer, size: int = 16 * MIB) -> None:
+    """Report this many bytes of INVOCATIONs in the callee's queue, as the transport does."""
+    callee.client.call_bytes = size
+    callee.client.slow = size > 0
+    if size:
+        callee.client_handler.on_connection_full()
+    run(cluster, 0.1)
+
+
+def same_user(node: Node, first: Peer) -> Peer:
+    peer = node.join()
+    peer.client_handler.session.authid = first.authid
+    return peer
+
+
+def kept_bytes(peer: Peer) -> int:
+    return sum(len(each.call.payload.data) for each in peer.client_handler.session.calls.values())
+
+
+def notes(node: Node) -> list[str]:
+    return [each.message for each in node.counters.problems.current() if each.kind == "callers_slowed"]
+
+
+# ---- a session's limit
+
+
+@pytest.mark.limit("session_calls_bytes_max")
+@PLACES
+def test_a_session_waits_at_its_limit_until_a_call_ends(home: str) -> None:
+    cluster = Cluster("a", "b", role_limits={"user": RoleLimits(session_calls_bytes_max=MIB)})
+    callee = serve(cluster, home)
+    caller = cluster["a"].join()
+    assert accepted(caller, 10) == 2
+    assert accepted(caller, 3, payload=SMALL) == 3
+    assert accepted(cluster["a"].join(), 10) == 2
+    run(cluster)
+    assert accepted(caller, 10) == 0, "freed payloads count too"
+    cluster["a"].outbox.reliefs.clear()
+    callee.result(callee.take()[0].request)
+    cluster.settle()
+    assert caller.client_handler.session in cluster["a"].outbox.reliefs
+    assert accepted(caller, 10) == 1
+    assert [type(each) for each in caller.take()] == [Result]
+
+
+def test_a_stalled_session_gets_refusals_so_that_its_later_messages_are_read() -> None:
+    cluster = Cluster("a", limits=Limits(session_calls_bytes_max=MIB))
+    serve(cluster, "a")
+    caller = cluster["a"].join()
+    accepted(caller, 2)
+    stall(cluster, caller, STALL_S)
+    assert accepted(caller, 3) == 3
+    errors = caller.take()
+    assert [refusal(each, CALL, each.request) for each in errors] == ["wamp.error.unavailable"] * 3
+    assert "limits.session_calls_bytes_max" in errors[0].payload.args()[0]
+    assert cluster["a"].counters["calls_refused_for_bytes"] == 3
+    run(cluster, 2)
+    assert accepted(caller, 1) == 0, "a later call starts a new wait"
+
+
+def test_a_reload_frees_a_waiting_caller() -> None:
+    limits = LiveLimits.of(Limits(calls_bytes_max=MIB))
+    cluster = Cluster("a", limits=limits)
+    serve(cluster, "a", features=REROUTES)
+    caller = cluster["a"].join()
+    assert accepted(caller, 10) == 2
+    limits.replace(Limits(calls_bytes_max=2 * MIB))
+    run(cluster)
+    assert caller.client_handler.session in cluster["a"].outbox.reliefs
+    assert accepted(caller, 10) == 2
+
+
+# ---- the node's limit
+
+
+@pytest.mark.limit("calls_bytes_max")
+def test_a_full_node_slows_only_its_largest_user_and_names_it() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=4 * MIB), call_queue_max=100)
+    node = cluster["a"]
+    serve(cluster, "a", concurrency=1)
+    greedy, ordinary = node.join(), node.join()
+    assert accepted(greedy, 50) == 8, "a sole caller takes everything"
+    assert accepted(ordinary, 2) == 2
+    assert accepted(greedy, 1, payload=SMALL) == 1
+    assert sum(accepted(same_user(node, greedy), 5) for _ in range(100)) == 6, "first calls may double the limit"
+    (note,) = notes(node)
+    assert f"The largest user is {greedy.authid!r} in realm 'realm1'" in note
+    assert [fields["largest_user"] for kind, fields in node.audit if kind == "caller_slowed"] == [greedy.authid]
+
+
+def test_the_node_s_limit_refuses_only_after_the_call_s_timeout() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
+    serve(cluster, "a", features=REROUTES)
+    caller = cluster["a"].join()
+    accepted(caller, 2)
+    stall(cluster, caller, 3 * STALL_S)
+    assert accepted(caller, 1, timeout=60_000) == 0
+    request = caller.call("work", PIECE, timeout=10_000)
+    assert refusal(caller.one(), CALL, request) == "wamp.error.unavailable"
+
+
+@pytest.mark.parametrize("end", ["cancel", "leave", "callee leaves"])
+def test_an_ended_call_counts_no_longer(end: str) -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
+    callee = serve(cluster, "a", features=REROUTES)
+    serve(cluster, "a", "other", features=REROUTES)
+    caller = cluster["a"].join()
+    requests = [caller.call("work", PIECE) for _ in range(2)]
+    if end == "cancel":
+        for request in requests:
+            caller.cancel(request)
+    else:
+        (caller if end == "leave" else callee).client_leaves()
+    assert accepted(same_user(cluster["a"], caller), 10, "other") == 2
+
+
+def test_backends_that_call_each_other_are_read_on() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
+    first = serve(cluster, "a", "other", features=REROUTES)
+    second = serve(cluster, "a", "work", features=REROUTES)
+    assert accepted(first, 10) == 2
+    assert accepted(second, 10, "other") == 2
+    assert accepted(first, 10) == 0
+    stall(cluster, first, STALL_S)
+    assert accepted(first, 10) == 10
+    invocation = next(each for each in first.take() if type(each) is Invocation)
+    second.take()
+    first.result(invocation.request)
+    assert type(second.one()) is Result
+
+
+# ---- freeing payloads
+
+
+@PLACES
+def test_a_delivered_payload_is_freed_and_leaves_room(home: str) -> None:
+    cluster = Cluster("a", "b", limits=Limits(calls_bytes_max=MIB))
+    callee = serve(cluster, home)
+    caller = cluster["a"].join()
+    for _ in range(3):
+        assert accepted(caller, 10) == 2
+        run(cluster)
+        assert kept_bytes(caller) == 0
+    invocations = callee.take()
+    assert [each.payload for each in invocations] == [PIECE] * 6
+    callee.result(invocations[0].request)
+    cluster.settle()
+    assert type(caller.one()) is Result
+
+
+@PLACES
+@pytest.mark.parametrize("why", ["rule", "option", "reroutes", "queued", "unread"])
+def test_a_payload_that_may_be_needed_is_kept(home: str, why: str) -> None:
+    cluster = Cluster("a", "b", call_queue_max=10)
+    options = {"option": {"_repeatable": True}, "queued": {"concurrency": 1}}.get(why, {})
+    callee = serve(cluster, home, features=REROUTES if why == "reroutes" else None, **options)
+    callee.client.slow = why == "unread"
+    caller = cluster["a"].join()
+    if why == "rule":
+        declare_repeatable(caller)
+    caller.call("work")
+    caller.call("work", PIECE)
+    run(cluster)
+    assert kept_bytes(caller) == len(PIECE.data)
+
+
+def declare_repeatable(caller: Peer) -> None:
+    caller.client_handler._realm.dealer.waits.adapt([ProcedureRule("exact", "work", wait_s=None, repeatable=True)])
+
+
+def test_a_freed_call_is_not_repeated_after_a_reload() -> None:
+    cluster = Cluster("a")
+    callees = [serve(cluster, "a", invoke="first") for _ in range(2)]
+    caller = cluster["a"].join()
+    request = caller.call("work", PIECE)
+    run(cluster)
+    declare_repeatable(caller)
+    callees[0].client_leaves()
+    run(cluster)
+    assert refusal(caller.one(), CALL, request) == "wamp.error.canceled"
+    assert callees[1].take() == []
+
+
+def test_an_older_node_is_asked_only_once() -> None:
+    cluster = Cluster("a", "b")
+    serve(cluster, "b")
+    caller = cluster["a"].join()
+    del cluster["b"].router.cluster_queries._kinds[CallsTaken]
+    queries = []
+    cluster["a"].outbox.before_forward(lambda _, sent: queries.append(sent) if type(sent) is Query else None)
+    caller.call("work", PIECE)
+    run(cluster, 2)
+    assert sum(b"CallsTaken" in each.question for each in queries) == 1
+    assert kept_bytes(caller) == len(PIECE.data)
+
+
+# ---- a callee with a full connection
+
+
+@PLACES
+def test_a_full_callee_slows_the_uploader_but_not_an_ordinary_user(home: str) -> None:
+    cluster = Cluster("a", "b")
+    callee = serve(cluster, home)
+    serve(cluster, home, "other")
+    uploader, ordinary = cluster["a"].join(), cluster["a"].join()
+    fill(cluster, callee)
+    assert accepted(uploader, 10) == 1
+    assert accepted(same_user(cluster["a"], uploader), 10) == 0
+    assert accepted(uploader, 10, "other") == 10
+    assert accepted(ordinary, 20, payload=SMALL) == 20
+    assert accepted(ordinary, 1000, payload=SMALL) < 200, "a flood of small calls waits too"
+    assert uploader.authid in notes(cluster["a"])[0]
+    stall(cluster, uploader, 2 * STALL_S)
+    fill(cluster, callee, 0)
+    assert accepted(uploader, 10) == 10
+    assert uploader.take() == []
+
+
+@PLACES
+def test_a_caller_that_owes_answers_may_fill_a_connection_twice(home: str) -> None:
+    cluster = Cluster("a", "b")
+    callee, caller = serve(cluster, home), serve(cluster, "a", "other")
+    cluster["a"].join().call("other")
+    fill(cluster, callee)
+    assert accepted(caller, 5) == 5
+    fill(cluster, callee, 32 * MIB)
+    stall(cluster, caller, STALL_S)
+    assert accepted(caller, 5) == 5
+
+
+@PLACES
+@pytest.mark.parametrize("options", [{}, {"concurrency": 10}])
+def test_calls_go_to_the_copy_with_room(home: str, options: dict[str, int]) -> None:
+    cluster = Cluster("a", "b", call_queue_max=10)
+    full, free = (serve(cluster, home, invoke="roundrobin", **options) for _ in range(2))
+    fill(cluster, full)
+    assert accepted(cluster["a"].join(), 6) == 6
+    run(cluster)
+    assert [len(full.take()), len(free.take())] == [0, 6]
+
+
+@PLACES
+def test_the_parts_of_a_progressive_call_wait_for_a_full_callee(home: str) -> None:
+    cluster = Cluster("a", "b")
+    features = ["progressive_call_invocations", "call_canceling"]
+    callee = serve(cluster, home, features={"callee": features})
+    caller = cluster["a"].join(features={"caller": features})
+    request = caller.call("work", PIECE, progress=True)
+    fill(cluster, callee)
+    caller.call_on(request, "work", PIECE, progress=True)
+    with pytest.raises(RetryLater):
+        caller.call_on(request, "work", PIECE)
+    fill(cluster, callee, 0)
+    caller.call_on(request, "work", PIECE)
+    cluster.settle()
+    assert ["progress" in each.details for each in callee.take()] == [True, True, False]

@@ -1,0 +1,175 @@
+"""Count the payloads of large pending calls, and free those that cannot be sent again (protocol rule 247)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+import attrs
+from msgspec.structs import replace
+
+from wampha.limits import KIB
+from wampha.messages.payload import Family, Payload
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.rpc.calls import Calls
+from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.runtime.parts import Part
+from wampha.routing.sessions.session import BaseCall, PendingCall, Session
+from wampha.state.commands import Owner
+
+LARGE_CALL_BYTES: Final = 4 * KIB  # `session_calls_max` limits the memory of smaller payloads
+FREED: Final = Payload(Family.JSON, 0, b"")  # stands in for a freed payload; compare it by identity
+_SWEEP_S: Final = 0.1  # most calls have ended by then, and cost no question
+_REST_S: Final = 50e-6  # between two sweeps, for each kept payload; far more than the cost of checking it
+_Key = TypeVar("_Key")
+
+
+class CallsTaken(Question, frozen=True, tag="CallsTaken"):
+    """Ask a node which of these forwarded calls it can never return. The answer has their numbers."""
+
+    source: Owner
+    numbers: list[int]
+
+
+class CallingUser(NamedTuple):
+    """All sessions with one authid in one realm."""
+
+    realm: str
+    authid: str
+
+    @classmethod
+    def of(cls, session: Session) -> CallingUser:
+        return cls(session.realm, session.authid)
+
+
+@attrs.define(eq=False)
+class _Charge:
+    """The bytes that one pending call counts for."""
+
+    account: CallBytes
+    size: int
+    waits: WaitPolicy  # of its realm
+
+    def settle(self, pending: PendingCall) -> None:
+        self.account.remove(pending, self.size)
+
+
+class CallBytes(Part):
+    """The sizes of the large pending calls that this node's sessions have made, in all realms."""
+
+    def __init__(self, ports: Ports, queries: ClusterQueries, calls: Calls) -> None:
+        self.pending_by_session: Final = Counter[Session]()  # caller -> bytes of its calls, freed or not
+        self.kept_by_user: Final = Counter[CallingUser]()  # user -> bytes of its payloads in this node's memory
+        self.kept_bytes = 0  # of all users
+        self._kept: Final[dict[PendingCall, _Charge]] = {}
+        self._asked: Final[set[Owner]] = set()  # the nodes that owe an answer to `CallsTaken`, or lack that question
+        self._calls: Final = calls
+        self._queries: Final = queries
+        self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
+        self._outbox: Final = ports.outbox
+        self._counters: Final = ports.counters
+        self._timer: Cancellable | None = None
+        queries.answer_later(CallsTaken, self._report_taken, answers=list[int])
+
+    def add(self, pending: PendingCall, waits: WaitPolicy) -> None:
+        """Count a new call until it ends."""
+        charge = _Charge(self, len(pending.call.payload.data), waits)
+        pending.charge = charge
+        self._kept[pending] = charge
+        self.pending_by_session[pending.caller] += charge.size
+        self.kept_by_user[CallingUser.of(pending.caller)] += charge.size
+        self.kept_bytes += charge.size
+        self._schedule()
+
+    def remove(self, pending: PendingCall, size: int) -> None:
+        """Stop counting a call that has ended, and let its caller retry a call that waits."""
+        pending.charge = None
+        _subtract(self.pending_by_session, pending.caller, size)
+        if pending in self._kept:
+            self._forget_payload(pending)
+        self._outbox.unblock(pending.caller)
+
+    def _forget_payload(self, pending: PendingCall) -> None:
+        size = self._kept.pop(pending).size
+        _subtract(self.kept_by_user, CallingUser.of(pending.caller), size)
+        self.kept_bytes -= size
+
+    # ---- freeing payloads
+
+    def _schedule(self) -> None:
+        if self._timer is None and self._kept:
+            self._timer = self._clock.call_later(_SWEEP_S + _REST_S * len(self._kept), self._sweep)
+
+    def _sweep(self) -> None:
+        """Free the payloads that local callees have taken, and ask the other nodes about theirs."""
+        self._timer = None
+        forwarded: dict[Owner, list[int]] = {}  # callee's node -> numbers of the calls
+        for pending in list(self._kept):
+            if pending.target is None or self._may_repeat(pending):
+                continue
+            if pending.target.owner != self._ledger.owner:
+                forwarded.setdefault(pending.target.owner, []).append(pending.number)
+            elif _is_taken(pending):
+                self._free(pending)
+        self._asked.intersection_update(self._ledger.tables.up)
+        for owner, numbers in forwarded.items():
+            if owner not in self._asked:
+                self._asked.add(owner)
+                question = CallsTaken(self._ledger.owner, numbers)
+                self._queries.ask(question, partial(self._on_answered, owner), nodes=(owner,), is_limited=False)
+        self._schedule()
+
+    def _may_repeat(self, pending: PendingCall) -> bool:
+        """Return True if the call would go to another callee after the loss of its present one."""
+        if pending.has_begun():
+            return False
+        is_declared = pending.target is not None and pending.target.repeatable
+        return is_declared or self._kept[pending].waits.rules.is_repeatable(pending.call.procedure)
+
+    def _report_taken(self, question: CallsTaken, answer: Callable[[list[int]], None]) -> None:
+        taken = []
+        for number in question.numbers:
+            served = self._calls.find_incoming(question.source, number)
+            if served is not None and _is_taken(served):
+                taken.append(number)
+        answer(taken)
+
+    def _on_answered(self, owner: Owner, result: QueryResult) -> None:
+        is_older_release = bool(result.unable)
+        if not is_older_release:
+            self._asked.discard(owner)
+        taken = set(result.answers.get(owner, ()))
+        for pending in self._calls.outgoing(owner):
+            if pending.number in taken and pending in self._kept:
+                self._free(pending)
+
+    def _free(self, pending: PendingCall) -> None:
+        pending.call = replace(pending.call, payload=FREED)
+        self._forget_payload(pending)
+        self._counters.add("call_payloads_freed")
+
+    def reset(self) -> None:
+        self._asked.clear()
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+
+def _is_taken(work: BaseCall) -> bool:
+    """Return True if the call's INVOCATION has left this node, and its callee cannot give the call back."""
+    callee = work.callee
+    if callee is None or callee.client.slow:
+        return False
+    return not (callee.resumable or callee.features.callee_reroutes)
+
+
+def _subtract(totals: Counter[_Key], key: _Key, size: int) -> None:
+    totals[key] -= size
+    if not totals[key]:
+        del totals[key]

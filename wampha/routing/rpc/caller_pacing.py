@@ -1,0 +1,219 @@
+"""Slow down the callers whose calls take too many bytes (protocol rule 248).
+
+The node stops reading from such a caller, as it does for a rate limit. The call itself is not pending yet.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections import Counter
+from typing import Final, NoReturn
+
+import attrs
+
+from wampha.errors import RetryLater, Unavailable
+from wampha.limits import KIB
+from wampha.messages.model import Call
+from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser
+from wampha.routing.rpc.full_connections import FULL, OVERFULL, FullConnections
+from wampha.routing.runtime.parts import Part
+from wampha.routing.sessions.session import Session, audit_fields
+from wampha.state.tables import Callee
+
+STALL_S: Final = 5.0  # without any room; well below the default time after which a callee counts as not reading
+_RESERVE: Final = 2  # the multiple of a limit for the calls that other calls may depend on
+_ALLOWANCE_BYTES: Final = 16 * KIB  # each user may add this much to a full connection, so ordinary calls don't wait
+_CALL_OVERHEAD_BYTES: Final = 100  # of a queued INVOCATION
+_RETRY_S: Final = 0.05
+_REST_S: Final = 0.0005  # between two retries, for each waiting caller; far more than the cost of its retry
+_FORGET_S: Final = 1.0  # a caller that has not tried for so long after its turn starts a new wait
+_REPORT_S: Final = 10.0  # between two reports of one cause
+
+
+class Cause(enum.Enum):
+    """A reason to slow a caller down. Its value is the setting."""
+
+    SESSION = "session_calls_bytes_max"
+    NODE = "calls_bytes_max"
+    CALLEE = "client_queue_bytes_max"
+
+
+_EXPLANATIONS: Final = {
+    Cause.SESSION: "the session's pending calls have too many bytes",
+    Cause.NODE: "the pending calls on this node have too many bytes",
+    Cause.CALLEE: "the callee gets calls faster than it reads them",
+}
+
+
+@attrs.define
+class _Wait:
+    """A caller's wait for room. It also covers the calls that follow a refused one."""
+
+    procedure: str
+    since: float
+    retried_at: float | None = None  # set from the time that the caller may try again until it does
+
+
+class CallerPacing(Part):
+    """Decides which of this node's callers must wait before their next call, in all realms."""
+
+    def __init__(self, ports: Ports, call_bytes: CallBytes, connections: FullConnections) -> None:
+        self._waits: Final[dict[Session, _Wait]] = {}  # by caller, oldest first
+        self._added: Final[dict[int, Counter[CallingUser]]] = {}  # full callee's session id -> user -> bytes since
+        self._reported_at: Final[dict[Cause, float]] = {}
+        self._bytes: Final = call_bytes
+        self._connections: Final = connections
+        self._limits: Final = ports.limits
+        self._clock: Final = ports.clock
+        self._outbox: Final = ports.outbox
+        self._counters: Final = ports.counters
+        self._audit: Final = ports.audit
+        self._stores: Final = ports.stores
+        self._timer: Cancellable | None = None
+
+    def admit(self, caller: Session, call: Call, callee: Callee | None, timeout_s: float) -> None:
+        """Raise RetryLater if a new call must wait, or Unavailable if it has waited too long for room.
+
+        `callee` is the one that may get the call, if any connection is full.
+        """
+        cause = self._cause(caller, call, callee)
+        if cause is not None:
+            self._slow_down(caller, call, cause, timeout_s)
+        self._end_wait(caller, call)
+
+    def admit_part(self, caller: Session, part: Call, callee: Callee) -> None:
+        """Treat a later part of a progressive call like `admit` and `note_sent`. The node keeps no such payload."""
+        if self._overfills(caller, callee):
+            self._slow_down(caller, part, Cause.CALLEE, math.inf)
+        self._end_wait(caller, part)
+        self.note_sent(caller, part, callee)
+
+    def note_sent(self, caller: Session, call: Call, callee: Callee) -> None:
+        """Count an admitted call toward its user's allowance, if the callee's connection is full."""
+        if self._connections.level(callee):
+            added = self._added.setdefault(callee.session, Counter())
+            added[CallingUser.of(caller)] += _CALL_OVERHEAD_BYTES + len(call.payload.data)
+            self._schedule()
+
+    # ---- the limits
+
+    def _cause(self, caller: Session, call: Call, callee: Callee | None) -> Cause | None:
+        if callee is not None and self._overfills(caller, callee):
+            return Cause.CALLEE
+        if len(call.payload.data) <= LARGE_CALL_BYTES:
+            return None
+        if self._exceeds_own_limit(caller):
+            return Cause.SESSION
+        if self._exceeds_share(caller):
+            return Cause.NODE
+        return None
+
+    def _overfills(self, caller: Session, callee: Callee) -> bool:
+        """Return True if the callee's connection is full, and the caller's user has used its allowance there."""
+        level_max = OVERFULL if caller.invocations else FULL
+        if self._connections.level(callee) < level_max or callee.session not in self._added:
+            return False
+        return self._added[callee.session][CallingUser.of(caller)] >= _ALLOWANCE_BYTES
+
+    def _exceeds_own_limit(self, caller: Session) -> bool:
+        limit = caller.bounds.calls_bytes
+        if caller.invocations:
+            limit *= _RESERVE
+        return 0 < limit <= self._bytes.pending_by_session[caller]
+
+    def _exceeds_share(self, caller: Session) -> bool:
+        """Return True if the node is full, and the caller's user has at least an equal share of its limit."""
+        limit = self._limits.calls_bytes_max
+        is_first_call = caller not in self._bytes.pending_by_session  # such as from a handler's second session
+        if caller.invocations or is_first_call:
+            limit *= _RESERVE
+        if self._bytes.kept_bytes < limit:
+            return False
+        users = self._bytes.kept_by_user
+        return users[CallingUser.of(caller)] >= limit / len(users)
+
+    # ---- waiting
+
+    def _slow_down(self, caller: Session, call: Call, cause: Cause, timeout_s: float) -> NoReturn:
+        now = self._clock.now()
+        wait = self._waits.get(caller)
+        if wait is None:
+            wait = _Wait(call.procedure, now)
+            self._waits[caller] = wait
+            self._counters.add("callers_slowed")
+            self._schedule()
+        wait.procedure = call.procedure
+        wait.retried_at = None
+        self._report(caller, call, cause)
+        waited_s = now - wait.since
+        if waited_s < timeout_s and (waited_s < STALL_S or not _must_read_on(caller, cause)):
+            raise RetryLater(caller)
+        self._counters.add("calls_refused_for_bytes")
+        raise Unavailable(
+            f"The call was not delivered, because {_EXPLANATIONS[cause]}, and there was no room for {waited_s:.0f} s. "
+            f"Send fewer large calls at once, or raise `limits.{cause.value}`."
+        )
+
+    def _end_wait(self, caller: Session, call: Call) -> None:
+        wait = self._waits.get(caller)
+        if wait is not None and wait.procedure == call.procedure:
+            del self._waits[caller]
+
+    def _schedule(self) -> None:
+        if self._timer is None and (self._waits or self._added):
+            self._timer = self._clock.call_later(_RETRY_S + _REST_S * len(self._waits), self._retry)
+
+    def _retry(self) -> None:
+        """Let the waiting callers try again, oldest first, and renew the allowances at callees that have room."""
+        self._timer = None
+        now = self._clock.now()
+        for session_id in self._added.keys() - self._connections.levels.keys():
+            del self._added[session_id]
+        for caller, wait in list(self._waits.items()):
+            if wait.retried_at is None:
+                wait.retried_at = now
+            elif now >= wait.retried_at + _FORGET_S:
+                del self._waits[caller]
+            self._outbox.unblock(caller)
+        self._schedule()
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    # ---- the operator
+
+    def _report(self, caller: Session, call: Call, cause: Cause) -> None:
+        now = self._clock.now()
+        if now < self._reported_at.get(cause, -math.inf) + _REPORT_S:
+            return
+        self._reported_at[cause] = now
+        largest = CallingUser.of(caller)
+        if cause is Cause.NODE:
+            largest = self._bytes.kept_by_user.most_common(1)[0][0]
+        fields = {"procedure": call.procedure, "limit": cause.value, "largest_user": largest.authid}
+        self._audit.record("caller_slowed", {**audit_fields(caller), **fields})
+        message = (
+            f"calls of {call.procedure!r} by {self._describe(CallingUser.of(caller))} are slowed down, because "
+            f"{_EXPLANATIONS[cause]} (`limits.{cause.value}`)"
+        )
+        if cause is Cause.NODE:
+            kept = self._bytes.kept_by_user[largest]
+            message += f". The largest user is {self._describe(largest)}, with {kept} of {self._bytes.kept_bytes} bytes"
+        self._counters.problems.report("callers_slowed", message, cause.value, for_s=2 * _REPORT_S)
+
+    def _describe(self, user: CallingUser) -> str:
+        return f"{user.authid!r} in realm {self._stores.public_name(user.realm)!r}"
+
+
+def _must_read_on(caller: Session, cause: Cause) -> bool:
+    """Return True if a stalled caller's calls must be refused, so that the node gets to its later messages.
+
+    Other callers keep waiting for the limits that are on by default, because a refusal would break a working program.
+    """
+    if caller.invocations or cause is Cause.SESSION:
+        return True
+    return caller.departure is not None or caller.client.has_left()

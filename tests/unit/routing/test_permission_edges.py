@@ -11,6 +11,7 @@ from wampha.config.rules import role_rules
 from wampha.errors import NotAuthorized
 from wampha.names.authids import CLIENT_ID
 from wampha.names.uri import EXACT, PREFIX, WILDCARD
+from wampha.routing.rules import named_permissions
 from wampha.routing.rules.named_permissions import static_permissions
 from wampha.routing.rules.permissions import OPEN_PROCEDURES, PLAIN, Permission, Permissions, Verdict
 
@@ -138,3 +139,19 @@ def test_a_rule_for_the_client_id_applies_to_each_name() -> None:
     permissions = role(f"d.{CLIENT_ID} u.{{authid}}")
     assert may_subscribe(permissions.for_name("ann", client_id="phone"), EXACT, "d.phone")
     assert not may_subscribe(permissions.for_name("ann", client_id="tablet"), EXACT, "d.phone")
+
+
+def test_a_session_with_neither_name_is_refused_what_any_pair_of_names_is_refused() -> None:
+    permissions = role(f"u.* !u.{{authid}}.{CLIENT_ID}")
+    assert may_subscribe(permissions, EXACT, "u.ann")
+    assert not may_subscribe(permissions, EXACT, "u.ann.phone")
+
+
+def test_a_full_cache_of_verdicts_by_name_starts_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(named_permissions, "VERDICTS_MAX", 2)
+    permissions = role("u.{authid}.*").for_name("ann")
+    sizes = []
+    for number in range(4):
+        assert may_subscribe(permissions, EXACT, f"u.ann.{number}")
+        sizes.append(len(permissions._by_name["subscribe"]))
+    assert sizes == [1, 2, 1, 2]

@@ -19,6 +19,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from tests.support.provider import DISCOVERY, Provider
 from tests.support.threaded_server import serving
+from tests.unit.tokens.files import write
+from wampha.config.load import load
 from wampha.tokens import fetch as module
 from wampha.tokens.fetch import DOCUMENT_BYTES_MAX, Source, fetch
 from wampha.tokens.keys import KeysUnusable
@@ -119,3 +121,23 @@ def certificate_for_localhost(folder: Path) -> tuple[str, ssl.SSLContext]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(folder / "both.pem")
     return pem.decode(), context
+
+
+@pytest.mark.parametrize("allow_http", [True, False])
+def test_only_allow_http_follows_a_redirect_to_another_machine_without_tls(
+    server: Provider, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allow_http: bool
+) -> None:
+    elsewhere = "http://keys.invalid/jwks"
+    server.replies["/jwks"] = (302, {"Location": elsewhere}, b"")
+    issuer = {"issuer": server.url, "audience": "app", "role": "user", "allow_http": allow_http}
+    settings = load(write(tmp_path, {"main": issuer}))
+    opener_of = module._opener
+
+    def open_only_the_mock(source: Source, url: str) -> Any:
+        if url == elsewhere:
+            raise KeysUnusable("would be fetched")
+        return opener_of(source, url)
+
+    monkeypatch.setattr(module, "_opener", open_only_the_mock)
+    with pytest.raises(KeysUnusable, match="would be fetched" if allow_http else "allow_http"):
+        fetch(Source.of(settings.tokens["main"]))

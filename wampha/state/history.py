@@ -37,6 +37,7 @@ _TUPLE_EVENTS: Final = 32  # a topic with more gets lists; a full collection nee
 _BATCH_MIN: Final = 4  # fewer events are cheaper to add one by one
 
 _topic_of: Final = attrgetter("event.topic")
+_key_of: Final = attrgetter("key")
 
 
 class _Copy(list[StoredEvent]):
@@ -183,6 +184,26 @@ class History:
         if size > LARGE_BYTES:
             self.large.append(stored)
             self.large_bytes += size
+
+    def restore_all(self, events: list[StoredEvent]) -> None:
+        """Call `restore` for each event, or get the same result faster. There must be at least one."""
+        sizes = weights(events)
+        if max(sizes) > LARGE_BYTES or any(map(_key_of, events)):
+            for stored in events:
+                self.restore(stored)
+            return
+        self.events.extend(events)
+        self.bytes += sum(sizes)
+        topics = self.topics
+        for stored in events:
+            topic = stored.event.topic
+            own = topics.get(topic, ())
+            if not isinstance(own, tuple):
+                own.append(stored)
+            elif 0 < len(own) < _TUPLE_EVENTS:
+                topics[topic] = own + (stored,)  # noqa: RUF005 - unpacking takes twice as long
+            else:
+                self._set_topic(topic, (*own, stored))
 
     def drop(self, stored: StoredEvent) -> None:
         """Remove one of the history's events. Every deletion must record the loss, as this method does."""

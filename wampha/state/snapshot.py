@@ -15,7 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from wampha.state.commands import Owner, UnreadableError, UnsupportedError
-from wampha.state.snapshot_sections import ORIGINAL_SECTIONS, SECTIONS, Piece, Rows, Section, share_events
+from wampha.state.snapshot_sections import ORIGINAL_SECTIONS, SECTIONS, HistorySection, Piece, Section, share_events
 from wampha.state.tables import NodeRow, Route, Tables
 
 VERSION: Final = 3
@@ -113,7 +113,7 @@ class Encoder:
         self._cleared.clear()
 
     def _encode(self, section: Section, keys: Sequence[Any], rows: Sequence[Any]) -> bytes:
-        packed = [section.pack(key, row, self) for key, row in zip(keys, rows, strict=True)]
+        packed = section.pack_all(keys, rows, self)
         return _PREFIX + _ENCODER.encode((section.piece.__struct_config__.tag, packed))
 
     def _owners(self, route: Route) -> list[tuple[int, int]]:
@@ -196,9 +196,14 @@ def encode(tables: Tables) -> list[bytes]:
     return list(iter(Encoder(tables).piece, None))
 
 
-def _all_parts(rows: list[Sequence[tuple[str, Rows]]]) -> Iterator[tuple[Section, list[tuple[str, Any]]]]:
+def _all_parts(rows: list[Sequence[tuple[Any, Any]]]) -> Iterator[tuple[Section, list[tuple[Any, Any]]]]:
     for section, by_realm in zip(SECTIONS, rows, strict=True):
-        for part in _parts(section, ((realm, row) for realm, group in by_realm for row in group)):
+        parts: Iterator[list[tuple[Any, Any]]]
+        if isinstance(section, HistorySection):
+            parts = section.parts(by_realm, _ROWS_MAX)
+        else:
+            parts = _parts(section, ((realm, row) for realm, group in by_realm for row in group))
+        for part in parts:
             yield section, part
 
 

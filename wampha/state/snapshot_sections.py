@@ -6,8 +6,9 @@ A new table needs a `Section` here and an entry at the end of `SECTIONS`, which 
 from __future__ import annotations
 
 from array import array
+from bisect import bisect
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain, groupby
+from itertools import accumulate, chain, groupby
 from operator import attrgetter
 from sys import intern
 from typing import Annotated, Any, Final, Protocol
@@ -16,7 +17,8 @@ import msgspec
 
 from wampha.state.commands import Identity, Owner
 from wampha.state.cookie_table import Cookie
-from wampha.state.event_table import ERASURES, Handled
+from wampha.state.event_table import ERASURES, Archive, Handled
+from wampha.state.history import History
 from wampha.state.inbox_requests import InboxLimits
 from wampha.state.inbox_table import Inbox, InboxTable
 from wampha.state.losses import Loss, Losses
@@ -24,7 +26,7 @@ from wampha.state.ordering import Declaration
 from wampha.state.retained_table import View
 from wampha.state.session_table import LostSession, SessionRow, Terms
 from wampha.state.session_updates import SCOPES, Evidence, Join, Lock, Testament, Transport
-from wampha.state.stored_event import LAST, StoredEvent, order_of, weight
+from wampha.state.stored_event import LAST, StoredEvent, order_of, weight, weights
 from wampha.state.tables import Callee, Registration, Route, Tables
 
 
@@ -80,6 +82,11 @@ class Section(Protocol):
 
     def pack(self, key: Any, row: Any, start: SnapshotStart, /) -> tuple[object, ...]:
         """Convert a row to a tuple with the fields of the piece's row struct. A tuple is faster to build."""
+        return (key, row)
+
+    def pack_all(self, keys: Sequence[Any], rows: Sequence[Any], start: SnapshotStart) -> list[tuple[object, ...]]:
+        """Convert the rows of one piece, each with its key."""
+        return [self.pack(key, row, start) for key, row in zip(keys, rows, strict=True)]
 
     def restore(self, rows: Sequence[Any], tables: Tables, owners: Sequence[Owner]) -> None:
         """Add a piece's rows to the new tables. Raise LookupError or AssertionError if they are inconsistent."""
@@ -305,13 +312,15 @@ _BYTES_PER_ROW: Final = 4096  # an event counts as one extra row for each multip
 
 def share_events(rows: Sequence[Any], field: str, known: Sequence[Tables]) -> None:
     """Replace each row's event with an equal one from `known`, so that it is in memory once (protocol rule 250)."""
-    for realm, group in groupby(filter(event_of := attrgetter(field), rows), attrgetter("realm")):
-        events = list(map(event_of, same := list(group)))
-        first, topics = min(map(order_of, events)), set(map(attrgetter("event.topic"), events))
+    event_of = attrgetter(field)
+    for realm, group in groupby(filter(event_of, rows), attrgetter("realm")):
+        same = list(group)
+        events = list(map(event_of, same))
         archives = [archive for tables in known if (archive := tables.kept.of(realm))]
-        histories = chain.from_iterable(archive.histories.values() for archive in archives)
-        related = [each for each in histories if each.topics.keys() & topics and each.events[-1].order >= first]
+        related = _histories_with_any(archives, events)
         queued = known[0].kept.inboxes.get(realm) if isinstance(same[0], _InboxRow) else None
+        if not (related or queued or any(archive.retained for archive in archives)):
+            continue
         for row, stored in zip(same, events, strict=True):
             topic, twins = stored.event.topic, [queued.events.get(row.number)] if queued else []
             for archive in archives:
@@ -321,6 +330,15 @@ def share_events(rows: Sequence[Any], field: str, known: Sequence[Tables]) -> No
                     twins.append(next(history.events.between((stored.index, stored.place - 1), LAST), None))
             if stored in twins:
                 msgspec.structs.force_setattr(row, field, twins[twins.index(stored)])
+
+
+def _histories_with_any(archives: Sequence[Archive], events: Sequence[StoredEvent]) -> list[History]:
+    """Return the histories that may have some of these events."""
+    first = min(map(order_of, events))
+    histories = chain.from_iterable(archive.histories.values() for archive in archives)
+    recent = [history for history in histories if history.events and history.events[-1].order >= first]
+    topics = set(map(attrgetter("event.topic"), events)) if recent else set()
+    return [history for history in recent if history.topics.keys() & topics]
 
 
 class _RetainedRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -339,9 +357,6 @@ class RetainedSection(Section):
     def rows(self, tables: Tables) -> list[tuple[str, View]]:
         archives = (*sorted(tables.kept.archives.items()), (ERASURES, tables.kept.erasures))
         return [(realm, archive.retained.view()) for realm, archive in archives]
-
-    def pack(self, realm: str, kept: StoredEvent, start: SnapshotStart) -> tuple[object, ...]:
-        return (realm, kept)
 
     def weigh(self, row: StoredEvent) -> int:
         return 1 + weight(row.event) // _BYTES_PER_ROW
@@ -362,6 +377,10 @@ class HistoriesPiece(msgspec.Struct, frozen=True, array_like=True, tag=7):
     rows: list[_HistoryRow]
 
 
+_HistoryName = tuple[str, str, str]  # realm, match, topic
+_Events = tuple[_HistoryName, list[StoredEvent]]  # consecutive events of one history
+
+
 class HistorySection(Section):
     """The snapshot section with the event histories.
 
@@ -371,22 +390,44 @@ class HistorySection(Section):
     piece = HistoriesPiece
     event_field = "kept"
 
-    def rows(self, tables: Tables) -> list[tuple[tuple[str, str, str], list[StoredEvent]]]:
+    def rows(self, tables: Tables) -> list[_Events]:
         return [
             ((realm, *pattern), history.copy_events())
             for realm, archive in sorted(tables.kept.archives.items())
             for pattern, history in sorted(archive.histories.items())  # a restore omits empty ones, and so their order
         ]
 
-    def pack(self, history: tuple[str, str, str], kept: StoredEvent, start: SnapshotStart) -> tuple[object, ...]:
-        return (*history, kept)
+    def parts(self, histories: Sequence[_Events], limit: int) -> Iterator[list[_Events]]:
+        """Divide the histories into pieces that weigh at most `limit` rows, or have one event."""
+        part: list[_Events] = []
+        room = limit
+        for name, events in histories:
+            start = 0
+            while start < len(events):
+                sizes = weights(events[start : start + max(1, room)])
+                totals = list(accumulate([1 + size // _BYTES_PER_ROW for size in sizes]))
+                if part and totals[0] > room:
+                    yield part
+                    part = []
+                    room = limit
+                    continue
+                count = max(1, bisect(totals, room))
+                part.append((name, events[start : start + count]))
+                start += count
+                room -= totals[count - 1]
+        if part:
+            yield part
 
-    def weigh(self, row: StoredEvent) -> int:
-        return 1 + weight(row.event) // _BYTES_PER_ROW
+    def pack_all(
+        self, keys: Sequence[_HistoryName], rows: Sequence[list[StoredEvent]], start: SnapshotStart
+    ) -> list[tuple[object, ...]]:
+        """Convert a result of `parts`, which has a list of events for each key."""
+        histories = zip(keys, rows, strict=True)
+        return [(realm, match, topic, kept) for (realm, match, topic), events in histories for kept in events]
 
     def restore(self, rows: Sequence[_HistoryRow], tables: Tables, owners: Sequence[Owner]) -> None:
-        for row in rows:
-            tables.kept.in_realm(row.realm).history(row.match, row.topic).restore(row.kept)
+        for (realm, match, topic), same in groupby(rows, attrgetter("realm", "match", "topic")):
+            tables.kept.in_realm(realm).history(match, topic).restore_all([row.kept for row in same])
 
 
 class _HandledRow(msgspec.Struct, frozen=True, array_like=True, gc=False):

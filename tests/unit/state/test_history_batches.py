@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from itertools import chain, pairwise
 from typing import Any
 
 import pytest
@@ -11,7 +12,8 @@ from wampha.state import sorted_events
 from wampha.state.commands import ExtendedRing, KeptEvent, Ring
 from wampha.state.history import History
 from wampha.state.losses import Losses
-from wampha.state.stored_event import LARGE_BYTES, StoredEvent
+from wampha.state.snapshot_sections import HistorySection
+from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
 
 
 def contents(history: History) -> list[Any]:
@@ -61,3 +63,31 @@ def test_snapshots_share_a_copy_of_the_events_only_while_the_history_is_unchange
         if index % 3 == 0:
             history.drop(chance.choice(copy))
             assert history.copy_events() == list(history.events)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_restoring_events_together_equals_restoring_each(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sorted_events, "_PART_MAX", 10)
+    monkeypatch.setattr("wampha.state.history._TUPLE_EVENTS", 2 + 5 * seed)
+    chance = random.Random(seed)
+    together = History()
+    each = History()
+    for index in range(20):
+        events = an_entry(chance, index)
+        together.restore_all(events)
+        for stored in events:
+            each.restore(stored)
+        assert contents(together) == contents(each)
+
+
+@pytest.mark.parametrize("limit", [1, 7, 20, 400])
+def test_each_piece_of_a_snapshot_takes_as_many_events_as_fit(limit: int) -> None:
+    chance = random.Random(limit)
+    histories = [(("r", "exact", str(index)), an_entry(chance, index)) for index in range(60)]
+    histories.insert(3, (("r", "exact", "empty"), []))
+    parts = HistorySection().parts(histories, limit)
+    pieces = [[(name, stored) for name, events in part for stored in events] for part in parts]
+    assert list(chain(*pieces)) == [(name, stored) for name, events in histories for stored in events]
+    rows = [[1 + weight(stored.event) // 4096 for _, stored in piece] for piece in pieces]
+    assert all(sum(piece) <= limit or len(piece) == 1 for piece in rows)
+    assert all(sum(piece) + following[0] > limit for piece, following in pairwise(rows))

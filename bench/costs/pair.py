@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.costs import jobs, starts
+from bench.costs import jobs, starts, stored
 from bench.peers.cases import FRESH, SHARED, TRANSPORTS, Case, chosen
 from bench.rig import load
 from bench.rig.command import Report, new_parser, run_benchmark
@@ -52,10 +52,14 @@ def run(argv: Sequence[str], report: Report) -> int:
     add("--cases", default="p16,rpc64", help="comma-separated single-node cases")
     add("--transports", default=",".join(TRANSPORTS), help="comma-separated")
     add("--pairs", type=int, default=30, help="of measurements")
-    add("--seconds", type=float, default=1.0, help="duration of each measurement")
+    add("--seconds", type=float, default=1.0, help="of each measurement; for `--stored restart`, million events")
     add("--starts", action="store_true", help=f"time commands and a node's start, by default beside {starts.RELEASE}")
     add("--jobs", action="store_true", help=f"measure a job on three nodes, by default beside {starts.RELEASE}")
+    add("--stored", choices=stored.CASES, help=f"measure stored events, by default beside {starts.RELEASE}")
     options = parser.parse_args(argv)
+    if options.stored:
+        stored.CASES[options.stored](options.other or starts.release_checkout(), options.pairs, options.seconds, report)
+        return 0
     if options.jobs:
         jobs.compare_versions(options.other or starts.release_checkout(), options.pairs, options.seconds, report)
         return 0

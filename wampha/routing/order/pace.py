@@ -1,4 +1,4 @@
-"""Slow down the publishers of stored events while some node cannot keep up (protocol rules 107, 251, 252).
+"""Slow down the publishers of stored events while some node cannot keep up (protocol rules 107, 251, 252, 266).
 
 These events don't use the data links, so the links' backpressure does not cover them.
 """
@@ -19,6 +19,7 @@ _PAUSE_S: Final = 0.3  # a node that asks again every `_REPEAT_S` extends it wit
 _REPEAT_S: Final = 0.1
 _THROTTLED_BYTES_PER_S: Final = 1 << 19  # for all nodes together, but each gets at least an eighth
 _AHEAD_BYTES_MAX: Final = 1 << 18  # of batches that some serving node has yet to apply, unless all apply them quickly
+_WINDOW_BYTES_MAX: Final = 1 << 19  # of a publisher: a batch that waits, one in flight, and two that are not safe yet
 
 
 class SlowDown(Question, frozen=True, tag="SlowDown"):
@@ -36,7 +37,9 @@ class Pace(Part):
         self._asked_at: Final[dict[type[Question], float]] = {}  # request -> when this node last sent it
         self._until: Final = {SlowDown: -math.inf, Throttle: -math.inf}  # request -> until when this node obeys it
         self.ahead: Final[deque[tuple[int, int]]] = deque()  # (log index, size) of own batches that were not `safe`
-        self._ahead_bytes = self._recent_bytes = 0.0  # their size, and that of the batches that just became safe
+        self._ahead_bytes = 0  # their size
+        self._recent_bytes = 0.0  # of the batches that became safe in about the last eighth of `order_wait_s`
+        self._sustained_bytes = 0.0  # the same for the whole of that time
         self._ports: Final = ports
         self._clock: Final = ports.clock
         self._cluster_queries: Final = cluster_queries
@@ -57,14 +60,25 @@ class Pace(Part):
 
     def is_too_far_ahead(self) -> bool:
         """Return True if the next batch must wait until `safe` rises. The limit grows with the slowest node's speed."""
-        now, safe = self._clock.now(), self._ports.ledger.safe
-        self._recent_bytes *= math.exp((self._checked_at - now) * 8 / self._ports.limits.order_wait_s)
+        self._count_safe_batches()
+        return self._ahead_bytes > _AHEAD_BYTES_MAX + self._recent_bytes
+
+    def window_bytes(self) -> float:
+        """Return the bytes that the slowest node has proved to apply in a quarter of `order_wait_s`, up to a limit."""
+        self._count_safe_batches()
+        return min(_WINDOW_BYTES_MAX, self._sustained_bytes / 4)
+
+    def _count_safe_batches(self) -> None:
+        now = self._clock.now()
+        elapsed = (now - self._checked_at) / self._ports.limits.order_wait_s
         self._checked_at = now
-        while self.ahead and self.ahead[0][0] <= safe:
+        self._recent_bytes *= math.exp(-8 * elapsed)
+        self._sustained_bytes *= math.exp(-elapsed)
+        while self.ahead and self.ahead[0][0] <= self._ports.ledger.safe:
             _, size = self.ahead.popleft()
             self._ahead_bytes -= size
             self._recent_bytes += size
-        return self._ahead_bytes > _AHEAD_BYTES_MAX + self._recent_bytes
+            self._sustained_bytes += size
 
     def ticked(self) -> None:
         if self._ports.ledger.throttles:

@@ -23,6 +23,7 @@ from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.order.pace import Pace
 from wampha.routing.order.turns import HasTurn
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.gathering import Gathering
 from wampha.routing.pubsub.large_events import retained_bytes_max
 from wampha.routing.pubsub.retention import report_no_room
 from wampha.routing.pubsub.store_conditions import (
@@ -85,6 +86,7 @@ class EventStoreWriter(LogWriter[Write]):
         self._turns: Final = log_delivery.turns
         self._link_order: Final = link_order
         self._pace: Final = pace
+        self.gathering: Final = Gathering(ports, self._waiting)
         self._unconfirmed: Final[Rounds[Write]] = Rounds(self._begin)  # the requests that wait for the links
         self._writing: _Way | None = None  # of the batch that is next for the log, until its commit
         self._applied: Final[deque[_Way]] = deque()  # of the committed batches that have not finished, oldest first
@@ -103,7 +105,9 @@ class EventStoreWriter(LogWriter[Write]):
             yield self._await_links  # the log could overtake this node's earlier messages (rule 102)
             self._unconfirmed.end(unconfirmed, self._waiting.append)
         yield self._await_free_log  # one batch at a time; the next one takes all that has waited
-        if new and type(new[-1].request) in _OF_INBOXES:
+        if self.gathering.is_on:
+            yield self._await_other_publishers  # only on a standalone node (rule 119)
+        elif new and type(new[-1].request) in _OF_INBOXES:
             yield self._await_more_requests  # a standalone node would otherwise never form a batch
         while self._pace.pause_s():
             yield self._await_pace  # some node delivers too slowly (rule 107)
@@ -178,6 +182,16 @@ class EventStoreWriter(LogWriter[Write]):
             self._full = True
             raise NodeBehind(self._ledger.owner)
 
+    def takes_more(self, unfinished_bytes: int) -> bool:
+        """Return True if a publisher with so many unfinished bytes may exceed its window (rule 266).
+
+        Otherwise, the paused publishers try again after the next commit.
+        """
+        if self._waiting_bytes < _KEEP_BATCH_BYTES_MAX and unfinished_bytes < self._pace.window_bytes():
+            return True
+        self._full = True
+        return False
+
     # ---- the waits of `_way`
 
     def _begin(self, new: Sequence[Write] = ()) -> None:
@@ -208,6 +222,9 @@ class EventStoreWriter(LogWriter[Write]):
         if is_full or self._log_delivery.has_passed(self._turns.own_follow):
             return False
         return any(map(_has_turn_of, self._waiting))
+
+    def _await_other_publishers(self, way: _Way) -> None:
+        self.gathering.wait(partial(self._continue, way))
 
     def _await_more_requests(self, way: _Way) -> None:
         self._clock.call_soon(partial(self._continue, way))
@@ -427,6 +444,7 @@ class EventStoreWriter(LogWriter[Write]):
         super().reset()
         for way in filter(None, (self._writing, *self._applied)):
             way.close()
+        self.gathering.reset()
         self._unconfirmed.clear()
         self._applied.clear()
         self._writing, self._entry, self._waiting_bytes, self._full = None, None, 0, False

@@ -12,6 +12,7 @@ from wampha.routing.order.kinds import STORE
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.gathering import may_wait
 from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.pubsub.publisher_queue import Publication, PublisherQueue
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
@@ -20,8 +21,6 @@ from wampha.routing.pubsub.store_conditions import Condition, Kept
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Clear, Ring
 from wampha.state.session_updates import CLEAR
-
-_IF_ROOM: Final = Condition.ROOM
 
 
 class Sender(Protocol):
@@ -53,31 +52,34 @@ class LatePublications:
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._event_store_writer: Final = store.writer
+        self._gathering: Final = store.writer.gathering
         self._posting: Final = store.posting
         self._room: Final = store.room
         self._retention: Final = retention
         self._broker: Final = broker
         self._storing: Publication | None = None  # set while a standalone node stores and delivers it
 
-    def queue(
+    def queue(  # noqa: PLR0912 - every stored event passes here, and helper calls are slow
         self,
         publisher: Session,
         publish: Publish,
         details: Options,
         receiver_filter: ReceiverFilter | None,
+        rings: tuple[Ring, ...],
         *,
         retain: bool,
         posts: bool = False,
     ) -> None:
-        """Store the publication if it is retained, enters a history or `posts` to inboxes. Send it in order.
+        """Store the publication if it is retained, has `rings` or `posts` to inboxes. Send it in order.
 
         Raises NodeBehind if the publisher must wait because a queue is full, or for this node's declaration.
         """
+        if self._gathering.is_on and not may_wait(publish):
+            self._gathering.end()
         queue = self.queues.get(publisher)
-        if self._retention.holds or (queue is not None and queue.is_full()):
+        if self._retention.holds or (queue is not None and queue.is_full and not self._may_exceed(publisher, queue)):
             raise NodeBehind(self._ledger.owner)
         publication = Publication(publisher, publish, self._ids.publication(), details, receiver_filter, retain)
-        rings = self._retention.rings(publish.topic, publish.options)
         if rings or retain or posts:
             if self._room.refusal and not self._frees_room(publication, rings):
                 self._counters.add("events_not_kept")
@@ -86,12 +88,14 @@ class LatePublications:
             publication.requests = self._retention.prepare(publication, rings)
             if posts:
                 publication.requests = self._posting.posted(publication)
-            if publication.requests:
-                publication.outcome = None
         self._counts["publications"] += 1
-        requests = publication.requests
+        if requests := publication.requests:
+            publication.outcome = None
+            if type(requests[-1]) is Clear:
+                publication.blocks = True
+        else:
+            publication.blocks = True
         pipeline = publisher.pipeline
-        publication.blocks = not requests or type(requests[-1]) is Clear
         if pipeline is not None and pipeline.early is not None:
             self._start_early(publication, pipeline.early)
             return
@@ -111,6 +115,12 @@ class LatePublications:
         if publication.outcome is None and queue.step is not None and queue.step.pipeline is None:
             queue.step = None  # later messages have stopped waiting for the earlier events, but not for this one
         self._advance(publisher, queue)
+
+    def _may_exceed(self, publisher: Session, queue: PublisherQueue) -> bool:
+        """Return True if a full queue may take another publication, because the log has room (protocol rule 266)."""
+        if self._retention.standalone or self._limits.acknowledge_on_disk:
+            return False
+        return not publisher.sent_to and queue.is_storing() and self._event_store_writer.takes_more(queue.bytes)
 
     def may_start_early(self, publisher: Session) -> bool:
         """Return True if the session's next stored event may enter the log before its turn (protocol rule 109)."""
@@ -154,6 +164,8 @@ class LatePublications:
     def _start_first(self, publication: Publication) -> bool:
         """Start to store a publication that no earlier one precedes. Return True if it need not wait."""
         if publication.requests:
+            if publication.publisher.id != self._gathering.last_publisher and self._retention.standalone:
+                self._gathering.count(publication.publisher.id, publication.publish)
             self._storing = publication
             try:
                 self._store(publication)
@@ -163,11 +175,12 @@ class LatePublications:
 
     def _store(self, publication: Publication) -> None:
         requests = publication.requests
-        has_turn = partial(self._has_turn, publication) if publication.is_early else None
-        is_optional = publication.retained and publication.publisher.features.publisher_retains_if_room
         on_stored = partial(self._on_stored, publication)
-        condition = _IF_ROOM if is_optional else None
-        self._event_store_writer.keep(requests[-1], on_stored, has_turn, requests[:-1], condition)
+        has_turn = partial(self._has_turn, publication) if publication.is_early else None
+        if publication.retained and publication.publisher.features.publisher_retains_if_room:
+            self._event_store_writer.keep(requests[-1], on_stored, has_turn, requests[:-1], Condition.ROOM)
+        else:
+            self._event_store_writer.keep(requests[-1], on_stored, has_turn, requests[:-1])
 
     def _on_stored(
         self, publication: Publication, kept: Kept | None, waited: bool = False, error: WampError | None = None
@@ -228,7 +241,7 @@ class LatePublications:
                 self._ports.clock.call_later(0, watcher)
         elif queue.step is None:
             queue.step = self._pipelines.hold(publisher, STORE)
-        if queue.was_full and queue.has_drained():
+        if queue.is_full and queue.has_drained():
             self._outbox.unblock(self._ledger.owner)
 
     def _start_next(self, publisher: Session, queue: PublisherQueue) -> bool:

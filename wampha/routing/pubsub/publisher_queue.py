@@ -18,7 +18,7 @@ from wampha.routing.sessions.message_steps import weight_of
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Clear, Entrusted
 
-_WAITING_BYTES_MAX: Final = 64 * KIB  # queued bytes above which the publisher must wait
+_WAITING_BYTES_MAX: Final = 64 * KIB  # queued bytes above which the publisher must wait, except by protocol rule 266
 UNSTORED: Final = Kept(0, 0, False)  # the outcome of a publication without requests
 
 
@@ -46,8 +46,8 @@ class PublisherQueue:
     def __init__(self) -> None:
         self.started: Final[deque[Publication]] = deque()  # their requests, if any, were passed to the log's writer
         self.unstarted: Final[deque[Publication]] = deque()
-        self._bytes = 0
-        self.was_full = False  # since it has last drained
+        self.bytes = 0
+        self.is_full = False  # it has exceeded its byte limit, and has not drained since
         self.blockers = 0  # the started publications with `blocks`
         self.is_advancing = False
         self.is_confirming = False  # other nodes have yet to confirm that the session's earlier events arrived
@@ -61,7 +61,9 @@ class PublisherQueue:
             self.blockers += 1
         publish = publication.publish
         publication.size = weight_of(publish.topic, publish.options, publish.payload)
-        self._bytes += publication.size
+        self.bytes += publication.size
+        if self.bytes > _WAITING_BYTES_MAX:
+            self.is_full = True
 
     def is_storing(self) -> bool:
         """Return True if all publications have started, their step is open, and the log may follow them at once."""
@@ -79,19 +81,11 @@ class PublisherQueue:
     def take_first(self) -> Publication:
         """Remove and return the oldest publication, which must have started."""
         first = self.started.popleft()
-        self._bytes -= first.size
+        self.bytes -= first.size
         self.blockers -= first.blocks
         return first
 
-    def is_full(self) -> bool:
-        """Return True if the queue has exceeded its byte limit, so that the publisher must wait.
-
-        The result then stays True until `has_drained` has returned True.
-        """
-        self.was_full = self.was_full or self._bytes > _WAITING_BYTES_MAX
-        return self.was_full
-
     def has_drained(self) -> bool:
-        """Return True, and clear `was_full`, if the queue has shrunk to half its byte limit. It must have been full."""
-        self.was_full = self._bytes > _WAITING_BYTES_MAX // 2
-        return not self.was_full
+        """Return True, and clear `is_full`, if the queue has shrunk to half its byte limit. It must have been full."""
+        self.is_full = self.bytes > _WAITING_BYTES_MAX // 2
+        return not self.is_full

@@ -313,7 +313,8 @@ class _Handler(ClientHandler):
         self._first_auth = None
         session.listener_auth = self.listener_auth  # reloads check a handed-over session too
         session.calls = session.invocations = NO_ITEMS  # a guest only publishes and subscribes
-        self._guest.session, self._guest.realm = session, GuestRealm(self._session_manager.realm_of(session))
+        self._guest.session = session
+        self._guest.realm = GuestRealm(self._session_manager.realm_of(session))
         super().welcome(session, details)
 
     @property

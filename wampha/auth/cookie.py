@@ -43,11 +43,12 @@ class Cookie:
             raise login_failed("the cookie belongs to another authid, or to a login method that is not accepted here")
         matches = matches_evidence(request.cookie.value, identity.proof)
         expires_ms = expiry_of(identity.proof)
-        for digest, role in self._signed.roles(identity.name, request.realm).items() if self._signed else ():
-            if matches(digest):
-                proved = Proved(identity.authmethod, identity.name, digest, expires_ms)
-                reported = self._reported(identity.authmethod, PROVIDER)
-                return Grant(identity.name, role, *reported, proved=proved, verified=True)
+        if self._signed:
+            for digest, role in self._signed.roles(identity.name, request.realm).items():
+                if matches(digest):
+                    proved = Proved(identity.authmethod, identity.name, digest, expires_ms)
+                    reported = self._reported(identity.authmethod, PROVIDER)
+                    return Grant(identity.name, role, *reported, proved=proved, verified=True)
         named = msgspec.structs.replace(request, authid=identity.name)
         lookup = yield from source.find(named, identity.authmethod, cookie=True)
         if not lookup.known or not matches(stable_digest(lookup.principal)):

@@ -180,8 +180,12 @@ def _verified_message(
     if len(proof) != hashlib.sha256().digest_size:
         return None
     name = authid.replace("=", "=3D").replace(",", "=2C")
-    # In RFC 5802, "c=" is the base64 of "n,,". Autobahn|Python leaves it empty, and does not escape the name.
-    for subject, binding in ((name, bound.text()),) if bound else ((name, "biws"), (authid, "")):
+    if bound:
+        forms = [(name, bound.text())]
+    else:
+        # In RFC 5802, "c=" is the base64 of "n,,". Autobahn|Python leaves it empty, and does not escape the name.
+        forms = [(name, "biws"), (authid, "")]
+    for subject, binding in forms:
         text = f"n={subject},r={client_nonce},r={nonce},s={verifier.salt},i={verifier.iterations},c={binding},r={nonce}"
         message = text.encode(errors="replace")
         signature = hmac.digest(verifier.stored_key, message, hashlib.sha256)

@@ -120,7 +120,8 @@ class NodeProtocol(Protocol):
                 kept = at
             else:
                 at += int.from_bytes(header)
-        self._header, self._missing = data[at:], max(0, at - len(data))
+        self._header = data[at:]
+        self._missing = max(0, at - len(data))
         cast(Any, super()).dataReceived(b"".join((*parts, data[kept:at])))
 
     def _on_handshake_complete(self) -> None:

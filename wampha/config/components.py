@@ -230,9 +230,10 @@ def startup_problems(program: Program) -> Iterator[tuple[str, str]]:
             if not os.path.isdir(directory):
                 yield key, f"names {directory}, which is not a directory"
     router: RouterSettings | None = getattr(program, "router", None)
-    for name in (router.certificate, router.key, *router.ca) if router is not None else ():
-        if name is not None and not os.path.isfile(name):
-            yield "router", f"names {name}, which is not a file"
+    if router is not None:
+        for name in (router.certificate, router.key, *router.ca):
+            if name is not None and not os.path.isfile(name):
+                yield "router", f"names {name}, which is not a file"
     directories = list(dict.fromkeys([*program.python_path, *([program.directory] if program.directory else [])]))
     for key, name in program.python_names:
         if message := _import_problem(name, directories):

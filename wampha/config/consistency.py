@@ -115,8 +115,9 @@ def select(data: Any, *steps: str | int, at: PathInFile = ()) -> Iterator[Found]
     if not steps:
         yield at, data
     elif steps[0] == EACH:
-        for index, item in enumerate(data if isinstance(data, tuple) else ()):
-            yield from select(item, *steps[1:], at=(*at, index))
+        if isinstance(data, tuple):
+            for index, item in enumerate(data):
+                yield from select(item, *steps[1:], at=(*at, index))
     elif isinstance(steps[0], int) or (isinstance(data, dict) and steps[0] in data):
         yield from select(data[steps[0]], *steps[1:], at=(*at, steps[0]))
 
@@ -252,7 +253,7 @@ def _operators(data: Any) -> Iterator[Problem]:
     on all listeners that have it.
     """
     for path, operators in select(data, "monitoring", "auth", "operators"):
-        for name, operator in operators.items() if isinstance(operators, dict) else ():
+        for name, operator in _as_section(operators).items():
             if not isinstance(operator, dict) or any(operator.get(key) for key in ("ticket", "ticket_hash")):
                 continue
             found = [principal for _, principal in of_auths(data, "ticket", "principals", str(name))]
@@ -265,7 +266,13 @@ def token_uses(data: Any) -> Iterator[Found]:
     """Yield (path, name) for each reference to an entry of `tokens`."""
     yield from ((path, name) for path, name in of_auths(data, "ticket", "tokens", EACH) if isinstance(name, str))
     for path, issuers in select(data, "monitoring", "auth", "tokens"):
-        yield from (((*path, name), name) for name in (issuers if isinstance(issuers, dict) else ()))
+        for name in _as_section(issuers):
+            yield (*path, name), name
+
+
+def _as_section(value: Any) -> dict[Any, Any]:
+    """Return the value if it is a section, or else an empty one. The schema reports the wrong type."""
+    return value if isinstance(value, dict) else {}
 
 
 def _tokens(data: Any) -> Iterator[Problem]:
@@ -311,13 +318,9 @@ def _assigned(data: Any, key: str) -> Iterator[Found]:
     """
     for within in ((), ("payloads", EACH)):
         yield from _strings(data, "listeners", EACH, MQTT, *within, key)
-    for issuer in dict.fromkeys(name for path, name in token_uses(data) if path[0] == "listeners"):
-        yield from _strings(data, "tokens", issuer, key)
-        for path, roles in select(data, "tokens", issuer, "roles") if key == "role" else ():
-            for value in roles if isinstance(roles, dict) else ():
-                yield from _strings(data, *path, str(value))
+    yield from _assigned_by_tokens(data, key)
     for path, operators in select(data, "monitoring", "auth", "operators"):
-        for operator in operators if isinstance(operators, dict) else ():
+        for operator in _as_section(operators):
             yield from _strings(data, *path, str(operator), key)
     for path, name in _strings(data, "components", EACH, key):
         if _string(data, *path[:-1], "router", "url") is None:  # otherwise it may refer to another router
@@ -327,8 +330,18 @@ def _assigned(data: Any, key: str) -> Iterator[Found]:
         yield from _strings(data, *auth, "tls", key)
         for method, principals in _PRINCIPALS:
             for path, by_authid in select(data, *auth, method, principals):
-                for authid in by_authid if isinstance(by_authid, dict) else ():
+                for authid in _as_section(by_authid):
                     yield from _strings(data, *path, authid, key)
+
+
+def _assigned_by_tokens(data: Any, key: str) -> Iterator[Found]:
+    for issuer in dict.fromkeys(name for path, name in token_uses(data) if path[0] == "listeners"):
+        yield from _strings(data, "tokens", issuer, key)
+        if key != "role":
+            continue
+        for path, roles in select(data, "tokens", issuer, "roles"):
+            for value in _as_section(roles):
+                yield from _strings(data, *path, str(value))
 
 
 def _stars(document: Document) -> Iterator[Problem]:
@@ -358,7 +371,7 @@ def _authenticators(document: Document) -> Iterator[Problem]:
     for path, auth in of_auths(document.data):
         _, listener = next(select(document.data, *path[:2]))
         is_for_wamp = MQTT not in path and (listener.get("protocols") != (MQTT,) or listener.get("paths"))
-        for method, section in auth.items() if isinstance(auth, dict) else ():
+        for method, section in _as_section(auth).items():
             if method in ("cookie", "reasons") or section is None:
                 continue
             uri = section.get("authenticator") if isinstance(section, dict) and not section.get("tokens") else None
@@ -627,7 +640,8 @@ def _procedures(data: Any) -> Iterator[Problem]:
     for realm, _ in _of_realms(data, "procedures"):
         seen = set()
         for path, _ in select(data, *realm, EACH):
-            match, uri = _string(data, *path, "match"), _string(data, *path, "uri")
+            match = _string(data, *path, "match")
+            uri = _string(data, *path, "uri")
             pattern = parse_stars(uri) if match is None and isinstance(uri, str) else (match, uri)
             if uri is not None and pattern in seen:
                 yield (*path, "uri"), f'the realm has an entry for "{uri}" already; merge the two'
@@ -640,7 +654,8 @@ def _histories(data: Any) -> Iterator[Problem]:
         seen = set()
         room = HISTORIES_BYTES_MAX
         for path, _ in select(data, *realm, EACH):
-            match, uri = _string(data, *path, "match"), _string(data, *path, "uri")
+            match = _string(data, *path, "match")
+            uri = _string(data, *path, "uri")
             pattern = parse_stars(uri) if match is None and isinstance(uri, str) else (match, uri)
             if pattern in seen:
                 yield (*path, "uri"), f'the realm has a history of "{pattern[1]}" already'

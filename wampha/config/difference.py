@@ -80,8 +80,12 @@ def _compare(before: Any, after: Any, path: Path) -> Iterator[Difference]:
     if before == after:
         return
     if not _has_parts(before, after):
-        how = "added" if before is None else "removed" if after is None else ""
-        yield Difference(path, how)
+        if before is None:
+            yield Difference(path, "added")
+        elif after is None:
+            yield Difference(path, "removed")
+        else:
+            yield Difference(path, "")
         return
     old = parts(before)
     new = parts(after)

@@ -198,8 +198,12 @@ def _describe(value: Any) -> str:
         return "the referenced value"
     if isinstance(value, (Mapping, tuple)):
         return "a section" if isinstance(value, Mapping) else "a list"
-    text = shown_url(value) if isinstance(value, str) and "://" in value else str(value)
-    return f'"{text if len(text) <= 40 else text[:37] + "..."}"' if isinstance(value, str) else text
+    if not isinstance(value, str):
+        return str(value)
+    text = shown_url(value) if "://" in value else str(value)
+    if len(text) > 40:
+        text = text[:37] + "..."
+    return f'"{text}"'
 
 
 def _accepting_sections(path: PathInFile) -> list[str]:

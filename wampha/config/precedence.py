@@ -38,7 +38,9 @@ def report(document: Document, settings: Settings) -> None:
 def _differences(document: Document, settings: Settings) -> Iterator[_Found]:
     for section, realms in (("realms", settings.realms), ("realm_templates", settings.realm_templates)):
         for index, realm in enumerate(realms):
-            for number, role in enumerate(realm.roles if realm.pattern_subscriptions != "any" else ()):  # a newer file
+            if realm.pattern_subscriptions == "any":  # a newer file
+                continue
+            for number, role in enumerate(realm.roles):
                 yield from _of_role(document, (section, index, "roles", number, "permissions"), role)
     yield from _of_templates(document, settings.realm_templates)
 

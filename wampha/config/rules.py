@@ -45,13 +45,14 @@ def rules_of(
         patterns.add(template.match, template.pattern, section)
 
     def section_of(realm: str) -> int | None:
-        return names[realm] if realm in names else next(iter(patterns.narrowest(realm)), None)
+        if realm in names:
+            return names[realm]
+        return next(iter(patterns.narrowest(realm)), None)
 
     found = _auth_procedures(settings, components, [rules.roles for rules in sections], section_of)
     sections = [replace(rules, auth_procedures=tuple(each)) for rules, each in zip(sections, found, strict=True)]
-    return sections[:count], [
-        replace(each, rules=rules) for each, rules in zip(templates, sections[count:], strict=True)
-    ]
+    templates = [replace(each, rules=rules) for each, rules in zip(templates, sections[count:], strict=True)]
+    return sections[:count], templates
 
 
 def realm_template(template: schema.RealmTemplate) -> RealmTemplate:
@@ -154,16 +155,28 @@ def _auth_procedures(
     for (uri, realm, sections, purpose), key in _uses(settings, section_of).items():
         grants = {section: dict(grants_of(roles[section], "register", uri)) for section in sections}
         permissions = [each for by_role in grants.values() for deciding in by_role.values() for each in deciding]
-        is_named = any(each.uri == uri for each in permissions) or any(
-            procedure == uri and realm in (None, home) and section_of(home) in sections for home, procedure in local
-        )
+        homes = [home for home, procedure in local if procedure == uri]
+        has_component = any(realm in (None, home) and section_of(home) in sections for home in homes)
+        has_providers = has_component or _name_exactly(permissions, uri)
         for section, by_role in grants.items():
-            providers = frozenset(
-                role for role, deciding in by_role.items() if any(each.uri == uri for each in deciding)
-            )
-            named = providers if is_named else None
-            found[section].append(AuthProcedure(uri, realm, key, frozenset(by_role), named, section in hosts, purpose))
+            providers = None
+            if has_providers:
+                providers = frozenset(role for role, deciding in by_role.items() if _name_exactly(deciding, uri))
+            procedure = AuthProcedure(uri, realm, key, frozenset(by_role), providers, section in hosts, purpose)
+            found[section].append(procedure)
     return found
+
+
+def _name_exactly(permissions: Iterable[Permission], uri: str) -> bool:
+    return any(permission.uri == uri for permission in permissions)
+
+
+def _sections_for(realm: str | None, section_of: Callable[[str], int | None], count: int) -> Collection[int]:
+    """Return the section whose rules apply to a realm, if there is one. Without a realm, return all `count`."""
+    if realm is None:
+        return range(count)
+    section = section_of(realm)
+    return () if section is None else (section,)
 
 
 def _uses(settings: schema.Settings, section_of: Callable[[str], int | None]) -> dict[_Use, tuple[str | int, ...]]:
@@ -180,8 +193,7 @@ def _uses(settings: schema.Settings, section_of: Callable[[str], int | None]) ->
         for name, method in auth:
             if uri := getattr(method, "authenticator", None):
                 realm = method.authenticator_realm
-                one = None if realm is None else section_of(realm)
-                where = range(len(sections)) if realm is None else () if one is None else (one,)
+                where = _sections_for(realm, section_of, len(sections))
                 uses.setdefault(_Use(uri, realm, where), (*path, name, "authenticator"))
     for use, key in _codec_uses(settings, section_of, len(sections)):
         uses.setdefault(use, key)
@@ -193,18 +205,24 @@ def _codec_uses(
 ) -> Iterator[tuple[_Use, tuple[str | int, ...]]]:
     """Yield the decoders and encoders of MQTT payloads. One realm's permissions never reserve another's codec."""
     for index, listener in enumerate(settings.listeners):
-        for at, mapping in enumerate(listener.mqtt.payloads if MQTT in listener.protocols else ()):
-            realm = mapping.realm or (None if _may_redirect(listener) else listener.mqtt.realm)
-            for section in range(count) if realm is None else (section_of(realm),):
+        if MQTT not in listener.protocols:
+            continue
+        for at, mapping in enumerate(listener.mqtt.payloads):
+            default_realm = None if _may_redirect(listener) else listener.mqtt.realm
+            realm = mapping.realm or default_realm
+            for section in _sections_for(realm, section_of, count):
                 for key in ("decoder", "encoder"):
-                    if section is not None and (uri := getattr(mapping, key)):
+                    if uri := getattr(mapping, key):
                         yield _Use(uri, realm, (section,), CODEC), ("listeners", index, MQTT, "payloads", at, key)
 
 
 def _may_redirect(listener: schema.ListenerSettings) -> bool:
     """Return True if a login can put an MQTT client into another realm than `mqtt.realm`."""
-    auths = [listener.auth, *(getattr(path, "auth", None) for path in listener.paths)]
-    sections = [each for each in ([listener.mqtt.auth] if listener.mqtt.auth else auths) if isinstance(each, Auth)]
+    if listener.mqtt.auth:
+        sections = [listener.mqtt.auth]
+    else:
+        auths = [listener.auth, *(getattr(path, "auth", None) for path in listener.paths)]
+        sections = [each for each in auths if isinstance(each, Auth)]
     methods = [method for auth in sections for name in METHODS if (method := getattr(auth, name))]
     principals = [each for method in methods for each in getattr(method, "principals", {}).values()]
     return any(each.authenticator for each in methods) or any(each.realm for each in principals)

@@ -58,7 +58,8 @@ def explain(text: str, error: yaml.MarkedYAMLError) -> Mistake:
     mark: Any = error.problem_mark or error.context_mark
     line, column = (mark.line, mark.column) if mark else (0, 0)
     lines = re.split("\r\n|\r|\n", text)
-    for unquoted in _UNQUOTED_URI.finditer(lines[line] if line < len(lines) else ""):
+    marked_line = lines[line] if line < len(lines) else ""
+    for unquoted in _UNQUOTED_URI.finditer(marked_line):
         if unquoted.start(1) <= column <= unquoted.end(1):
             return Mistake(line, unquoted.start(1), f'a URI with braces needs quotes here: "{unquoted[1]}"')
     near = range(min(line, len(lines) - 1), max(-1, line - _LINES_BACK - 1), -1)

@@ -106,7 +106,10 @@ class Watch(OperatorSession):
     def take(self) -> dict[str, Any]:
         """Return the events kept since the last call and the number of skipped ones, and reset both."""
         taken = {"events": self._sample, "skipped": self._skipped}
-        self._sample, self._bytes, self._skipped, self.asked_at = [], 0, 0, self._host.clock.now()
+        self._sample = []
+        self._bytes = 0
+        self._skipped = 0
+        self.asked_at = self._host.clock.now()
         return taken
 
 
@@ -216,7 +219,12 @@ class Live:
 
     def _events(self, request: HttpRequest, respond: Respond) -> None:
         watch = self._own(request)
-        respond(_NO_WATCH if watch is None else text(*watch.ended) if watch.ended else json(watch.take()))
+        if watch is None:
+            respond(_NO_WATCH)
+        elif watch.ended:
+            respond(text(*watch.ended))
+        else:
+            respond(json(watch.take()))
 
     def _unwatch(self, request: HttpRequest, respond: Respond) -> None:
         if self._own(request):

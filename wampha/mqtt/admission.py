@@ -153,7 +153,12 @@ class HandOvers:
                 return
             if owner.name not in causes and now() > began + self._host.limits.decide_timeout_s / 2:
                 nodes.append(owner)
-            causes[owner.name] = _REFUSED if result.answers else _NO_MQTT if result.unable else _NO_LINK
+            if result.answers:
+                causes[owner.name] = _REFUSED
+            elif result.unable:
+                causes[owner.name] = _NO_MQTT
+            else:
+                causes[owner.name] = _NO_LINK
         if session.state is State.OFFLINE:
             self._lose(session, "; ".join(f"{name} {cause}" for name, cause in sorted(causes.items())) or _ALONE)
 

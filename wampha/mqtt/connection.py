@@ -99,7 +99,9 @@ class MqttConnection(ClientConnection):
 
     def start(self, acceptor: Acceptor) -> None:
         """Expect CONNECT."""
-        self.phase, self.flowing, self._opening_age = OPEN, True, self._age
+        self.phase = OPEN
+        self.flowing = True
+        self._opening_age = self._age
         self._acceptor = acceptor
         self._bytes_max = min(_CONNECT_BYTES_MAX, self.packet_bytes_max)
         self.channel = Channel(self.outbox, type(self).FRAMING, V4)
@@ -118,7 +120,8 @@ class MqttConnection(ClientConnection):
         self._heard_at = self.service.clock.now()
         if (unread := self._unread) is not None:
             if skipping := self._skipping:
-                data, self._skipping = data[skipping:], max(0, skipping - len(data))
+                self._skipping = max(0, skipping - len(data))
+                data = data[skipping:]
             unread += data
             self._lacking -= len(data)
             if self._lacking > 0:
@@ -186,7 +189,9 @@ class MqttConnection(ClientConnection):
         violation = self._too_large(after - at)
         self._deliver(Unfit(topic, qos, int.from_bytes(data[needed - 2 : needed]), str(violation), violation.reason))
         if after > len(data):
-            self._unread, self._lacking, self._skipping = bytearray(), 1, after - len(data)
+            self._unread = bytearray()
+            self._lacking = 1
+            self._skipping = after - len(data)
         elif self.flowing:
             self.service.write_batcher.end_portion(self)
         return after

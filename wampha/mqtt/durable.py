@@ -89,7 +89,8 @@ class Durable:
         self._steps = 0  # since the last save
         self._listens = 0  # pending ones
         self._is_open = False  # from `start` to `close`
-        outgoing.inbox, outgoing.window = self, min(outgoing.window, DURABLE_WINDOW_MAX)
+        outgoing.inbox = self
+        outgoing.window = min(outgoing.window, DURABLE_WINDOW_MAX)
 
     def filters(self) -> list[Filter]:
         """Return the stored filters. They ask for retained messages only if the client lacks some."""
@@ -389,15 +390,17 @@ class Durable:
         state = _encode(_State(epoch, self._after, unfinished, ids, any(outgoing.unkept())))
         freed = {seat: [*each] for seat, each in finished.items() if each}
         if waiting or freed or state != self._saved:
-            self._saved, done = state, partial(self._on_saved, freed, waiting)
+            self._saved = state
+            done = partial(self._on_saved, freed, waiting)
             self.owned.free(cursor, self._after, serials)
             self.owned.save(cursor, state, released=released, finished=freed, done=done)
 
     def _on_saved(self, freed: dict[requests.Filter, list[int]], waiting: Sequence[Callback]) -> None:
         for seat, serials in freed.items():
             self._seats.get(seat, set()).difference_update(serials)
-        for callback in waiting if self._is_open and self.owned.is_held else ():
-            callback()
+        if self._is_open and self.owned.is_held:
+            for callback in waiting:
+                callback()
 
 
 def _seat(shared: requests.Filter) -> requests.Filter:

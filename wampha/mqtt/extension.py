@@ -71,7 +71,8 @@ class MqttExtension(Extension):
         host = self.host
         guests = Guests(self.host)
         gateways = list[Gateway]()
-        self._gateways, self._moves = gateways, Moves(host, guests)
+        self._gateways = gateways
+        self._moves = Moves(host, guests)
         self._hand_overs = HandOvers(host, self._moves, gateways)
         self._readers = Readers(host)
         whole = [each.mqtt for each in host.node_settings(settings).listeners if MQTT in each.protocols]

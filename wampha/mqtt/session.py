@@ -157,7 +157,9 @@ class MqttSession(RouterClient, metaclass=_SessionType):
     # ---- opening
 
     def attach(self, connection: MqttConnection) -> None:
-        self.connection, self.peer, connection.session = connection, connection.outbox.peer, self
+        self.connection = connection
+        self.peer = connection.outbox.peer
+        connection.session = self
 
     def on_welcome(self, welcome: model.Welcome) -> None:
         gateway = self.gateway
@@ -450,7 +452,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         self.connection = None
         if connection is None:
             return
-        connection.session, channel = None, connection.channel
+        connection.session = None
+        channel = connection.channel
         if refused is not None and self.state is State.OPENING:
             self.gateway.host.counters.add("mqtt_connections_refused")
             if self.queue is not None:  # otherwise the router has reported a failed login
@@ -482,7 +485,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         self.peer = ClientAddress("offline", "", self.peer.transport, self.peer.serializer)
         self.set_online(is_online=False)
         now = self._clock.now()
-        self.expires_at, self.will_due_at = now + self.expiry_s, now + self.will_delay_s
+        self.expires_at = now + self.expiry_s
+        self.will_due_at = now + self.will_delay_s
         if self.is_durable:  # its end publishes the will
             self.group = None
             delay_s = min(self.expiry_s, self.will_delay_s) if self.will else 0

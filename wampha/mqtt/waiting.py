@@ -108,4 +108,5 @@ class Slots:
     def reset(self) -> None:
         """Free all slots, and never continue the coroutines that wait now."""
         self._queue.clear()
-        self._free, self._resets = self._count, self._resets + 1
+        self._free = self._count
+        self._resets += 1

@@ -83,8 +83,10 @@ class FilterIndex(Generic[K, V]):
         """Return the members of each filter that matches a concrete URI. Only read the dictionaries."""
         members = self._members
         found = [members[uri]] if uri in members else []
-        nodes = [self._tree] if self._tree.next or self._tree.rest else []
-        for component in (*uri.split("."), None) if nodes else ():
+        if not self._tree.next and not self._tree.rest:
+            return found
+        nodes = [self._tree]
+        for component in (*uri.split("."), None):
             parents = nodes
             nodes = []
             for node in parents:

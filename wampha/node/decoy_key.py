@@ -87,7 +87,8 @@ class DecoyKey:
             self._path = _directory(settings) / FILE
             return _read_or_create(self._path, date + self._initial)
         except (OSError, RuntimeError) as error:  # RuntimeError: the user has no home directory
-            self._path, secrets = None, sorted({each for auth in auths for each in _secrets(auth)})
+            self._path = None
+            secrets = sorted({each for auth in auths for each in _secrets(auth)})
             if settings.cluster is None:
                 self._log.warn(
                     "Cannot store {file}: {error}. After a restart, challenges may reveal which login names exist. Set "
@@ -103,7 +104,8 @@ class DecoyKey:
 
     def _use_stored(self, dated: bytes, exchange: Exchange) -> None:
         self._dated = self._dated or dated
-        self._secret, self.value[:] = b"", self._dated[_DATE_BYTES:]
+        self._secret = b""
+        self.value[:] = self._dated[_DATE_BYTES:]
         self._exchange = self._exchange or exchange(self._dated, self)
 
     def stop(self) -> None:
@@ -138,10 +140,12 @@ def _needs_key(auth: Auth) -> bool:
 
 
 def _secrets(auth: Auth) -> list[str]:
-    return [
-        *(user.secret for user in (auth.wampcra.users.values() if auth.wampcra else ())),
-        *(principal.stored_key for principal in (auth.scram.principals.values() if auth.scram else ())),
-    ]
+    secrets = []
+    if auth.wampcra:
+        secrets += [user.secret for user in auth.wampcra.users.values()]
+    if auth.scram:
+        secrets += [principal.stored_key for principal in auth.scram.principals.values()]
+    return secrets
 
 
 def _stretched(name: str, secret: bytes) -> bytes:

@@ -44,10 +44,12 @@ class Extensions:
                 self._host.counters.extra_gauges.update(each.GAUGES)
             for update in updates:
                 update()
-            for each in new.values() if self._started else ():
-                each.start()
-            for each in new.values() if self._serving else ():
-                each.on_serving()
+            if self._started:
+                for each in new.values():
+                    each.start()
+            if self._serving:
+                for each in new.values():
+                    each.on_serving()
 
         return apply
 

@@ -72,9 +72,16 @@ class ClientListeners:
         return {
             "connections": self.descriptors.connections,
             "descriptors_max": self.descriptors.descriptors,
-            "full": "files" if self.descriptors.is_full else "connections" if self.connection_limit.is_full else None,
+            "full": self._exhausted_resource(),
             "slow": self._common.slow.status(),
         }
+
+    def _exhausted_resource(self) -> str | None:
+        if self.descriptors.is_full:
+            return "files"
+        if self.connection_limit.is_full:
+            return "connections"
+        return None
 
     def _new_limits(self) -> tuple[DescriptorReserve, ConnectionLimit]:
         limits = self._common.limits

@@ -42,7 +42,8 @@ def stop_once(reactor: Any) -> None:
         return stop
 
     # The reactor installs these attributes as handlers when it starts.
-    reactor.sigInt, reactor.sigTerm = only_first(reactor.sigInt), only_first(reactor.sigTerm)
+    reactor.sigInt = only_first(reactor.sigInt)
+    reactor.sigTerm = only_first(reactor.sigTerm)
     for number, handler in ((signal.SIGINT, reactor.sigInt), (signal.SIGTERM, reactor.sigTerm)):
         if signal.getsignal(number) in (signal.SIG_DFL, signal.default_int_handler, process_one.exit_now):
             signal.signal(number, handler)

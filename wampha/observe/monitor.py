@@ -220,7 +220,8 @@ class Monitor:
         All nodes ask for it at the same moment for their dashboard's charts, so the result is cached for 50 ms.
         """
         if self._clock.now() >= self._report_expires_at:
-            self._report, self._report_expires_at = self._make_report(), self._clock.now() + _REPORT_CACHE_S
+            self._report = self._make_report()
+            self._report_expires_at = self._clock.now() + _REPORT_CACHE_S
         return self._report
 
     def _make_report(self) -> NodeStatus:
@@ -318,7 +319,8 @@ class Monitor:
         if isinstance(results[0], Failure):
             why = cannot_listen(endpoint_string, results[0].value)
             raise StartError(f"monitoring.endpoint: {why}, or disable monitoring with `monitoring: null`")
-        self._server, self._port = server, results[0]
+        self._server = server
+        self._port = results[0]
         self._history.start()
 
     def stop(self) -> defer.Deferred[Any]:

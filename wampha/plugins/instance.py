@@ -27,7 +27,9 @@ _RANDOM_BYTES_MAX: Final = 4096
 _SCHEMAS_FUEL: Final = 20_000_000  # added for the built-in module's start, which reads about four models per million
 _EXTISM: Final = "extism:host/env"
 _WASI: Final = "wasi_snapshot_preview1"
-_BAD_DESCRIPTOR, _NOT_SUPPORTED = 8, 52  # WASI's error numbers
+# WASI's error numbers
+_BAD_DESCRIPTOR: Final = 8
+_NOT_SUPPORTED: Final = 52
 _LEVELS: Final = {"log_trace": "debug", **{f"log_{level}": level for level in ("debug", "info", "warn", "error")}}
 _CELLS: Final = struct.Struct("<7Q")  # the six cells that kernel.wat lists, then the length of the input block
 _ADDRESS: Final = 0xFFFFFFFF  # wasmtime passes addresses as signed numbers

@@ -39,7 +39,8 @@ class Plugin:
         self, function: str, data: bytes, limits: Limits, *, checks_payload: bool
     ) -> tuple[bytes, ProcedureResult]:
         """Call a function with JSON as input. Return its output and the meaning of that, or raise PluginFailed."""
-        instance, self._instance = self._instance or self._start(), None  # after a failure, its memory is not trusted
+        instance = self._instance or self._start()
+        self._instance = None  # after a failure, its memory is not trusted
         output = instance.call(function, data)
         result = result_of(output, limits, checks_payload=checks_payload)
         self._instance = instance

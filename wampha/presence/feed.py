@@ -225,15 +225,18 @@ class Feed:
         if names is not None:
             self._listings.append(listing)
             feeds.counters.add("presence_lists", len(listing.positions))
-        for piece, more in pieces(changes) if changes else ():
-            joined = [each for each in piece if changes[each]]
-            left = [each for each in piece if not changes[each]]
-            event = feeds.event(subscription, {"reset": False, "joined": joined, "left": left, "more": more})
-            for each in earlier:
-                each.events.append(event)
-            yield None
-            yield from self._deliver(event, current, self._current)
-        for piece, more in pieces(names) if names is not None else ():
+        if changes:
+            for piece, more in pieces(changes):
+                joined = [each for each in piece if changes[each]]
+                left = [each for each in piece if not changes[each]]
+                event = feeds.event(subscription, {"reset": False, "joined": joined, "left": left, "more": more})
+                for each in earlier:
+                    each.events.append(event)
+                yield None
+                yield from self._deliver(event, current, self._current)
+        if names is None:
+            return
+        for piece, more in pieces(names):
             content = {"reset": not listing.events, "joined": piece, "left": [], "more": more}
             listing.events.append(feeds.event(subscription, content))
             yield None

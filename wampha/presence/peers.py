@@ -174,9 +174,10 @@ class Peers:
             now = self._clock.now()
             user.nodes -= 1
             self._table.keep(user, now + self._topics.leave_s(user.place))
-            for peer in self._peers.values() if is_dead else ():
-                if peer.new_until > now:  # it may never have heard from the dead node
-                    peer.mark({user: None}, -math.inf)
+            if is_dead:
+                for peer in self._peers.values():
+                    if peer.new_until > now:  # it may never have heard from the dead node
+                        peer.mark({user: None}, -math.inf)
             yield None
         self._releases -= 1
         self._topics.wake()
@@ -206,7 +207,8 @@ class Peers:
         if peer.is_asked:
             return
         if not peer.sending and peer.unsent:
-            peer.sending, peer.sending_since = list(peer.unsent), peer.unsent_since
+            peer.sending = list(peer.unsent)
+            peer.sending_since = peer.unsent_since
             peer.unsent = {}
             peer.unsent_since = math.inf
         now = self._clock.now()

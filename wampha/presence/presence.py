@@ -118,10 +118,11 @@ class Presence:
         if isinstance(old, Feed) or (isinstance(old, Attendance) and old.same_as(new)):
             return
         subscription.observer = new
-        for session in tuple(subscription.members) if new is not None else ():
-            if new is not None and session in subscription.members:
-                new.added(subscription, session, False)
-            yield None
+        if new is not None:
+            for session in tuple(subscription.members):
+                if session in subscription.members:
+                    new.added(subscription, session, False)
+                yield None
         if isinstance(old, Attendance):
             for session in tuple(old.users):
                 old.removed(session)
@@ -160,7 +161,8 @@ class Presence:
         if at < self._beat_at:
             if self._timer is not None:
                 self._timer.cancel()
-            self._beat_at, self._timer = at, self._clock.call_later(delay_s, self._beat)
+            self._beat_at = at
+            self._timer = self._clock.call_later(delay_s, self._beat)
 
     def _beat(self) -> None:
         self._beat_at = math.inf

@@ -86,7 +86,8 @@ class RecentFailures:
         failure.count += 1
         failure.last_ms = now_ms
         failure.cause = shortened(cause, 2 * _FAILURE_TEXT_MAX)
-        failure.authid, failure.peer = shortened(authid), shortened(peer)
+        failure.authid = shortened(authid)
+        failure.peer = shortened(peer)
         failures[key] = failure
         if len(failures) > FAILURES_MAX:
             del failures[next(iter(failures))]

@@ -28,13 +28,14 @@ class RouteRules:
         is_own = context.local_name in (None, owner.name)
         removed: dict[str, list[RouteRemoved]] = {realm: [] for realm in tables.watched}
         abandoned = {}
-        for sole in () if is_own else tables.sole_routes_of(owner):
-            if sole.realm in removed:
-                abandoned[sole.realm] = _all_removed(list(sole.routes.values()), owner, sole.owners[owner])
-            for encoder in context.encoders.values():
-                encoder.before_clearing(sole.owners)
-            context.unreported += len(sole.routes)
-            tables.abandon_routes(owner, sole.realm)
+        if not is_own:
+            for sole in tables.sole_routes_of(owner):
+                if sole.realm in removed:
+                    abandoned[sole.realm] = _all_removed(list(sole.routes.values()), owner, sole.owners[owner])
+                for encoder in context.encoders.values():
+                    encoder.before_clearing(sole.owners)
+                context.unreported += len(sole.routes)
+                tables.abandon_routes(owner, sole.realm)
         routes = tables.routes_of(owner)
         for route in routes:
             if route.realm in abandoned:

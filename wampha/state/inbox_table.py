@@ -252,7 +252,8 @@ class InboxTable:
         size = inbox.event_bytes
         queue = inbox.queue
         while size > bytes_max and end < len(queue):
-            end, size = end + 1, size - self._sizes[queue[end]]
+            size -= self._sizes[queue[end]]
+            end += 1
         if count := end - inbox.head:
             _advance(inbox, count, self._free(queue[inbox.head : end], news))
             inbox.dropped += count
@@ -412,13 +413,17 @@ class InboxTable:
     # ---- accounting
 
     def add_event(self, serial: int, stored: StoredEvent, copies: int = 0) -> None:
-        self.events[serial], self._copies[serial], self._sizes[serial] = stored, copies, weight(stored.event)
+        self.events[serial] = stored
+        self._copies[serial] = copies
+        self._sizes[serial] = weight(stored.event)
         self.queue_bytes += self._sizes[serial] + REFERENCE_BYTES * copies
 
     def add(self, inbox: Inbox) -> None:
         """Add a new inbox, group or seat, or one from a snapshot. Raise KeyError for an unknown event."""
-        self.inboxes[inbox.name], inbox.user = inbox, _compact(inbox.user, inbox.name)
-        self.sessions += SEPARATOR not in inbox.name
+        self.inboxes[inbox.name] = inbox
+        inbox.user = _compact(inbox.user, inbox.name)
+        if SEPARATOR not in inbox.name:
+            self.sessions += 1
         self.queue_bytes += REFERENCE_BYTES * inbox.count
         for serial in inbox.queue:
             self._copies[serial] += 1

@@ -290,8 +290,9 @@ class SessionTable:
             deque(map(self._realms[realm].pop, map(attrgetter("id"), group)), maxlen=0)
             if not self._realms[realm]:
                 del self._realms[realm]
-        for row in filter(attrgetter("key"), rows.values()) if self._keys else ():
-            del self._keys[row.realm, row.key]
+        if self._keys:
+            for row in filter(attrgetter("key"), rows.values()):
+                del self._keys[row.realm, row.key]
         self._killed.pop(owner, None)
         self._reported.pop(owner, None)
         due = {each: self._testaments.pop(each).all() for each in filter(self._testaments.__contains__, rows)}

@@ -173,7 +173,9 @@ class Tables:
             return
         assert route.id not in sole.routes and route.id not in self._owned_routes[owner], "two rows have the same id"
         if place == sole.owners[owner]:
-            route.realm, route.owners, sole.routes[route.id] = sole.realm, sole.owners, route
+            route.realm = sole.realm
+            route.owners = sole.owners
+            sole.routes[route.id] = route
         else:
             self.add_route_owner(route, owner, index)
         routes = self.routes.get(route.realm)
@@ -199,7 +201,8 @@ class Tables:
         (owner,) = route.owners
         if route.id not in (owned := self._owned_routes[owner]):
             self._remove_sole(owner, route)
-            route.owners, owned[route.id] = dict(route.owners), route
+            route.owners = dict(route.owners)
+            owned[route.id] = route
 
     def _remove_sole(self, owner: Owner, route: Route) -> None:
         realms = self._sole_routes[owner]

@@ -93,7 +93,12 @@ def use_fast_polling(reactor: Any) -> bool:
 
     def iterate(timeout: float | None) -> None:
         """Poll like `doPoll`, repeatedly, until the main loop has other work. `handle` logs errors itself."""
-        wait_s = 0 if soon else -1 if timeout is None else timeout
+        if soon:
+            wait_s = 0.0
+        elif timeout is None:
+            wait_s = -1  # no limit
+        else:
+            wait_s = timeout
         while True:
             for descriptor, event in reactor._poller.poll(wait_s, len(selectables)):
                 selectable = selectables.get(descriptor)
@@ -434,12 +439,17 @@ class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
 
     def _renew_buffers(self) -> None:
         """Replace OpenSSL's two memory buffers if both are empty, because they never shrink."""
-        self._has_grown, connection = True, self._tlsConnection
+        self._has_grown = True
+        connection = self._tlsConnection
         if not self._handshakeDone or self._lostTLSConnection:
             return
         with contextlib.suppress(AttributeError):  # another version of pyOpenSSL; the buffers then stay large
-            lib, null = SSL._lib, SSL._ffi.NULL  # type: ignore[attr-defined]  # private
-            size, new, memory, install = lib.BIO_get_mem_data, lib.BIO_new, lib.BIO_s_mem(), lib.SSL_set_bio
+            lib = SSL._lib  # type: ignore[attr-defined]  # private
+            null = SSL._ffi.NULL  # type: ignore[attr-defined]  # private
+            size = lib.BIO_get_mem_data
+            new = lib.BIO_new
+            memory = lib.BIO_s_mem()
+            install = lib.SSL_set_bio
             if not size(connection._into_ssl, null) and not size(connection._from_ssl, null):
                 install(connection._ssl, received := new(memory), unsent := new(memory))  # frees the old ones
                 connection._into_ssl = received

@@ -75,9 +75,13 @@ class Issuer:
         kid = token.header.get("kid")
         named = [key for key in keys if kid is None or key.id in (kid, None)]
         fitting = [key for key in named if token.algorithm in key.algorithms]
-        if any(key.verifies(token.algorithm, token.signed, token.signature) for key in fitting[:_KEYS_TRIED_MAX]):
-            return True
-        if not named or (self.section.fetches and (kid is None or all(key.id is None for key in named))):
+        for key in fitting[:_KEYS_TRIED_MAX]:
+            if key.verifies(token.algorithm, token.signed, token.signature):
+                return True
+        if not named:
+            return False
+        is_identified = kid is not None and any(key.id is not None for key in named)
+        if self.section.fetches and not is_identified:  # the issuer may have a new key
             return False
         if not fitting:
             raise refused(f"has the algorithm {token.algorithm}, which does not fit the issuer's key")
@@ -92,7 +96,8 @@ class Issuer:
         if int(expires_s * 1000) <= now_ms:
             raise login_expired(f"the token expired {now_s - expires_s:.0f} s ago, by this node's clock")
         for name in ("nbf", "iat"):
-            if (ahead_s := (time_of(token, name) or 0) - now_s) > self.section.leeway_s:
+            ahead_s = (time_of(token, name) or 0) - now_s
+            if ahead_s > self.section.leeway_s:
                 raise refused(f"is not valid yet: its {name} is {ahead_s:.0f} s ahead; check the clocks, or leeway_s")
         return int(expires_s * 1000)
 
@@ -115,13 +120,15 @@ class Issuer:
                 raise refused(f"has {name} {shown(token.claims.get(name))}, which `require` does not accept")
         if section.realm not in (None, realm):
             raise refused(f"is only for realm {section.realm!r}")
-        if (path := listed(section.realm_claim)) and _first((realm,), token, path) is None:
+        path = listed(section.realm_claim)
+        if path and _first((realm,), token, path) is None:
             raise refused(f"has {'.'.join(path)} {shown(token.claim(path))}, which does not name realm {realm!r}")
 
     def digest(self, token: Token, audience: str) -> bytes:
         """Return the digest of the token's login, which is a key of `roles`."""
         path = listed(self.section.role_claim)
-        digest = self._digests.get((audience, _first(self.section.roles, token, path) if path else None))
+        value = _first(self.section.roles, token, path) if path else None
+        digest = self._digests.get((audience, value))
         if digest is None:
             raise refused(f"has {'.'.join(path)} {shown(token.claim(path))}, which matches no entry of `roles`")
         return digest
@@ -161,7 +168,10 @@ def _values(token: Token, path: tuple[str, ...]) -> Iterable[Any]:
 
 def _media_type(kind: object) -> str:
     """Return a value of the header `typ` in one spelling (RFC 7515, section 4.1.9)."""
-    return kind.partition(";")[0].strip().lower().removeprefix("application/") if isinstance(kind, str) else ""
+    if not isinstance(kind, str):
+        return ""
+    without_parameters = kind.partition(";")[0]
+    return without_parameters.strip().lower().removeprefix("application/")
 
 
 def _is_event(name: str, value: object) -> bool:

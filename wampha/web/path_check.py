@@ -38,7 +38,9 @@ def check_below(
     depth = 0  # the lowest of all readings: only the first piece of a segment surely leads down
     for segment in segments:
         pieces = _pieces((segment,))
-        depth += (pieces[0] not in _NO_NAMES) - pieces.count(b"..")
+        if pieces[0] not in _NO_NAMES:
+            depth += 1
+        depth -= pieces.count(b"..")
         if depth < 0:
             raise Refused(HTTPStatus.BAD_REQUEST, "The path leaves its configured prefix. Send it without `..`.")
     pieces = _pieces(segments)
@@ -47,7 +49,13 @@ def check_below(
     skips = b".." in pieces or pieces[:1] == [b""] or any(map(_PARAMETER_WITH_SEPARATOR.match, segments))
     for paths, covers_below in ((sections, True), (exact, False)):
         for path in map(_names, paths):
-            if _in_order(path, names) if skips else path == (names[: len(path)] if covers_below else names):
+            if skips:
+                could_match = _in_order(path, names)
+            elif covers_below:
+                could_match = path == names[: len(path)]
+            else:
+                could_match = path == names
+            if could_match:
                 raise Refused(
                     HTTPStatus.BAD_REQUEST,
                     "The path is ambiguous and could match another route. Send it in normalized form.",

@@ -128,7 +128,8 @@ class WebServer(server.Site):
             return None
         if isinstance(route.resource, WebSocketFactory):
             return route.resource
-        request.prepath, request.postpath = list(route.segments), list(route.rest)
+        request.prepath = list(route.segments)
+        request.postpath = list(route.rest)
         return getChildForRequest(route.resource, request)
 
     def log(self, request: Any) -> None:

@@ -43,7 +43,8 @@ class _End(Protocol):
 
     def join(self, other: _End) -> None:
         """Start copying data in both directions between this end and `other`."""
-        self.other, other.other = other, self
+        self.other = other
+        other.other = self
         self.transport.registerProducer(other.transport, True)
         other.transport.registerProducer(self.transport, True)
 

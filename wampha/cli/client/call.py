@@ -80,7 +80,10 @@ def _print_result(printer: Printer, result: Any) -> None:
 
 
 def _print_raw(printer: Printer, result: Any) -> None:
-    for value in (*(result.args or []), *([result.kwargs] if result.kwargs else [])):
+    values = list(result.args or [])
+    if result.kwargs:
+        values.append(result.kwargs)
+    for value in values:
         if isinstance(value, str):
             printer.line(escape_controls(value) if printer.on_terminal else value)
         else:

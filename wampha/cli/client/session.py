@@ -123,7 +123,12 @@ class Session:
         }
 
     def __repr__(self) -> str:
-        state = "closed" if self._ended else "joined" if self.id else "joining"
+        if self._ended:
+            state = "closed"
+        elif self.id:
+            state = "joined"
+        else:
+            state = "joining"
         return f"<Session {self.id} {state}, {len(self._pending)} pending>"
 
     # ---- called by Autobahn's transports

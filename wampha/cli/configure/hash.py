@@ -76,7 +76,8 @@ def hash_secret(method: str, autobahn: bool, ticket: str | None) -> None:
     if autobahn and method != "scram":
         raise click.UsageError("--autobahn requires --method scram")
     try:
-        secret, salt = _read_secret() if ticket is None else ticket, os.urandom(16)
+        secret = _read_secret() if ticket is None else ticket
+        salt = os.urandom(16)
         secret.encode()
     except UnicodeError:
         raise click.UsageError("the ticket is not UTF-8") from None

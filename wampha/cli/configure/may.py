@@ -108,7 +108,8 @@ def may(
     """
     settings, document = _load(path)
     entry = _find_role(settings, role, realm)
-    name = (name_in_uris if mqtt else uri_component)(authid) if authid else ""
+    spell = name_in_uris if mqtt else uri_component
+    name = spell(authid) if authid else ""
     if client_id and not mqtt:
         raise CommandFailed(Exit.USAGE, "only MQTT clients have a client id; add --mqtt")
     if mqtt:

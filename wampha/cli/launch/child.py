@@ -82,7 +82,8 @@ class Child:
             whole, newline, _ = log.read().rpartition(b"\n")
         self._read += len(whole + newline)
         for line in re.sub(rb"\x1b\[[\d;]*m", b"", whole).decode(errors="replace").splitlines():  # without colours
-            for shown in (_important(line) if self.is_node else line).splitlines():
+            text = _important(line) if self.is_node else line
+            for shown in text.splitlines():
                 self.last_lines.append(shown)
                 yield f"{self.name}: {shown}"
 

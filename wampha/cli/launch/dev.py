@@ -134,8 +134,9 @@ class Console:
             self._stop(children, signal.SIGKILL if verb == "kill" else signal.SIGTERM)
         if verb in ("start", "restart"):
             self._start(children)
-        for child in children if verb == "pause" else ():
-            child.send(signal.SIGSTOP)
+        if verb == "pause":
+            for child in children:
+                child.send(signal.SIGSTOP)
 
     def _stop(self, children: list[Child], number: signal.Signals) -> None:
         for child in children:

@@ -162,7 +162,9 @@ class Transports:
         part.ignore("url", "id", "debug")
         _check_serializers(part)
         options = part.section("options")
-        origins, limits, compression = _origins(options), _limits(options, *_LIMITS), _compression(options)
+        origins = _origins(options)
+        limits = _limits(options, *_LIMITS)
+        compression = _compression(options)
         limits |= _PINGED if "ping_interval_s" in limits and "ping_timeout_s" in limits else _NOT_PINGED
         # Crossbar serves a page at this path, and health checks may rely on its status.
         get_status = 200 if options.take("enable_webstatus", bool, True) else _UPGRADE_REQUIRED

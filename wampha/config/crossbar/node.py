@@ -131,9 +131,7 @@ def convert(
     _raise_answer_limits(settings, notes)
     if has_transports and not settings["listeners"]:  # a node without transports may still run components
         raise _unusable(notes, ("listeners",))
-    for path in () if notes.variables.known else _accidental_references(settings):
-        message = f"would be read as a reference ({path[-1]}: ...) in a Wampha file; add a second key next to it"
-        notes.skip(notes.origins.source_path(settings, path[:-1]), message, missing=True)
+    _note_accidental_references(settings, notes)
     return Conversion(settings, tuple(notes.lines(missing=True)), tuple(notes.lines(missing=False)), notes.origins)
 
 
@@ -243,6 +241,14 @@ def _problem(settings: dict[str, Any]) -> tuple[PathInFile, str] | None:
         existing = _existing_prefix(settings, path)
         return existing, " ".join([*map(str, path[len(existing) :]), message])  # `key is missing`
     return None
+
+
+def _note_accidental_references(settings: dict[str, Any], notes: Notes) -> None:
+    if notes.variables.known:
+        return
+    for path in _accidental_references(settings):
+        message = f"would be read as a reference ({path[-1]}: ...) in a Wampha file; add a second key next to it"
+        notes.skip(notes.origins.source_path(settings, path[:-1]), message, missing=True)
 
 
 def _accidental_references(data: Any, path: PathInFile = ()) -> Iterator[PathInFile]:

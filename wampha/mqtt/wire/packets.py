@@ -15,7 +15,10 @@ CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = range(1, 8)
 SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT, AUTH = range(8, 16)
 FLAGS: Final = {PUBREL: 2, SUBSCRIBE: 2, UNSUBSCRIBE: 2}  # of the fixed header; the others but PUBLISH have 0 (2.1.3)
 
-V3, V4, V5 = 3, 4, 5  # protocol levels
+# Protocol levels
+V3: Final = 3  # MQTT 3.1
+V4: Final = 4  # MQTT 3.1.1
+V5: Final = 5
 VERSIONS: Final = {V3: "3.1", V4: "3.1.1", V5: "5.0"}
 EXACTLY_ONCE: Final = 2  # the highest QoS
 NO_RETAINED: Final = 2  # Retain Handling

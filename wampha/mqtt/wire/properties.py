@@ -147,8 +147,10 @@ def write_property(name: str, value: Any) -> bytes:
 
 def write_properties(properties: Properties) -> bytes:
     """Serialize the properties, without their total length."""
-    return b"".join(
-        write_property(name, each)
-        for name, value in properties.items()
-        for each in (value if name == USER else (value,))
-    )
+    written = []
+    for name, value in properties.items():
+        if name == USER:  # the only one that may be repeated
+            written += [write_property(name, each) for each in value]
+        else:
+            written.append(write_property(name, value))
+    return b"".join(written)

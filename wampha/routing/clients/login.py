@@ -188,7 +188,8 @@ class Login:
         """Continue with the client's AUTHENTICATE. Raises ProtocolViolation if no CHALLENGE is pending."""
         if not self._awaits_answer:
             raise ProtocolViolation("Received AUTHENTICATE without a pending CHALLENGE.")
-        self._awaits_answer, self._since = False, self._authentication.clock.now()
+        self._awaits_answer = False
+        self._since = self._authentication.clock.now()
         self._advance(answer)
 
     def expire(self) -> None:

@@ -213,7 +213,9 @@ class SessionManager(Part):
 
     def open_sessions(self) -> None:
         """Finish the logins that have waited until this node may serve clients, if it has a lease now."""
-        for connection in list(self._admitted) if self._admitted and self.serving() else ():
+        if not self._admitted or not self.serving():
+            return
+        for connection in list(self._admitted):
             finish_login = self._admitted.pop(connection, None)  # None: an earlier login has ended this connection
             if finish_login is not None:
                 finish_login(None)

@@ -48,9 +48,11 @@ class Expiring:
                 break
             heapq.heappop(self._heap)
             news.references += 1
-            for name in () if stored is None else table.targets(stored.event.topic, news):
-                due[name].append(serial)
-            if step != (step := news.references // _STEP):
+            if stored is not None:
+                for name in table.targets(stored.event.topic, news):
+                    due[name].append(serial)
+            if news.references // _STEP != step:
+                step = news.references // _STEP
                 yield None
         for name, serials in due.items():
             inbox = table.inboxes.get(name)

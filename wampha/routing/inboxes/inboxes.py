@@ -254,12 +254,13 @@ class Inboxes(Part):
         """Notify all holders of a snapshot. Those whose inbox has a skipped event must ignore its recovered copy."""
         news = News()
         tables = self._ledger.tables
-        for realm, table in tables.kept.inboxes.items() if tables.session_table.owned(self._ledger.owner) else ():
-            skipped = takewhile(lambda item: item[1].index > self.index, reversed(table.events.items()))
-            targets = cache(partial(table.targets, news=news))
-            for serial, stored in skipped:
-                self.queued[stored.event.publication] = (targets(stored.event.topic), serial)
-                news.queued.append((realm, stored.event.publication, (), serial))
+        if tables.session_table.owned(self._ledger.owner):
+            for realm, table in tables.kept.inboxes.items():
+                skipped = takewhile(lambda item: item[1].index > self.index, reversed(table.events.items()))
+                targets = cache(partial(table.targets, news=news))
+                for serial, stored in skipped:
+                    self.queued[stored.event.publication] = (targets(stored.event.topic), serial)
+                    news.queued.append((realm, stored.event.publication, (), serial))
         news.woken = [(realm, name) for realm, owned in self._owned.items() for name in owned]
         self.index = self._ledger.applied
         self._log_delivery.when_delivered(self.index, partial(self._on_delivered, news))

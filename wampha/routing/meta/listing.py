@@ -31,8 +31,9 @@ def ids_by_match(
                 f"The list is too long to return: {len(rows)} entries; `limits.meta_list_max` allows {ids_max}."
             )
         ordered: Iterable[Any] = rows.in_order() if isinstance(rows, RouteIndex) else rows  # the same on all nodes (P9)
-        for row in ordered if listed is None else filter(listed, ordered):
-            lists[row.match].append(row.id)
+        for row in ordered:
+            if listed is None or listed(row):
+                lists[row.match].append(row.id)
     return lists
 
 

@@ -162,7 +162,9 @@ class OrderedTestaments(Part):
 
     def _on_due(self, change: SessionLeft | TestamentsDue, proposers: dict[Owner, Owner]) -> None:
         member = change.member
-        for testament in () if is_silent(change) else change.testaments:
+        if is_silent(change):
+            return
+        for testament in change.testaments:
             if not (is_sealed(testament) or self._is_ordered(member.realm, testament.topic)):
                 continue
             self._number += 1

@@ -54,12 +54,13 @@ class RetainedApi:
         family = call.payload.family
         count = 0
         pieces: list[bytes] = []
-        for part, *search in archive.retained.view(match, pattern).searches() if archive else ():
-            found = part.topics(*search)
-            count += len(found)
-            if found and count <= count_max:
-                pieces.append(_items(family, sorted(found)))
-            yield
+        if archive:
+            for part, *search in archive.retained.view(match, pattern).searches():
+                found = part.topics(*search)
+                count += len(found)
+                if found and count <= count_max:
+                    pieces.append(_items(family, sorted(found)))
+                yield
         if count <= count_max:
             call.answer_with(_only_argument(family, pieces, count))
         else:

@@ -178,7 +178,13 @@ class SessionKeys(Part):
                 fact = msgspec.structs.replace(fact, expected=0)
         elif fact.expected is None and user.kind is not Name.VERIFIED:
             is_taking = session in self._latest and self._latest[session].fact.key == fact.key
-            fact = msgspec.structs.replace(fact, expected=session.id if is_taking else holder.id if holder else 0)
+            if is_taking:
+                expected = session.id
+            elif holder:
+                expected = holder.id
+            else:
+                expected = 0
+            fact = msgspec.structs.replace(fact, expected=expected)
         if kind := kind_to_store(session.grant):
             self._session_updates.report(Modify(session.realm, session.id, {NAME_KIND: kind.value}))
         self._latest[session] = request

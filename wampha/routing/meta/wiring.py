@@ -230,7 +230,11 @@ class MetaApis(Part):
     def kind_of(self, match: str, topic: str) -> str:
         """Return the kind of a SUBSCRIBE (`order/kinds.py`): ADD, unless it matches a meta topic."""
         matched = set(filter(matcher(match, topic), _ALL_TOPICS))
-        return ADD if not matched else WATCH_SESSIONS if matched <= {ON_JOIN, ON_LEAVE} else WATCH
+        if not matched:
+            return ADD
+        if matched <= {ON_JOIN, ON_LEAVE}:
+            return WATCH_SESSIONS
+        return WATCH
 
     def after_earlier_events(self, callback: Callable[[], None]) -> None:
         """Call `callback` once this node has published the meta events of all changes acknowledged to clients so far.

@@ -418,7 +418,9 @@ class Realm:
 
     def _check_destinations(self, session: Session, message: Any) -> None:
         destinations = self._destinations.get(type(message))
-        for owner in destinations(session, message) if destinations else ():
+        if not destinations:
+            return
+        for owner in destinations(session, message):
             if owner in self._behind:
                 raise NodeBehind(owner)
 

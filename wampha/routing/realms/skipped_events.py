@@ -58,7 +58,8 @@ def missing_deletions(realm: Realm, former: Tables, tables: Tables) -> Iterator[
     routes = tables.routes.get(realm.name)
     retained = (tables.kept.of(realm.name) or Archive()).retained
     for topic in (former.kept.of(realm.name) or Archive()).retained:
-        for route in routes.match(topic) if routes and not retained.of(topic) else ():
-            if subscription := unchecked.pop(route.id, None):
-                yield from ([each] for each in list(subscription.members) if each.client.name_spelling)
+        if routes and not retained.of(topic):
+            for route in routes.match(topic):
+                if subscription := unchecked.pop(route.id, None):
+                    yield from ([each] for each in list(subscription.members) if each.client.name_spelling)
         yield ()

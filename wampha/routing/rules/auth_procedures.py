@@ -115,7 +115,9 @@ class ReservedProcedures:
         """Return the authmethods with which the procedure's callees, on all nodes, have logged in."""
         tables = self._ledger.tables
         row = tables.registration(self._realm, EXACT, uri)
-        sessions = (tables.session_table.get(self._realm, each.session) for each in (row.callees if row else ()))
+        if not row:
+            return set()
+        sessions = (tables.session_table.get(self._realm, each.session) for each in row.callees)
         return {session.authmethod for session in sessions if session is not None}
 
     def refusal(self, session: Any, match: str, pattern: str) -> NotAuthorized | None:

@@ -61,8 +61,8 @@ class ClientFeatures:
         and an unrequested UNREGISTERED only if it announced the feature.
         """
         announced = frozenset(zip(roles, map(_announced_by, roles.values()), strict=True))
-        agent = _agent(roles)
-        name = (agent[:_AGENT_KEPT_MAX] if isinstance(agent, str) else "?") if agent else ""
+        agent = _agent(roles) or ""
+        name = agent[:_AGENT_KEPT_MAX] if isinstance(agent, str) else "?"
         return _derive_features(announced, name, undeclared)
 
 
@@ -104,8 +104,13 @@ def _derive_features(
         caller_counts_seconds=python,
         misses_end_of_stream=javascript,
     )
-    library = agent or ("Autobahn|Python" if python else "Autobahn|JS" if javascript else "")
-    return replace(shared, library=library) if library else shared
+    if agent:
+        return replace(shared, library=agent)
+    if python:
+        return replace(shared, library="Autobahn|Python")
+    if javascript:
+        return replace(shared, library="Autobahn|JS")
+    return shared
 
 
 @cache

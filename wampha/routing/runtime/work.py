@@ -207,9 +207,10 @@ class Work(Part):
         if not was_running:
             self._measured_at = self._clock.now()
         try:
-            for cost_s in job.steps if job.wanted() else ():
-                if self._spend(cost_s) >= until_s:
-                    return False
+            if job.wanted():
+                for cost_s in job.steps:
+                    if self._spend(cost_s) >= until_s:
+                        return False
         except Exception:
             if job.failed is None:
                 raise

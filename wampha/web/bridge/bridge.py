@@ -142,7 +142,11 @@ class Bridge(JsonPost):
     ) -> Publish | Call | Uncarried:
         """Build a PUBLISH or CALL as JSON and parse it, so that the limits and rules for WebSocket clients apply."""
         header = msgspec.json.encode([self.CODE, request_id, options, uri])[:-1]
-        payload = [args or b"[]", kwargs] if kwargs else [args] if args else []
+        payload = []
+        if args or kwargs:
+            payload.append(args or b"[]")
+        if kwargs:
+            payload.append(kwargs)
         try:
             message: Publish | Call | Uncarried = self._serializer.parse(b",".join([header, *payload]) + b"]")
         except ProtocolViolation as violation:
@@ -181,7 +185,13 @@ class Exchange:
         self._deadline: Final = self._service.clock.call_later(bridge.timeout_s, self._expire)
 
     def __repr__(self) -> str:
-        return f"<Exchange {self._request_id} {'ended' if self._ended else 'sent' if self._sent else 'waiting'}>"
+        if self._ended:
+            state = "ended"
+        elif self._sent:
+            state = "sent"
+        else:
+            state = "waiting"
+        return f"<Exchange {self._request_id} {state}>"
 
     def try_send(self) -> None:
         """Pass the message to the router, or wait for the lease (protocol rule 1) or for the end of backpressure.

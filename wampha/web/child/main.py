@@ -72,10 +72,8 @@ class MountedSite(Site):
         """Return the resource. As in Crossbar, the configured prefix is in `prepath`, and the rest in `postpath`."""
         request.site = self
         request.sitepath = []
-        request.prepath, request.postpath = (
-            request.postpath[: self._prefix_length],
-            request.postpath[self._prefix_length :],
-        )
+        request.prepath = request.postpath[: self._prefix_length]
+        request.postpath = request.postpath[self._prefix_length :]
         return getChildForRequest(self.resource, request)
 
     def log(self, request: Any) -> None:

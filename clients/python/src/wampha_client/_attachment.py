@@ -74,7 +74,9 @@ class Attachment(Scope):
 
     def renew(self) -> None:
         """Return to the first state, for another run of the client."""
-        self.ended, self._live, self._undo = Outcome(), Outcome(), None
+        self.ended = Outcome()
+        self._live = Outcome()
+        self._undo = None
 
     def prepare(self, link: Link) -> None:
         """Send the requests that must precede `_set_up`."""

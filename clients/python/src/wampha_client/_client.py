@@ -179,7 +179,9 @@ class BaseClient:
             raise RuntimeError("This client is closed. Create a new one.")
         self._loop.check()
         if not self._host.is_started:
-            self._host.is_started, self._lasting, finished = True, list(self._attachments), self._finished
+            self._host.is_started = True
+            self._lasting = list(self._attachments)
+            finished = self._finished
             self._host.context = copy_context()
             self._warn_at = time.monotonic() + _OUTAGE_S
             self._loop.attempt(self._last, finished).when_done(lambda: None if finished.is_done else self._finish())
@@ -510,7 +512,8 @@ class BaseClient:
     def _note_failure(self, link: Link) -> None:
         """Log an outage once, when each URL has failed. An `on_error` that ends the program must not get it."""
         if link.joined.value:
-            self._failures, self._warn_at = {}, time.monotonic() + _OUTAGE_S
+            self._failures = {}
+            self._warn_at = time.monotonic() + _OUTAGE_S
             return
         self._failures[link.url] = link.reason.message
         if time.monotonic() >= self._warn_at and self._failures.keys() >= set(self._urls):
@@ -546,8 +549,9 @@ class BaseClient:
         self._host.report(failure(self._refusals[url].uri, f"{without_secrets(url)}: {self._refusals[url].message}"))
 
     def _joined(self, link: Link) -> None:
-        for url in () if self._session else self._refusals:
-            self._report_refusal(url)
+        if not self._session:
+            for url in self._refusals:
+                self._report_refusal(url)
         self._refusals.clear()
         self._route.worked(link.tunnel)
         self._session = link.joined.value

@@ -137,7 +137,8 @@ class Feed(Attachment):
             else:
                 break
         self._report_missed(held.has_overflowed and not self._is_behind)
-        for event in held.events if self.cursor else held.retained + held.events:
+        events = held.events if self.cursor else held.retained + held.events
+        for event in events:
             self._offer(event)
         held.events = []
         held.retained = []

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from itertools import chain, repeat
 from typing import Final
 
 from wampha_client._host import Host
@@ -95,7 +94,8 @@ class Credentials:
         if self._is_fresh:
             self._accepted(self._offered, link.expires_in_s)
         pause_s = min(self._renew_at - time.time(), link.expires_in_s * _RENEW_AFTER)
-        for pause_min_s in chain([_PAUSE_MIN_S if self._is_fresh else 0], repeat(_PAUSE_MIN_S)):
+        pause_min_s = _PAUSE_MIN_S if self._is_fresh else 0
+        while True:
             try:
                 await link.sleep(max(pause_s, pause_min_s))
                 await self._renew(link, await self._fetch(self._token, link))
@@ -105,6 +105,7 @@ class Credentials:
                     return
                 self._host.report(error)
                 pause_s = min((self._expires_at - time.time()) / 4, _RETRY_MAX_S) * (0.5 + random.random())
+            pause_min_s = _PAUSE_MIN_S
 
     async def _renew(self, link: Link, token: str) -> None:
         try:

@@ -66,7 +66,9 @@ class Request:
 
     @property
     def kind(self) -> Literal["call", "publish", "request"]:
-        return "request" if self.command else "publish" if self.publish_options else "call"
+        if self.command:
+            return "request"
+        return "publish" if self.publish_options else "call"
 
     @property
     def is_in_doubt(self) -> bool:
@@ -145,7 +147,8 @@ class Requests:
     async def stream(self, request: Request, timeout_s: float | None) -> AsyncGenerator[Any, None]:
         """Yield a call's progressive results, and its final result if that has a value."""
         parts: deque[tuple[Any, int]] = deque()
-        unread, arrived = 0, Outcome[None]()
+        unread = 0
+        arrived = Outcome[None]()
 
         def on_part(value: Any, size: int) -> None:
             nonlocal unread

@@ -105,7 +105,8 @@ class Socket:
             self._transport.close()
 
     def connection_lost(self, error: BaseException | None) -> None:
-        self._transport, close = None, self._websocket.close_rcvd
+        self._transport = None
+        close = self._websocket.close_rcvd
         reason = close.reason if close else self._websocket.parser_exc or error
         self._owner.drop(str(reason or "") or "The connection was closed.")
 

@@ -81,7 +81,9 @@ class Result:
 
 def value_of(args: list[Any], kwargs: dict[str, Any]) -> Any:
     """Return an answer's only value, or a `Result` if it has several."""
-    return Result(args, kwargs) if len(args) > 1 or kwargs else args[0] if args else None
+    if len(args) > 1 or kwargs:
+        return Result(args, kwargs)
+    return args[0] if args else None
 
 
 @dataclass(frozen=True)

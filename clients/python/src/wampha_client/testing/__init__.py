@@ -93,7 +93,8 @@ class Cluster:
             line = not self._process.stdout.closed and self._process.stdout.readline()
             self._unanswered -= 1
         answer = json.loads(line or '{"error": "`wampha dev` has exited; see its standard error"}')
-        self.urls, self.nodes = answer.get("urls", self.urls), answer.get("nodes", self.nodes)
+        self.urls = answer.get("urls", self.urls)
+        self.nodes = answer.get("nodes", self.nodes)
         if "error" in answer:
             raise ClusterError(answer["error"])
 

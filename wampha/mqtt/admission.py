@@ -64,7 +64,9 @@ class Acceptor:
         session.attach(connection)
         session.is_bridge = connect.is_bridge
         limit_s = settings.session_expiry_max_s
-        wanted_s = connect.properties.get("session_expiry", 0 if connect.clean or connect.version == V5 else math.inf)
+        is_lasting_by_default = connect.version != V5 and not connect.clean
+        default_s = math.inf if is_lasting_by_default else 0
+        wanted_s = connect.properties.get("session_expiry", default_s)
         session.expiry_s = min(wanted_s, limit_s)
         session.will_delay_s = 0 if connect.will is None else connect.will.properties.get("will_delay", 0)
         session.window = connect.properties.get("receive_maximum", settings.in_flight_max)

@@ -53,7 +53,9 @@ def extras_of(detail: Any) -> tuple[Extras, bytes]:
     except (ValueError, OverflowError, Violation):  # OverflowError: a string has more than 65,535 bytes
         pass
     expiry = detail.get("message_expiry") if type(detail) is dict else None
-    return (Extras(message_expiry=expiry) if type(expiry) is int and 0 <= expiry < 2**32 else NO_EXTRAS), b""
+    if type(expiry) is int and 0 <= expiry < 2**32:
+        return Extras(message_expiry=expiry), b""
+    return NO_EXTRAS, b""
 
 
 class Message(msgspec.Struct, eq=False, gc=False):

@@ -297,6 +297,8 @@ def _message_of(queued: QueuedCopy, host: Host) -> Message:
     message.size = len(queued.payload) + len(queued.properties) + 2 * len(queued.uri)
     if queued.left_s is not None:
         message.is_request = queued.request_ms is not None
-        under_way_ms = 0 if queued.request_ms is None else host.ledger.time.now_ms(queued.left_s) - queued.request_ms
+        under_way_ms = 0
+        if queued.request_ms is not None:
+            under_way_ms = host.ledger.time.now_ms(queued.left_s) - queued.request_ms
         message.expires_at = host.clock.now() + queued.left_s - max(0, under_way_ms) / 1000
     return message

@@ -211,7 +211,10 @@ class MqttSession(RouterClient, metaclass=_SessionType):
     def _enter(self, state: State) -> None:
         former = self.state
         self.state = state
-        self.gateway.online += (state is State.ONLINE) - (former is State.ONLINE)
+        if former is State.ONLINE:
+            self.gateway.online -= 1
+        if state is State.ONLINE:
+            self.gateway.online += 1
         if State.OFFLINE in (state, former) and not self.is_durable:
             self.gateway.count_offline(self.realm.name, 1 if state is State.OFFLINE else -1)
         waiting = self._awaiting

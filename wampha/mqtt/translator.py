@@ -170,7 +170,9 @@ class Translator:
 
     def _set_expiry(self, message: Message, published_ms: int | None) -> None:
         """Start a message's lifetime at this time of the cluster, or else now."""
-        age_ms = 0 if published_ms is None else self._ledger.time.now_ms(message.lifetime_s) - published_ms
+        age_ms = 0
+        if published_ms is not None:
+            age_ms = self._ledger.time.now_ms(message.lifetime_s) - published_ms
         message.expires_at = self._host.clock.now() + message.lifetime_s - max(0, age_ms) / 1000
 
     def _message(self, uri: str, publication: int, details: Options, payload: Payload) -> Message:

@@ -41,7 +41,8 @@ class NodeCertificates:
         return {**self._access_points.expiries(), "links": links}
 
     def trust(self) -> LoadedTrust:
-        return LoadedTrust(self._access_points.trusts(), self.encryption.digests["ca"] if self.encryption else b"")
+        cluster_ca = self.encryption.digests["ca"] if self.encryption else b""
+        return LoadedTrust(self._access_points.trusts(), cluster_ca)
 
     def digests(self) -> dict[str, bytes]:
         """Return a hash of each certificate or key file by setting path, so that a reload can detect renewals."""

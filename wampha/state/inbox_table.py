@@ -193,7 +193,8 @@ class InboxTable:
         targets = self.targets(stored.event.topic, news)
         size = weight(stored.event)
         size_max = self.limits.queue_bytes_max
-        self.serial += bool(targets) and size <= size_max  # also for a forbidden event, as in release 0.9
+        if targets and size <= size_max:  # also for a forbidden event, as in release 0.9
+            self.serial += 1
         if request is not None and (request.names or request.is_only):
             targets = self._permitted(targets, request, news)
         if size > size_max:  # it would push out all other events

@@ -121,7 +121,9 @@ class Inboxes(Part):
         is_needed = limits.inbox_bytes_max > QUEUE_BYTES_MAX and self._ledger.tables.newest >= EXTENDED_INBOXES_SINCE
         usable = replace(limits, is_extended=limits.is_extended and is_needed)
         table = self.table(realm)
-        return widest(usable, table.limits) if table is not None and self._ports.stores.unknown else usable
+        if table is not None and self._ports.stores.unknown:
+            return widest(usable, table.limits)
+        return usable
 
     # ---- opening and closing
 

@@ -97,7 +97,8 @@ class OrderedTestaments(Part):
     def histories(self, realm: str, topic: str) -> tuple[Ring, ...]:
         """Return all histories of a topic if one of them is ordered, and otherwise none."""
         rings = self._stores.of(realm).history_index.match(topic)
-        return rings if any(isinstance(ring, ExtendedRing) and ring.ordered for ring in rings) else ()
+        is_ordered = any(isinstance(ring, ExtendedRing) and ring.ordered for ring in rings)
+        return rings if is_ordered else ()
 
     def event_sizes(self, realm: str, topic: str) -> list[int]:
         """Return the size of the largest event that each of a topic's `histories` can take."""
@@ -288,7 +289,8 @@ class OrderedTestaments(Part):
         rings = self._limited(realm, testament.topic)
         request = Entrusted(realm, event, retains and not clears, ())
         if rings or posts:
-            request = (Posted if posts else ExtendedEntrusted)(realm, event, request.retain, rings, due.key)
+            request_type = Posted if posts else ExtendedEntrusted
+            request = request_type(realm, event, request.retain, rings, due.key)
         requests = large_events.with_room(self._stores, self._ledger.tables.kept.of(realm), request)
         return [Clear(realm, EXACT, event.topic), *requests] if clears else [*requests]
 

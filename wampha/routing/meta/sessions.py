@@ -280,7 +280,11 @@ def _kill_command(realm: Realm, call: MetaCall, of: str, value: int | str) -> Ki
 
 def _selects(kill: Kill, inbox: Inbox) -> bool:
     authid, authrole, *_ = inbox.user
-    return kill.of == EVERYBODY or kill.value == (authid if kill.of == AUTHID else authrole)
+    if kill.of == EVERYBODY:
+        return True
+    if kill.of == AUTHID:
+        return kill.value == authid
+    return kill.value == authrole
 
 
 def _no_such_session(session: int) -> NoSuchSession:

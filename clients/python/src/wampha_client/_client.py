@@ -532,7 +532,8 @@ class BaseClient:
                 return link.reason
             is_news = link.url not in self._refusals
             self._refusals[link.url] = link.reason
-        self._tries_since_refusal += bool(self._refusals)
+        if self._refusals:
+            self._tries_since_refusal += 1
         if self._refusals.keys() >= set(self._urls) or (
             not self._session and self._tries_since_refusal >= len(self._urls)
         ):

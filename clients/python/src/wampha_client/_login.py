@@ -40,7 +40,7 @@ class Credentials:
         given = {name: value for name, value in secrets.items() if value is not None}
         if token is not None and not callable(token):
             raise TypeError("`token` must be a function that returns a token. Pass a fixed string as `ticket`.")
-        if len(given) + (token is not None) > 1:
+        if len(given) > 1 or (given and token is not None):
             raise TypeError("Pass only one of `token`, `ticket`, `secret`, `password` and `private_key`.")
         if any(each != "tls" for each in authmethods):
             raise ValueError('`authmethods` can only be ["tls"]. The other methods follow from their options.')

@@ -57,7 +57,8 @@ class Procedure(Attachment):
         return undo or (lambda: None)
 
     async def _set_up(self, link: Link) -> None:
-        options = {**self._options, "_job_runs": self._jobs.claims() if self._may_claim else []}
+        claims = self._jobs.claims() if self._may_claim else []
+        options = {**self._options, "_job_runs": claims}
         self._may_claim = True
         registered, self._undo = link.register(self.uri, options, self._accept, self._revoked)
         try:

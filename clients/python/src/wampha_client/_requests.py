@@ -80,7 +80,9 @@ class Request:
         options = {**(self.meta or {}), **(self.publish_options or {})}
         if self.command:
             given = options.get("_mqtt")
-            options["_mqtt"] = (given if isinstance(given, dict) else {}) | self.command.properties()
+            if not isinstance(given, dict):
+                given = {}
+            options["_mqtt"] = given | self.command.properties()
         return options
 
     def fail(self, error: WampError, *, may_have_run: bool) -> None:

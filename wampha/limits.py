@@ -270,14 +270,15 @@ class Limits(BaseModel):
     calls_waiting_max: Live[Added[int]] = Field(
         20_000,
         ge=1,
-        description="maximum number of calls that wait on this node for a failover; further ones fail. Each needs "
-        "about 1 kB, plus its payload",
+        description="maximum number of calls that wait on this node for a failover; then those of the largest user "
+        "fail. Each needs about 1 kB, plus its payload",
     )
     calls_waiting_bytes_max: Live[Added[int]] = Field(
         8 * MIB,
         ge=1 * KIB,
-        description="maximum total size of the calls that wait on this node for a failover, in bytes; further ones "
-        "fail. The default is half of `client_queue_bytes_max`, because one callee may get them all",
+        description="maximum total size of the calls that wait on this node for a failover, in bytes; then those "
+        "of the largest user fail. The default is half of `client_queue_bytes_max`, because one callee may get them "
+        "all",
     )
     call_held_s: Live[float] = Field(
         1.5,

@@ -1,4 +1,4 @@
-"""Users and realms take turns in queues of calls, at authorizers and at revocations (protocol rules 126, 246-248)."""
+"""Users and realms take turns in queues of calls, at authorizers and at revocations (protocol rules 126, 390-392)."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ False, and the client may retry.
 Before each attempt, a call waits for room in its procedure's `Window`. It fails in the same way once it can no longer
 end in time. Password hashes and MQTT's decoders and encoders have windows too.
 
-In both queues, the users whose messages wait take turns (protocol rule 247).
+In both queues, the users whose messages wait take turns (protocol rule 391).
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A session ends if its realm or role was removed, or its principal changed. If on
 session stays and loses the subscriptions and registrations that are now forbidden, including pending ones. Its queued
 events and calls for those are removed too (`recall.py`). Other sessions are not affected.
 
-Realms take turns at these checks, and static permissions wait for no authorizer (protocol rule 248).
+Realms take turns at these checks, and static permissions wait for no authorizer (protocol rule 392).
 """
 
 from __future__ import annotations

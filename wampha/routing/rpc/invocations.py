@@ -231,7 +231,7 @@ class Callees:
         details: Options,
         payload: Payload,
     ) -> bool:
-        """Queue a call for a slot. A full queue returns its largest user's last call, or else False (rule 246)."""
+        """Queue a call for a slot. A full queue returns its largest user's last call, or else False (rule 390)."""
         displaced = None
         if not self._has_room(offer, slots, details):
             self._counters.add("callees_full")

@@ -1,4 +1,4 @@
-"""Log the largest user of a full queue of calls (protocol rule 246). The status is public, so it names no user."""
+"""Log the largest user of a full queue of calls (protocol rule 390). The status is public, so it names no user."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ class QueuePolicy:
         return sum(call.offer.key.uri == row.procedure for call in next(early, ())) >= callee.concurrency
 
     def make_room(self, pending: PendingCall, row: Registration) -> bool:
-        """Return True if the queue takes the call. If it is full, refuse a larger user's last call first (rule 246)."""
+        """Return True if the queue takes the call. If it is full, refuse a larger user's last call first (rule 390)."""
         if self._has_room(pending, row):
             return True
         queue = self._rpc.queues.by_registration[row.id]

@@ -1,4 +1,4 @@
-"""A queue in which the owners of the items take turns, so that no owner makes the others wait (protocol rule 246).
+"""A queue in which the owners of the items take turns, so that no owner makes the others wait (protocol rule 390).
 
 An item's owner is a *path* of keys, such as (authid, session id). The users then take turns, and so do the sessions
 within each user's turns. A new owner joins at the end of the line. Each owner's items keep their order.

@@ -113,7 +113,9 @@ class DetachedJobs:
             may_have_run = stored.index <= self._survey.takeover_index and self._backlog.plan_of(stored)[1] <= now_ms
             job = self._backlog.take(stored) if may_have_run else None
             if job is not None:
-                job.attempts, job.losses, job.run = ticket.attempts, ticket.losses, ticket.run
+                job.attempts = ticket.attempts
+                job.losses = ticket.losses
+                job.run = ticket.run
                 self.lose(job, UNDELIVERED)
             elif (attempt := running.get(ticket.order)) and _is_foreign(ticket.run, attempt.job):
                 self._report_false_run(attempt.job, session)

@@ -85,7 +85,8 @@ class JobsExtension(Extension):
         queues = {realm.name: {each.name: each for each in realm.queues} for realm in realms if realm.queues}
 
         def apply() -> None:
-            self._queues, self._drain_s = queues, _DRAIN_SHARE * settings.node.drain.deadline_s
+            self._queues = queues
+            self._drain_s = _DRAIN_SHARE * settings.node.drain.deadline_s
             if queues and self._timer is None:
                 self.host.router.singletons.want(MAIN_LOCK, self)
                 self._timer = self.host.clock.call_later(_TICK_S, self._tick)
@@ -240,8 +241,9 @@ class JobsExtension(Extension):
             self.host.clock.call_later(0, self._advance)
         if self._timer is None:
             return
-        for realm in realms if self.host.ledger.serving() else ():
-            self._advance_realm(realm)
+        if self.host.ledger.serving():
+            for realm in realms:
+                self._advance_realm(realm)
         if self._stopping is not None:
             if not self._dispatchers or self.host.clock.now() >= self._stopping.hands_over_at:
                 self._hand_over(self._stopping)

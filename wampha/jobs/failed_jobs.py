@@ -72,7 +72,8 @@ class FailedJobs:
         self._queue.wake()
 
     def _publish(self, failure: _Failure) -> None:
-        queue, topic = self._queue, self._queue.settings.failed
+        queue = self._queue
+        topic = self._queue.settings.failed
         session = None if topic is None else self._host.router.internal_sessions.of(queue.id.realm, "failed jobs")
         is_deleted = queue.id.job_at(self._host.ledger.tables, failure.job.order) is None
         if topic is None or session is None or is_deleted:
@@ -95,7 +96,8 @@ class FailedJobs:
         if failure not in self._publishing:
             return
         del self._publishing[failure]
-        queue, now = self._queue, self._host.clock.now()
+        queue = self._queue
+        now = self._host.clock.now()
         queue.wake()
         if not isinstance(answer, Error):
             is_kept = queue.settings.keep_failed or not failure.is_whole

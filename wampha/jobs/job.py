@@ -87,9 +87,11 @@ def ending_of(answer: Error) -> Ending:
 
 def _postponement(payload: Payload, error: str) -> Ending:
     try:
-        args, kwargs = payload.args(), payload.kwargs()
+        args = payload.args()
+        kwargs = payload.kwargs()
     except Untranscodable:
-        args, kwargs = [], {}
+        args = []
+        kwargs = {}
     delay_s = kwargs.get("delay_s")
     if delay_s is None and args and type(args[0]) in (int, float):
         delay_s = args[0]

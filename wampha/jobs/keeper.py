@@ -77,11 +77,13 @@ class Keeper:
         return [served.number for served in calls if not served.interrupted and self._adopt(served)]
 
     def _adopt(self, served: IncomingCall) -> bool:
-        worker, sessions = served.callee, self._host.router.internal_sessions
+        worker = served.callee
+        sessions = self._host.router.internal_sessions
         ticket = ticket_in(served.invocation_details[JOB])
         if worker is None or ticket is None:
             return False
-        job, session = self._job_of(worker.realm, ticket), sessions.of(worker.realm, PURPOSE)
+        job = self._job_of(worker.realm, ticket)
+        session = sessions.of(worker.realm, PURPOSE)
         if job is None or session is None:
             return False
         job.worker = worker.id
@@ -119,7 +121,8 @@ class Keeper:
         if attempt not in self.attempts:
             return
         del self.attempts[attempt]
-        queue, job = self._queue(attempt.queue), attempt.job
+        queue = self._queue(attempt.queue)
+        job = attempt.job
         if job.is_done:
             return
         if ending.kind is End.FINISHED:
@@ -132,7 +135,8 @@ class Keeper:
 
     def _record(self, queue: Queue, attempt: Attempt, ending: Ending) -> None:
         """Update the job for the next dispatcher. A lost worker costs no attempt, because its node may be stopping."""
-        job, now = attempt.job, self._host.clock.now()
+        job = attempt.job
+        now = self._host.clock.now()
         is_lost = ending.kind in (End.LOST, End.CUT_OFF)
         is_unjoined = ending.kind is End.UNDELIVERED and job.loss is not None
         job.next_at = now

@@ -29,7 +29,8 @@ class Ticket(NamedTuple):
 
 def mark_of(queue: str, job: Job, now_ms: int) -> Mark:
     """Return the mark for the job's next call. Its name has the time, because ids start anew when all data is lost."""
-    event, (index, place) = job.event, job.order
+    event = job.event
+    index, place = job.order
     ticket = f"{index} {place} {job.attempts} {job.losses} {now_ms}"
     return [f"{queue} {event.publication} {event.time_ms}", job.run, ticket]
 

@@ -69,7 +69,8 @@ class Outcomes:
 
     def _write(self, queue: QueueId) -> None:
         """Propose the oldest outcomes. Repeating them does no harm, so they stay until the log confirms them."""
-        ledger, targets = self._host.ledger, self._unwritten[queue]
+        ledger = self._host.ledger
+        targets = self._unwritten[queue]
         if not ledger.serving():
             self._write_later(queue, _NO_LEASE_S)
             return

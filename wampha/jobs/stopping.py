@@ -27,7 +27,8 @@ class Stopping:
         self._keeper: Final = keeper
         self._give_up: Final = give_up
         has_older_node = self._host.ledger.tables.readable_by_members() < JOB_RUNS_SINCE
-        self.hands_over_at: Final = self._host.clock.now() + (patience_s if has_older_node else 0.0)
+        wait_s = patience_s if has_older_node else 0.0
+        self.hands_over_at: Final = self._host.clock.now() + wait_s
         self.has_handed_over = False
         self._has_locks = True
         self.is_over = False

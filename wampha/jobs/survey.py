@@ -128,7 +128,8 @@ class Reporter:
             yield KeptRun(*queue, job.order)
 
     def _workers(self, question: JobsAtNode) -> list[JoiningWorker]:
-        now, sessions = self._host.clock.now(), self._host.router.session_manager.sessions
+        now = self._host.clock.now()
+        sessions = self._host.router.session_manager.sessions
         self._reported_at = {key: since for key, since in self._reported_at.items() if key[0] in sessions}
         workers = {}
         for session, callee, named in chain.from_iterable(starmap(self._joining_workers, question.procedures)):
@@ -258,7 +259,8 @@ class Survey:
         self._wanted = set()
         self._asked_at = self._host.clock.now()
         asked = _Round(takeover, self._nodes(), procedures, ledger.safe)
-        question, answered = self._question(procedures), partial(self._answered, asked)
+        question = self._question(procedures)
+        answered = partial(self._answered, asked)
         self._host.router.cluster_queries.ask(question, answered, nodes=asked.nodes, is_limited=False)
 
     def _question(self, procedures: frozenset[Procedure]) -> JobsAtNode:
@@ -290,8 +292,10 @@ class Survey:
         known = {**self._reports, **result.answers}
         self._reports = {owner: known[owner] for owner in asked.nodes if owner in known}
         self._sort_by_queue()
-        self._covered, self._known = asked.covered, asked.procedures
-        self._is_asking, self._is_complete = False, True
+        self._covered = asked.covered
+        self._known = asked.procedures
+        self._is_asking = False
+        self._is_complete = True
         self.round += 1
         self._on_round()
 

@@ -35,7 +35,9 @@ class QueueView:
     """A read-only view of a queue at its dispatching node. Use it only within one event-loop iteration."""
 
     def __init__(self, dispatcher: Dispatcher) -> None:
-        queue, backlog, detached = dispatcher.queue, dispatcher.backlog, dispatcher.detached
+        queue = dispatcher.queue
+        backlog = dispatcher.backlog
+        detached = dispatcher.detached
         self._dispatcher: Final = dispatcher
         self._host: Final = queue.parts.host
         self._now_ms: Final = self._host.ledger.time.now_ms()
@@ -64,7 +66,8 @@ class QueueView:
                 yield self.job(stored)
 
     def _orders(self, state: JobState) -> Iterator[Order]:
-        dispatcher, backlog = self._dispatcher, self._dispatcher.backlog
+        dispatcher = self._dispatcher
+        backlog = self._dispatcher.backlog
         if state is JobState.RUNNING:
             return chain(dispatcher.running, dispatcher.detached.kept, dispatcher.detached.lost)
         if state is JobState.REPEATING:
@@ -84,7 +87,8 @@ class QueueView:
         return JobView(stored.order, stored.event.publication, state, note.attempts, due_ms, note.error, None)
 
     def _started(self, job: Job) -> JobView:
-        dispatcher, order = self._dispatcher, job.order
+        dispatcher = self._dispatcher
+        order = job.order
         view = JobView(
             order, job.event.publication, JobState.WAITING, job.attempts, job.due_ms, job.error, job.worker or None
         )

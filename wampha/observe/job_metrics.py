@@ -26,7 +26,8 @@ class QueueLoad(NamedTuple):
 
 def dispatched_loads(ledger: Ledger, router: Router) -> list[QueueLoad]:
     """Describe each queue that this process dispatches."""
-    dispatched, now_ms = router.job_reports.dispatched, ledger.time.now_ms()
+    dispatched = router.job_reports.dispatched
+    now_ms = ledger.time.now_ms()
     return [
         QueueLoad(
             section=router.stores.public_name(each.key.realm),

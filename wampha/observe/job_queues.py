@@ -50,7 +50,8 @@ class JobQueues:
         """Yield the queues that have jobs, and the configured ones of the realms that are open on this node."""
         kept = self._ledger.tables.kept
         for realm in sorted(realms_with(kept, JOBS, FAILED_JOBS).union(self._router.realms_with_queues())):
-            archive, rules = kept.of(realm) or Archive(), self._router.rules_of(realm)
+            archive = kept.of(realm) or Archive()
+            rules = self._router.rules_of(realm)
             limits: dict[str, int] = {}
             own = rules.queues if rules else ()
             for rule in chain(own, *self._differing(realm).values()):
@@ -60,7 +61,8 @@ class JobQueues:
                 waiting = jobs_in(self._ledger, QueueKey(realm, name), JOBS).events
                 failed = jobs_in(self._ledger, QueueKey(realm, name), FAILED_JOBS).events
                 if waiting or failed or name in limits:
-                    oldest_ms, size = waiting[0].event.time_ms if waiting else None, queue_bytes(archive, name)
+                    oldest_ms = waiting[0].event.time_ms if waiting else None
+                    size = queue_bytes(archive, name)
                     section = self._router.stores.public_name(realm)
                     yield Queue(realm, name, len(waiting), len(failed), oldest_ms, size, limits.get(name, 0), section)
 
@@ -70,7 +72,9 @@ class JobQueues:
         The status must not name a template's realms, so they share one problem of each kind.
         """
         found: dict[tuple[str, str], list[Queue]] = {}  # (kind, subject) -> the queue in each affected realm
-        for queue in self.queues() if self._ledger.tables.leader in ("", self._ledger.owner.name) else ():
+        if self._ledger.tables.leader not in ("", self._ledger.owner.name):
+            return
+        for queue in self.queues():
             for kind in self.problems_of(queue):
                 found.setdefault((kind, f"the queue {queue.name} of {queue.section}"), []).append(queue)
         for (kind, subject), queues in found.items():
@@ -89,7 +93,8 @@ class JobQueues:
             yield _DIFFERS
 
     def _message(self, kind: str, name: str, queues: Sequence[Queue]) -> str:
-        failed, calls = sum(each.failed for each in queues), self._calls(queues[0])
+        failed = sum(each.failed for each in queues)
+        calls = self._calls(queues[0])
         if kind == UNKNOWN:
             count = failed + sum(each.waiting for each in queues)
             return f"has {count} job(s) in {name}, {self._why_unknown(queues[0], calls)}"

@@ -27,7 +27,8 @@ class ErasureRules:
         """Do nothing, because no erasure belongs to a node."""
 
     def _erase(self, index: int, erase: Erase) -> Outcome:
-        context, tables = self._apply_context, self._apply_context.tables
+        context = self._apply_context
+        tables = self._apply_context.tables
         if erase.owner not in tables.up:
             return context.dead()
         archive = tables.kept.of(erase.realm) or Archive()

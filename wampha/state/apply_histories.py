@@ -45,7 +45,8 @@ class OrderingRules:
         self._apply_context.tables.kept.ordering.declared.pop(owner, None)
 
     def _declare(self, index: int, command: DeclareOrdered) -> Outcome:
-        context, tables = self._apply_context, self._apply_context.tables
+        context = self._apply_context
+        tables = self._apply_context.tables
         ordering = tables.kept.ordering
         if command.owner not in tables.up:
             return context.dead()
@@ -65,8 +66,16 @@ class OrderingRules:
 
 def first_with_key(archive: Archive, request: ExtendedEntrusted) -> int:
     """Return the publication id of the stored event with the request's key, or 0 if there is none."""
-    for ring in request.rings if request.key else ():
-        for match in (JOBS, FAILED_JOBS, JOB_KEYS) if ring.match == JOBS else (ring.match,) if ring.ordered else ():
+    if not request.key:
+        return 0
+    for ring in request.rings:
+        if ring.match == JOBS:
+            matches: tuple[str, ...] = (JOBS, FAILED_JOBS, JOB_KEYS)
+        elif ring.ordered:
+            matches = (ring.match,)
+        else:
+            continue
+        for match in matches:
             history = archive.histories.get((match, ring.topic))
             if history is not None and (first := history.keys.get(request.key)):
                 return first
@@ -75,10 +84,12 @@ def first_with_key(archive: Archive, request: ExtendedEntrusted) -> int:
 
 def stored_event(context: ApplyContext, index: int, place: int, request: ExtendedEntrusted) -> StoredEvent:
     """Return the event to store. If it enters an ordered history, number it, and make that history record losses."""
-    kept, is_ordered = context.tables.kept, False
+    kept = context.tables.kept
+    is_ordered = False
     for ring in request.rings:
         if ring.ordered:
-            is_ordered, history = True, kept.in_realm(request.realm).history(ring.match, ring.topic)
+            is_ordered = True
+            history = kept.in_realm(request.realm).history(ring.match, ring.topic)
             if history.losses is None:
                 history.losses = Losses(ring.bytes_max, kept.ordering.floor, kept.ordering.floor)
             history.losses.bytes_max = ring.bytes_max

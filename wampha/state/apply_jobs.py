@@ -69,7 +69,8 @@ def job_at(history: History, index: int, place: int) -> StoredEvent | None:
 
 def queue_bytes(archive: Archive, queue: str) -> int:
     """Return the size of a queue's waiting, running and failed jobs."""
-    jobs, failed = archive.histories.get((JOBS, queue)), archive.histories.get((FAILED_JOBS, queue))
+    jobs = archive.histories.get((JOBS, queue))
+    failed = archive.histories.get((FAILED_JOBS, queue))
     return (jobs.bytes if jobs else 0) + (failed.bytes if failed else 0)
 
 

@@ -132,10 +132,12 @@ def _summary(result: Json) -> str:
 
 def await_journals(where: str | Path, login: OperatorLogin | None, erased: int) -> Copies:
     """Wait until each voter that can has rewritten its journal after the deletion with the number `erased`."""
-    began, has_noted = time.monotonic(), False
+    began = time.monotonic()
+    has_noted = False
     heard: dict[str, float] = {}  # voter -> when it last answered
     while True:
-        status, now = fetch_status(where, login), time.monotonic()
+        status = fetch_status(where, login)
+        now = time.monotonic()
         heard.update((node["name"], now) for node in status["nodes"])
         slow = [name for name in status["missing"] if now - heard.get(name, began) < _SILENT_S]
         copies = _copies(status, erased, slow)
@@ -148,7 +150,8 @@ def await_journals(where: str | Path, login: OperatorLogin | None, erased: int) 
 
 
 def _copies(status: ClusterReport, erased: int, slow: list[str]) -> Copies:
-    copies, nodes = Copies(), {node["name"]: node for node in status["nodes"]}
+    copies = Copies()
+    nodes = {node["name"]: node for node in status["nodes"]}
     for name in dict.fromkeys((*status["voters"], *nodes)):
         if name not in nodes:
             (copies.pending if name in slow else copies.absent).append(name)

@@ -104,8 +104,10 @@ class StoredDeletion:
             match is not None and (uri is None or (match, uri) == (BELOW, "") or match not in (*MATCHES, BELOW))
         ):
             return text(_USAGE, HTTPStatus.BAD_REQUEST)
-        kept, rules = self._ledger.tables.kept, self._router.rules_of(realm)
-        archive, has_data = kept.of(realm), any(self._router.erasures.amount(Target(realm)))
+        kept = self._ledger.tables.kept
+        rules = self._router.rules_of(realm)
+        archive = kept.of(realm)
+        has_data = any(self._router.erasures.amount(Target(realm)))
         is_repeated = kept.was_erased_last(realm)
         if rules is None and archive is None and not has_data and not is_repeated:
             return _not_found(f"Realm {realm!r} is not configured and has no stored data.")

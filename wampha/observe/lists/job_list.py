@@ -124,7 +124,8 @@ class JobList:
 
     def _unfinished(self, queues: Sequence[Queue], reports: _Reports, reader: JobReader) -> list[_Json]:
         """Return the reported jobs, and the oldest ones of each queue without a report."""
-        rows, share = [], max(1, ROWS_MAX // max(1, sum(1 for queue in queues if queue.waiting)))
+        rows = []
+        share = max(1, ROWS_MAX // max(1, sum(1 for queue in queues if queue.waiting)))
         for queue in queues:
             jobs = jobs_in(self._ledger, queue.key, JOBS)
             if queue.key not in reports:
@@ -152,7 +153,8 @@ class JobList:
 
     def _on_job(self, request: HttpRequest, respond: Respond) -> None:
         realm, name, given = (request.query.get(key, "") for key in ("realm", "queue", "job"))
-        queue, reader = QueueKey(realm, name), JobReader(True, request.operator)
+        queue = QueueKey(realm, name)
+        reader = JobReader(True, request.operator)
 
         def on_report(event: KeptEvent, report: JobReport | None) -> None:
             respond(json(self._row(queue, event, report, reader) | self._arguments(queue, event, reader)))

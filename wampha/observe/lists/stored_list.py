@@ -91,7 +91,8 @@ class StoredList:
         self._searches.start(scan(), wanted=query.wanted, done=done)
 
     def _scan(self, query: ListQuery) -> Scan:
-        sort, total = STORED_SORTS[query.sort], 0
+        sort = STORED_SORTS[query.sort]
+        total = 0
         first = _FirstRows(sort, query.limit)
         views: list[View] = []  # they keep the parts unchanged
         parts: list[tuple[tuple[int, str], str, Part]] = []  # (no row of the part sorts before this, realm, part)

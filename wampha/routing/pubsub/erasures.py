@@ -145,7 +145,8 @@ class Erasures(Part):
 
     def _unqueue(self, target: Target, last: int, done: Done) -> Steps:
         """Remove the target's queued events up to the serial `last`. Then search again, since a group moves them."""
-        table, requests = self._ledger.tables.kept.inboxes.get(target.realm), list[Trim]()
+        table = self._ledger.tables.kept.inboxes.get(target.realm)
+        requests = list[Trim]()
         if table is not None and last and self._posting.may_extend:
             yield from _find_queued(table, target, last, requests)
         if requests:
@@ -169,7 +170,8 @@ class Erasures(Part):
         if outcome is Outcome.OK and table is not None:
             queues = (each for each in table.inboxes.values() if each.count)
             self._posting.report(News(dropped=[(table.realm, each.name, each.count, "erased") for each in queues]))
-        index, archive = max((kept.erased, *kept.spared)), kept.of(target.realm)
+        index = max((kept.erased, *kept.spared))
+        archive = kept.of(target.realm)
         if is_last and archive and target.match in (EXACT, BELOW) and not target.publication:
             is_last = all(left.index > index for _, left in selected(archive, *target[1:4]))  # the count may have grown
         if outcome is Outcome.OK and not is_last:
@@ -190,14 +192,17 @@ def _count_retained(table: RetainedTable, target: Target) -> int:
 
 def _find_queued(table: InboxTable, target: Target, last: int, requests: list[Trim]) -> Steps:
     """Add the requests that remove a target's events from all queues."""
-    matches, found = matcher(PREFIX if target.match == BELOW else target.match, target.topic), set[int]()
+    matches = matcher(PREFIX if target.match == BELOW else target.match, target.topic)
+    found = set[int]()
     for number, serial in enumerate(list(table.events), 1):
         stored = table.events.get(serial) if serial <= last else None
         if stored and matches(stored.event.topic) and target.publication in (0, stored.event.publication):
             found.add(serial)
         if not number % _STEP_EVENTS:
             yield None
-    for inbox in list(table.inboxes.values()) if found else ():
+    if not found:
+        return
+    for inbox in list(table.inboxes.values()):
         if inbox.count:
             serials = sorted(found.intersection(inbox.queue[inbox.head :]))
             requests += removals(table.realm, inbox.name, serials, "erased")

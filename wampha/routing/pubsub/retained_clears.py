@@ -56,7 +56,8 @@ class RetainedClears(Part):
     def reset(self) -> None:
         """Drop all deletions. Called when the cluster has declared this node dead."""
         self._waiting.clear()
-        self._under_way, self._is_starting = 0, False
+        self._under_way = 0
+        self._is_starting = False
 
     def _start_soon(self) -> None:
         if self._waiting and not self._is_starting:

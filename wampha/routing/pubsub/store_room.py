@@ -64,7 +64,8 @@ class StoreRoom(Part):
 
     def stores(self, rules_of: Callable[[str], RealmRules | None]) -> list[Store]:
         """Describe the stores for the metrics and the dashboard."""
-        kept, found = self._ports.ledger.tables.kept, dict[tuple[str, str], Store]()
+        kept = self._ports.ledger.tables.kept
+        found = dict[tuple[str, str], Store]()
 
         def add(rules: RealmRules | None, name: str, size: int, size_max: int, dropped: int) -> None:
             key = (rules.template or rules.name if rules else "", name)
@@ -92,13 +93,17 @@ class StoreRoom(Part):
         return True
 
     def ticked(self) -> None:
-        ledger, now = self._ports.ledger, self._ports.clock.now()
+        ledger = self._ports.ledger
+        now = self._ports.clock.now()
         if now < self._count_at or not ledger.serving():
             return
         stored = ledger.tables.kept.total_bytes()
-        self._count_at, self.peak = now + _REST_S * len(ledger.tables.kept.archives), max(self.peak, stored)
+        self._count_at = now + _REST_S * len(ledger.tables.kept.archives)
+        self.peak = max(self.peak, stored)
         if now >= self._read_at and (stored > _SLACK_BYTES or self.refusal):
-            former, self._own, self._read_at = self._own, self._measure(), now + _READING_S
+            former = self._own
+            self._own = self._measure()
+            self._read_at = now + _READING_S
             if now >= self._repeat_at or min(former, self._own) < stored + _NEAR_BYTES:
                 self._repeat_at = now + _REPEAT_S
                 self._queries.ask(StoreCeiling(ledger.owner.name, self._own), lambda _: None, is_limited=False)
@@ -108,9 +113,11 @@ class StoreRoom(Part):
 
     def _measure(self) -> float:
         """Return this process's ceiling. It keeps the reserve for clients, and as much again for copying the store."""
-        ledger, share = self._ports.ledger, self._ports.limits.memory_reserved_percent / 100
+        ledger = self._ports.ledger
+        share = self._ports.limits.memory_reserved_percent / 100
         self._workers.update(each.name for each in ledger.tables.up if node_of(each.name) == node_of(ledger.owner.name))
-        copies, ceiling = max(1, len(self._workers)), math.inf
+        copies = max(1, len(self._workers))
+        ceiling = math.inf
         for limit, free in self.read_memory() if share else ():
             spare = (free - limit * share - min(limit * share, self.peak * copies / 4)) / copies
             room = self.peak + _SLACK_BYTES + max(0, spare) / MEMORY_PER_STORED_BYTE

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cache, cached_property, partial
 from typing import Final, NamedTuple
 
 from wampha.limits import Limits, LiveLimits
@@ -33,7 +33,8 @@ class RealmStores:
         self.histories: Final = _widest_histories(files.values())
         self.queues: Final = _widest_queues(files.values())
         self.has_extended: Final = ExtendedRing in map(type, self.histories)
-        self.event_limits: Final = _widest_event_limits(files.values())  # history -> the size of its largest event
+        self.event_limits: Final = _widest_event_limits(files.values())  # by history, if it has one
+        self.event_bytes_max: Final = cache(partial(_event_bytes_max, self.event_limits))  # each ordered event asks
         self.examines_events: Final = self.has_extended or bool(self.event_limits)
         self.ordered: Final[dict[ExtendedRing, frozenset[bytes]]] = {}  # history -> its names in declarations
         for ring in self.histories:
@@ -47,12 +48,6 @@ class RealmStores:
         for ring in self.histories:
             index.add(ring.match, ring.topic, ring)
         return index
-
-    def event_bytes_max(self, ring: Ring) -> int:
-        """Return the size of the largest event that a history can take, before it is numbered."""
-        is_ordered = isinstance(ring, ExtendedRing) and ring.ordered
-        room = ring.bytes_max - NUMBER_BYTES if is_ordered else ring.bytes_max
-        return min(room, self.event_limits.get((ring.match, ring.topic), room))
 
     def replacing(self, pattern: Pattern) -> list[Ring]:
         """Return the histories that overlap this pattern in the files that lack it."""
@@ -227,6 +222,13 @@ def _widest_event_limits(sections: Iterable[Section]) -> dict[Pattern, int]:
             size = limits.get(pattern, 0)
             sizes[pattern] = _higher(size, sizes.get(pattern, size))
     return {pattern: size for pattern, size in sizes.items() if size}
+
+
+def _event_bytes_max(event_limits: Mapping[Pattern, int], ring: Ring) -> int:
+    """Return the size of the largest event that a history can take, before it is numbered."""
+    is_ordered = isinstance(ring, ExtendedRing) and ring.ordered
+    room = ring.bytes_max - NUMBER_BYTES if is_ordered else ring.bytes_max
+    return min(room, event_limits.get((ring.match, ring.topic), room))
 
 
 def _higher(first: int, second: int) -> int:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from tests.support.core import FakeClock, auth_for
+from tests.support.core import ALL, FakeClock, auth_for
 from tests.support.mqtt import DISCONNECT, PUBACK, SUBACK, Message, Reply, connect_packet, publish_packet
 from tests.support.mqtt_node import MqttNode, held_bytes
 from tests.support.mqtt_packets import subscribe
+from wampha.auth.steps import ProcedureResult
 from wampha.limits import KIB, Limits
 from wampha.mqtt import repeats
 from wampha.mqtt.repeats import Repeats
@@ -130,6 +133,18 @@ def test_a_filter_that_is_refused_late_leaves_no_subscription():
         assert client.reply(SUBACK).reasons == (0, 0x97)
         node.pass_time(0.2)
         assert client.pending() == [] and sorted(session.subscriptions.values()) == ["a.", "b", "c"]
+
+
+@pytest.mark.parametrize("error", ["app.bad_address", "wamp.error.runtime_error"])
+def test_the_log_omits_the_text_of_a_payload_check(error):
+    node = MqttNode(permissions=[replace(ALL, payload="wampha.x.check")])
+    refusal = ProcedureResult(error=error, text="ann@example.com is no address")
+    node.core.router.local_procedures.replace("wampha.x.", {"check": lambda _, answer: answer(refusal)})
+    node.connect(version=4, will=Message("a", b"x"))
+    with node.connect() as client:
+        assert client.publish("a") != 0
+    assert [each["request"] for each in node.audited("mqtt_refused")] == ["will", "PUBLISH"]
+    assert "example.com" not in str(node.core.audit)
 
 
 def test_a_will_above_the_limit_is_a_lasting_refusal_and_a_full_realm_is_not():

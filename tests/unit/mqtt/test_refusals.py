@@ -141,8 +141,8 @@ def test_the_log_omits_the_text_of_a_payload_check(error):
     refusal = ProcedureResult(error=error, text="ann@example.com is no address")
     node.core.router.local_procedures.replace("wampha.x.", {"check": lambda _, answer: answer(refusal)})
     node.connect(version=4, will=Message("a", b"x"))
-    with node.connect() as client:
-        assert client.publish("a") != 0
+    with node.connect(version=5) as client:
+        assert client.publish("a", qos=1) != 0
     assert [each["request"] for each in node.audited("mqtt_refused")] == ["will", "PUBLISH"]
     assert "example.com" not in str(node.core.audit)
 

@@ -95,6 +95,21 @@ def test_a_topic_that_empties_a_tenants_history_is_named_in_the_log_but_not_in_t
     assert stored(world, realm="app")["largest"] == []
 
 
+def test_the_note_on_blocked_expiry_names_no_tenant():
+    world = World("a", realm=realm_with())
+    world.reload("a", realm_with(), realm_templates=[realm_with(name="tenants.*", history=[ROOMS])])
+    world.run(0.5)
+    client = world.client("a", realm="tenants.acme")
+    for topic in ("room.us.1", "room.eu.1"):
+        world.publish(client, topic=topic)
+    narrowed = realm_with(name="tenants.*", history=[{"uri": "room.eu.*", "age_s": 1}])
+    world.reload("a", realm_with(), realm_templates=[narrowed])
+    world.run(20, 1.0)
+    (note,) = world["a"].counters.problems.current()
+    assert "--realm REALM --history room. " in note.message
+    assert "acme" not in str(note)
+
+
 def test_ordinary_turnover_is_no_note_and_only_a_new_largest_user_is_logged_again():
     world = World("a", realm=realm_with(history=[ROOMS | {"limit": 10}]))
     for name in ("ann", "ann", "bob"):

@@ -268,6 +268,9 @@ def test_a_full_callee_slows_the_uploader_but_not_an_ordinary_user(home: str) ->
     assert accepted(ordinary, 20, payload=SMALL) == 20
     assert accepted(ordinary, 1000, payload=SMALL) < 200, "a flood of small calls waits too"
     assert uploader.authid in notes(cluster["a"])[0]
+    run(cluster, 2.25)
+    assert accepted(uploader, 10) == 1, "a connection that stays full starves no user"
+    fill(cluster, callee, 32 * MIB)
     stall(cluster, uploader, 2 * STALL_S)
     fill(cluster, callee, 0)
     assert accepted(uploader, 10) == 10

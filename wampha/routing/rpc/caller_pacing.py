@@ -25,6 +25,7 @@ from wampha.state.tables import Callee
 STALL_S: Final = 5.0  # without any room; well below the default time after which a callee counts as not reading
 _RESERVE: Final = 2  # the multiple of a limit for the calls that other calls may depend on
 _ALLOWANCE_BYTES: Final = 16 * KIB  # each user may add this much to a full connection, so ordinary calls don't wait
+_RENEWAL_S: Final = 2.0  # of the allowances, so that callers with a reserve cannot starve the others
 _CALL_OVERHEAD_BYTES: Final = 100  # of a queued INVOCATION
 _RETRY_S: Final = 0.05
 _REST_S: Final = 0.0005  # between two retries, for each waiting caller; far more than the cost of its retry
@@ -56,12 +57,20 @@ class _Wait:
     retried_at: float | None = None  # set from the time that the caller may try again until it does
 
 
+@attrs.define
+class _Allowances:
+    """The bytes that each user has added to one full connection."""
+
+    since: float
+    used: Counter[CallingUser] = attrs.Factory(Counter)
+
+
 class CallerPacing(Part):
     """Decides which of this node's callers must wait before their next call, in all realms."""
 
     def __init__(self, ports: Ports, call_bytes: CallBytes, connections: FullConnections) -> None:
         self._waits: Final[dict[Session, _Wait]] = {}  # by caller, oldest first
-        self._added: Final[dict[int, Counter[CallingUser]]] = {}  # full callee's session id -> user -> bytes since
+        self._allowances: Final[dict[int, _Allowances]] = {}  # by the full callee's session id
         self._reported_at: Final[dict[Cause, float]] = {}
         self._bytes: Final = call_bytes
         self._connections: Final = connections
@@ -93,8 +102,8 @@ class CallerPacing(Part):
     def note_sent(self, caller: Session, call: Call, callee: Callee) -> None:
         """Count an admitted call toward its user's allowance, if the callee's connection is full."""
         if self._connections.level(callee):
-            added = self._added.setdefault(callee.session, Counter())
-            added[CallingUser.of(caller)] += _CALL_OVERHEAD_BYTES + len(call.payload.data)
+            allowances = self._allowances.setdefault(callee.session, _Allowances(self._clock.now()))
+            allowances.used[CallingUser.of(caller)] += _CALL_OVERHEAD_BYTES + len(call.payload.data)
             self._schedule()
 
     # ---- the limits
@@ -113,9 +122,9 @@ class CallerPacing(Part):
     def _overfills(self, caller: Session, callee: Callee) -> bool:
         """Return True if the callee's connection is full, and the caller's user has used its allowance there."""
         level_max = OVERFULL if caller.invocations else FULL
-        if self._connections.level(callee) < level_max or callee.session not in self._added:
+        if self._connections.level(callee) < level_max or callee.session not in self._allowances:
             return False
-        return self._added[callee.session][CallingUser.of(caller)] >= _ALLOWANCE_BYTES
+        return self._allowances[callee.session].used[CallingUser.of(caller)] >= _ALLOWANCE_BYTES
 
     def _exceeds_own_limit(self, caller: Session) -> bool:
         limit = caller.bounds.calls_bytes
@@ -162,15 +171,14 @@ class CallerPacing(Part):
             del self._waits[caller]
 
     def _schedule(self) -> None:
-        if self._timer is None and (self._waits or self._added):
+        if self._timer is None and (self._waits or self._allowances):
             self._timer = self._clock.call_later(_RETRY_S + _REST_S * len(self._waits), self._retry)
 
     def _retry(self) -> None:
-        """Let the waiting callers try again, oldest first, and renew the allowances at callees that have room."""
+        """Let the waiting callers try again, oldest first."""
         self._timer = None
         now = self._clock.now()
-        for session_id in self._added.keys() - self._connections.levels.keys():
-            del self._added[session_id]
+        self._renew_allowances(now)
         for caller, wait in list(self._waits.items()):
             if wait.retried_at is None:
                 wait.retried_at = now
@@ -178,6 +186,13 @@ class CallerPacing(Part):
                 del self._waits[caller]
             self._outbox.unblock(caller)
         self._schedule()
+
+    def _renew_allowances(self, now: float) -> None:
+        for session_id, allowances in list(self._allowances.items()):
+            level = self._connections.levels.get(session_id, 0)
+            is_due = level < OVERFULL and now >= allowances.since + _RENEWAL_S
+            if is_due or not level:
+                del self._allowances[session_id]
 
     def stop(self) -> None:
         if self._timer is not None:

@@ -96,9 +96,11 @@ class Operators:
 
         The `overview` and `private` routes need a login. `public_overview` opens the former to everyone.
         """
+        if self._rules.public_overview:
+            public = {**public, **overview}
         return {
             **wrapped({**overview, **private}, self._checked),
-            **wrapped({**public, **overview} if self._rules.public_overview else public, self._checked, "GET"),
+            **wrapped(public, self._checked, "GET"),
             "/login": {"GET": self._describe, "POST": self._log_in},
             "/logout": {"POST": self._log_out},
         }
@@ -147,8 +149,10 @@ class Operators:
         login = self._logins.get(_key(request.token)) if request.secure else None
         if login is not None and self._is_valid(login):
             return request._replace(operator=login.account.operator, login=login.lifetime)
-        local = self._rules.local if request.secure and is_loopback(request.peer.host) else None
-        return request._replace(operator=local.operator) if local else request
+        local = self._rules.local
+        if local and request.secure and is_loopback(request.peer.host):
+            return request._replace(operator=local.operator)
+        return request
 
     def _is_valid(self, login: _Login) -> bool:
         if isinstance(login.account, TokenAccount):
@@ -162,9 +166,9 @@ class Operators:
         found = self._identified(request).operator
         operator = found and self._operator_json(found)
         fields = {"public_overview": self._rules.public_overview, "operator": operator}
-        describe_login(
-            request, respond, configured=True, **fields, **({"tokens": True} if self._rules.token_access else {})
-        )
+        if self._rules.token_access:
+            fields["tokens"] = True
+        describe_login(request, respond, configured=True, **fields)
 
     def _operator_json(self, operator: Operator) -> dict[str, Any]:
         realms = [operator.realm] if operator.realm else self._router.realms_with_role(operator.role or "")

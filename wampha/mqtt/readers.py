@@ -70,7 +70,9 @@ class Readers:
         own = self._own.roles_in(session.realm).get(session.authrole)
 
         def differs(other: ReadRules) -> bool:
-            return other.omitted != self._own.omitted or any(each != own for each in self._roles_at(other, session))
+            if other.omitted != self._own.omitted:
+                return True
+            return any(role != own for role in self._roles_at(other, session))
 
         return [*self._nodes(differs), *self._stores.unknown]
 
@@ -97,7 +99,10 @@ class Readers:
         """Return the roles that another node gives the session's user in place of its role here."""
         here = self._own.roles_of(session.grant.authmethod, session.authid)
         there = other.roles_of(session.grant.authmethod, session.authid)
-        return there - here if session.authrole in here - there else frozenset()
+        loses_role = session.authrole in here and session.authrole not in there
+        if loses_role:
+            return there - here
+        return frozenset()
 
     def _roles_at(self, other: ReadRules, session: Session) -> list[ReadingRole]:
         roles = other.roles_in(session.realm)
@@ -124,9 +129,14 @@ def outlives_role(session: Session) -> bool:
     return User.of(session.grant).kind is Name.VERIFIED
 
 
+def _role_of(inbox: Inbox) -> str:
+    _, role, _, _ = inbox.user
+    return role
+
+
 def _not_permitted(roles: Mapping[str, ReadingRole], topic: str, inboxes: Collection[Inbox]) -> list[Inbox]:
     """Return the sessions' inboxes, except those that have one of these roles and its permission for the topic."""
-    with_other_roles = [each for each in inboxes if each.user[1] not in roles]
+    with_other_roles = [each for each in inboxes if _role_of(each) not in roles]
     return with_other_roles + _denied(roles, topic, inboxes)
 
 
@@ -135,7 +145,7 @@ def _denied(
 ) -> list[Inbox]:
     """Return the sessions' inboxes that have one of these roles, and lack its static permission for the topic."""
     denying = {}
-    for name in {each.user[1] for each in inboxes}:
+    for name in {_role_of(each) for each in inboxes}:
         fixed = roles[name].fixed if name in roles else None
         if fixed is not None and not fixed.may_receive(topic):  # without names, it permits only what all names may do
             denying[name] = fixed
@@ -147,11 +157,15 @@ def _denied(
     found = []
     for each in inboxes:
         authid, role_name, kind, _ = each.user
-        if each.holder and role_name in denying:
-            key = (role_name, kind, authid in names and authid, each.name in names and each.name)
-            if key not in verdicts:
-                own = denying[role_name].for_name("" if kind == Name.UNVERIFIED else authid, name_in_uris, each.name)
-                verdicts[key] = own.may_receive(topic)
-            if not verdicts[key]:
-                found.append(each)
+        if not each.holder or role_name not in denying:
+            continue
+        named_user = authid if authid in names else None
+        named_client = each.name if each.name in names else None
+        key = (role_name, kind, named_user, named_client)
+        if key not in verdicts:
+            verified_name = "" if kind == Name.UNVERIFIED else authid
+            own = denying[role_name].for_name(verified_name, name_in_uris, each.name)
+            verdicts[key] = own.may_receive(topic)
+        if not verdicts[key]:
+            found.append(each)
     return found

@@ -96,8 +96,10 @@ class ExpiryWatch:
 def _warning(use: str, expiry: Expiry, now: float) -> str:
     what, effect = _TEXTS[use]
     expires_at = expiry.expires_at
-    if expiry.ca_of:
-        what, effect = _CLIENT_CA if expiry.ca_of == "client_ca" else (f"the CA of {what}", effect)
+    if expiry.ca_of == "client_ca":
+        what, effect = _CLIENT_CA
+    elif expiry.ca_of:
+        what = f"the CA of {what}"
     when = f"{datetime.fromtimestamp(expires_at, UTC):%Y-%m-%d %H:%M} UTC"
     state = f"expired on {when}, {effect}" if expires_at <= now else f"expires on {when}"
     return f"{what} {state}; {_REMEDY}"

@@ -130,13 +130,18 @@ class DecoyKey:
 
 def _needs_key(auth: Auth) -> bool:
     """Return True if a login method in `auth` needs the decoy key to answer an unknown authid like a known one."""
-    tickets = auth.ticket.principals.values() if auth.ticket else ()
-    users = auth.wampcra.users.values() if auth.wampcra else ()
-    return (
-        auth.scram is not None
-        or (auth.wampcra is not None and (len({user.role for user in users}) != 1 or any(user.salt for user in users)))
-        or len({(each.ticket_hash or "").rsplit("$", 2)[0] for each in tickets}) > 1
-    )
+    if auth.scram is not None:
+        return True
+    if auth.wampcra is not None:
+        users = auth.wampcra.users.values()
+        roles = {user.role for user in users}
+        if len(roles) != 1 or any(user.salt for user in users):
+            return True
+    if auth.ticket is None:
+        return False
+    hashes = [principal.ticket_hash or "" for principal in auth.ticket.principals.values()]
+    cost_settings = {each.rsplit("$", 2)[0] for each in hashes}
+    return len(cost_settings) > 1
 
 
 def _secrets(auth: Auth) -> list[str]:
@@ -156,7 +161,10 @@ def _stretched(name: str, secret: bytes) -> bytes:
 def _directory(settings: Settings) -> Path:
     """Return the key file's directory: `node.data_dir`, else systemd's state directory, else the user's."""
     own = settings.node.data_dir or os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
-    return Path(own) if own else Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "wampha")
+    if own:
+        return Path(own)
+    state_home = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state"
+    return Path(state_home, "wampha")
 
 
 def _read_or_create(path: Path, dated: bytes) -> bytes:

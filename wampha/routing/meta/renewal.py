@@ -89,12 +89,7 @@ class RenewalApi:
             asked = AuthCall(step, lambda result: self._advance(session, steps, attempt, result))
             self._authentication.questions.ask(asked)
             return
-        if isinstance(step, Grant):
-            cause = _difference(session, step)
-        else:  # any other step would compare a principal's ticket, which never expires
-            cause = "" if isinstance(step, SessionRefused) else "the ticket is not one that expires"
-        outcome = LoginFailed(NotAuthorized.uri, _REFUSED, cause) if cause else step
-        assert isinstance(outcome, Grant | SessionRefused), "all other steps have a cause"
+        outcome = _outcome(session, step)
         if attempt is not None:
             self._authentication.limits.end(attempt, failed=isinstance(outcome, LoginFailed))
         self._finish(session, outcome)
@@ -122,6 +117,17 @@ class RenewalApi:
         return self._session_manager.expiries.watch(session)
 
 
+def _outcome(session: Session, step: object) -> Grant | SessionRefused:
+    """Return the result of a renewal whose login has reached this step."""
+    if isinstance(step, SessionRefused):
+        return step
+    if not isinstance(step, Grant):  # any other step would compare a principal's ticket, which never expires
+        return LoginFailed(NotAuthorized.uri, _REFUSED, "the ticket is not one that expires")
+    if cause := _difference(session, step):
+        return LoginFailed(NotAuthorized.uri, _REFUSED, cause)
+    return step
+
+
 def _difference(session: Session, grant: Grant) -> str:
     """Return why `grant` cannot extend the session's login, for the log, or "" if it can."""
     old = session.grant.proved
@@ -131,7 +137,10 @@ def _difference(session: Session, grant: Grant) -> str:
         return f"the new ticket is for authid {grant.authid!r} with role {grant.authrole!r}"
     if isinstance(grant, RealmGrant) and grant.realm != session.realm:
         return f"the new ticket is for realm {grant.realm!r}"
-    if (old.standing == DYNAMIC_DIGEST) != (new.standing == DYNAMIC_DIGEST) or session.grant.verified > grant.verified:
+    was_dynamic = old.standing == DYNAMIC_DIGEST
+    is_dynamic = new.standing == DYNAMIC_DIGEST
+    loses_verification = session.grant.verified and not grant.verified
+    if was_dynamic != is_dynamic or loses_verification:
         return "the new ticket has another issuer"
     if session.resumable and old.standing != new.standing:  # only the client has the key of the login's evidence
         return "the new ticket has another audience or entry of `roles`, which the resume token does not cover"

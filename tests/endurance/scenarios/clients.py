@@ -7,7 +7,9 @@ from typing import Final
 
 from tests.endurance.connections import Way
 from tests.endurance.scenario import Row, Rows, Setup, Size, Step
+from tests.endurance.sharing.careless import CARELESS
 from tests.endurance.watches import bursts as work
+from tests.endurance.watches.careless import GROWTH_MB_MAX, CarelessClients, wait_s_max
 from tests.endurance.watches.churn import Churn
 from tests.endurance.watches.large import LargeMessages
 from tests.endurance.watches.leavers import Leavers
@@ -86,4 +88,25 @@ def large_messages(size: Size) -> Rows:
         yield Row(Setup(voters), [LargeMessages(*ways, size((2,), (1, 4, 8, 16)), size(1, 5))], _ONCE, title=title)
 
 
-ALL: Final = (churn, leavers, reconnects, rude, plugins, rolling_restart, slow_clients, bursts, large_messages)
+def careless(size: Size) -> Rows:
+    """An ordinary user may wait for two of the careless client's calls."""
+    setup = Setup(workers=dict.fromkeys(size("a", "abc"), 2), election_timeout_s=size(2, None))
+    steps = [
+        Step("none", "a", case=case, goals={"longest wait": wait_s_max(case), "largest growth": GROWTH_MB_MAX})
+        for case in CARELESS
+    ]
+    yield Row(setup, [CarelessClients(size(1, 10))], steps)
+
+
+ALL: Final = (
+    careless,
+    churn,
+    leavers,
+    reconnects,
+    rude,
+    plugins,
+    rolling_restart,
+    slow_clients,
+    bursts,
+    large_messages,
+)

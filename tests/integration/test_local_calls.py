@@ -55,7 +55,8 @@ def test_calls_stay_on_their_node_beside_an_older_one_and_leave_a_stuck_backend(
         eventually(lambda: shares(caller, backends, 10) == {"a": 10}, 30, "local calls")
         caller.start(CALL, {}, "app.work", [])
         backends["a"].next(INVOCATION)  # it never answers this call
-        eventually(lambda: shares(caller, backends, 10) == {"b": 10}, 30, "calls at the other node")
+        # Each answer shows that the backend works, so the attempts need pauses.
+        eventually(lambda: shares(caller, backends, 10) == {"b": 10}, 30, "calls at the other node", poll_s=0.5)
 
 
 def test_each_worker_keeps_its_calls(tmp_path):

@@ -77,6 +77,20 @@ def test_a_short_pause_does_not_scatter_quick_calls():
     assert burst(shop, "a", 100) == [104, 0, 0]
 
 
+def test_a_backlog_of_quick_calls_spills_over_although_few_are_recorded():
+    shop = Shop(**LOCAL)
+    for _ in range(4):  # a call needs about 0.5 ms
+        for _ in range(200):
+            shop.send()
+        shop.run(0.05)
+        assert sum(len(shop.work(copy)) for copy in shop.copies) == 200
+    assert burst(shop, "a", 100) == [100, 0, 0]
+    for _ in range(1000):
+        shop.send()
+    shop.run(0.05)
+    assert burst(shop, "a", 10)[0] == 1000
+
+
 def test_a_first_burst_is_spread_because_its_calls_may_be_long():
     assert min(burst(Shop(**LOCAL), "a", 35)) >= 10
 
@@ -166,3 +180,32 @@ def test_a_full_copy_spills_over_and_the_queue_feeds_all():
     serial = Serial(Shop(concurrency=1, queue=10, **LOCAL), (4, 1, 1))
     serial.run(40, "a", running=12)
     assert serial.done == [10, 40, 40]
+
+
+def test_a_distant_copy_gets_no_calls_that_would_end_sooner_here():
+    shop = Shop("ab", **LOCAL)
+    near, far = shop.copies
+    for _ in range(50):
+        shop.send()
+    shop.run(0.1)
+    shop.work(near)
+    shop.run(0.1)
+    assert len(shop.work(far)) >= 15
+    assert burst(shop, "a", 20) == [20, 0]
+
+
+def test_a_node_forgets_the_plans_of_ended_registrations():
+    shop = Shop("bc")
+    for number in range(20):
+        for copy in shop.copies:
+            copy.register(f"q{number}", invoke="first")
+        shop.cluster.settle()
+        (registration,) = {copy.one().registration for copy in shop.copies}
+        shop.callers["a"].call(f"q{number}")
+        shop.work(shop.copies[0])
+        for copy in shop.copies:
+            copy.unregister(registration)
+        shop.run(0.1)
+        for copy in shop.copies:
+            copy.take()
+    assert 0 < len(shop.cluster["a"].router._realms["realm1"].dealer.choice._plans) <= 5

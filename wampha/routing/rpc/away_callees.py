@@ -87,6 +87,14 @@ class AwayCallees(Part):
             return callee.session in self._local
         return callee.owner in self._remote and callee.session in self._remote[callee.owner][0]
 
+    def are_all_usable(self) -> bool:
+        """Return True if no callee on any node can be away or unresponsive."""
+        return not (self._local or self._remote or self._unresponsive)
+
+    def is_usable_here(self, callee: Callee) -> bool:
+        """Return True if a callee on this node is neither away nor unresponsive."""
+        return callee.session not in self._local and callee.session not in self._unresponsive
+
     def has_reports(self) -> bool:
         """Return True if some callee may be unresponsive."""
         return bool(self._unresponsive or self._reports)

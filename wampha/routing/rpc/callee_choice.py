@@ -6,11 +6,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+import attrs
+
+from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.invocation_policy import SPREADING, RoundRobin, has_limits
 from wampha.routing.rpc.local_preference import LocalPreference
 from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.rules.procedure_rules import ProcedureRules
 from wampha.routing.sessions.callee_record import (
     DOUBT_S,
     MANY,
@@ -25,12 +29,24 @@ from wampha.state.apply_registrations import SINGLE
 from wampha.state.tables import Callee, Registration
 
 
+@attrs.frozen(eq=False, repr=False)
+class _Plan:
+    """The facts about a registration that need not be derived again for each call."""
+
+    row: Registration
+    rules: ProcedureRules
+    is_spread: bool  # all callees are equal and have no limit, and all its calls have the same `balance`
+    is_balanced: bool
+    local: Callee | None  # the only callee on this node, if that is preferred
+
+
 class CalleeChoice:
     """Chooses the callees for the calls that this node's sessions make in one realm."""
 
     def __init__(self, ports: Ports, *, realm: str, away: AwayCallees, waits: WaitPolicy) -> None:
         self._records: Final[dict[int, CalleeRecord]] = defaultdict(CalleeRecord)  # by the callee's session id
         self._norms: Final[dict[int, ProcedureNorm]] = defaultdict(ProcedureNorm)  # by registration id
+        self._plans: Final[dict[int, _Plan]] = {}  # by registration id
         self._realm: Final = realm
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -166,6 +182,64 @@ class CalleeChoice:
 
     # ---- the choice
 
+    def take_usual(self, pending: PendingCall, row: Registration) -> Callee | None:
+        """Choose a callee and count the call there, like `healthy`, `choose` and `note_sent`, but with far less work.
+
+        Return None unless this is the usual case: no callee in question is away, failing or limited.
+        """
+        plan = self._plans.get(row.id)
+        if plan is None or plan.row is not row or plan.rules is not self._waits.rules:
+            plan = self._new_plan(row)
+        if not plan.is_spread or row.callees[-1].index > self._ledger.safe:
+            return None
+        if plan.local is not None:
+            return self._take_local(pending, row, plan.local)
+        if plan.is_balanced or not self._away.are_all_usable():
+            return None
+        callee = self._round_robin.continued(row) or self._by_policy(row, row.callees)
+        self._begin(pending, row, callee, self._clock.now(), False)
+        return callee
+
+    def _take_local(self, pending: PendingCall, row: Registration, local: Callee) -> Callee | None:
+        record = self._records[local.session]
+        if record.runs or not self._away.is_usable_here(local):
+            return None
+        now = self._clock.now()
+        pace = record.paces[row.id]
+        if self._preference.follows(pace, now):
+            return local
+        quicker = self._preference.quicker(row, local, row.callees, now)
+        if not quicker:
+            self._preference.let_lead(pace, self._begin(pending, row, local, now, True))
+            return local
+        if self._has_errors(row) or not self._away.are_all_usable():
+            return None
+        callee = self._by_policy(row, quicker)
+        self._begin(pending, row, callee, now, True)
+        return callee
+
+    def _by_policy(self, row: Registration, callees: Sequence[Callee]) -> Callee:
+        rows = self._ledger.tables.registrations[self._realm]
+        return self._round_robin.choose(row, callees, rows=rows, position=self._position)
+
+    def _new_plan(self, row: Registration) -> _Plan:
+        if len(self._plans) > 2 * len(self._ledger.tables.registrations[self._realm]):  # most of them have ended
+            self._plans.clear()
+        rules = self._waits.rules
+        entries = rules.of_registration(row.match, row.procedure)
+        is_balanced = any(each.least_busy for each in entries)
+        is_local = any(each.local for each in entries)
+        is_uniform = row.match == EXACT or not is_balanced
+        own = [callee for callee in row.callees if callee.owner == self._ledger.owner]
+        plan = self._plans[row.id] = _Plan(
+            row=row,
+            rules=rules,
+            is_spread=row.policy in SPREADING and is_uniform and not has_limits(row.callees),
+            is_balanced=is_balanced,
+            local=own[0] if is_local and len(own) == 1 else None,
+        )
+        return plan
+
     def choose(self, pending: PendingCall, row: Registration, callees: Sequence[Callee]) -> Callee:
         """Choose one of `callees`, a sorted subset of the registration's callees."""
         rows = self._ledger.tables.registrations.get(self._realm, ())
@@ -176,16 +250,15 @@ class CalleeChoice:
 
     def _best(
         self, pending: PendingCall, row: Registration, callees: Sequence[Callee], in_turn: Callee
-    ) -> list[Callee]:
+    ) -> Sequence[Callee]:
         """Return the callees that the procedure's `balance` prefers."""
         local = self._working_here(row, callees) if self._prefers_local(pending) else ()
         if not local:
             return self._least_busy(row, self._without_quick_failures(row, callees, in_turn))
         now = self._clock.now()
         nearest = self._preference.quickest(row, self._without_quick_failures(row, local, in_turn), now)
-        if self._preference.keeps_up(row, nearest[0], callees, now):
-            return nearest
-        return self._preference.quickest(row, self._without_quick_failures(row, callees, in_turn), now)
+        others = self._without_quick_failures(row, callees, in_turn)
+        return self._preference.quicker(row, nearest[0], others, now) or nearest
 
     def _working_here(self, row: Registration, callees: Sequence[Callee]) -> list[Callee]:
         """Return the callees on this node that respond and are not failing."""
@@ -213,17 +286,21 @@ class CalleeChoice:
 
     def note_sent(self, pending: PendingCall, row: Registration, callee: Callee) -> None:
         """Count a call of a shared procedure as running at `callee`. `Calls` records its end."""
-        if row.policy == SINGLE:
-            return
-        now = self._clock.now()
+        if row.policy != SINGLE:
+            self._begin(pending, row, callee, self._clock.now(), self._prefers_local(pending))
+
+    def _begin(
+        self, pending: PendingCall, row: Registration, callee: Callee, now: float, is_timed: bool
+    ) -> RunningCall:
         record = self._records[callee.session]
         record.begin(row.id, now)
-        pending.running = RunningCall(record, row.id, self._norms[row.id], now)
-        if self._prefers_local(pending):
-            record.time(pending.running)
+        running = pending.running = RunningCall(record, row.id, self._norms[row.id], now)
+        if is_timed:
+            record.paces[row.id].begin(running, record.running_of[row.id])
         if now >= self._prune_at:
             self._prune_at = now + MEMORY_S
             self._prune()
+        return running
 
     def _prune(self) -> None:
         """Forget the registrations and callees that have ended."""

@@ -494,6 +494,10 @@ class Dealer:
         """
         if (self._outages or registration.match != EXACT) and self._wait(pending, registration):
             return
+        if not (registration.callees[0].concurrency or pending.refusals or self._outages or self._full_callees):
+            usual = self.choice.take_usual(pending, registration)
+            if usual is not None and self._attempt_counted(pending, registration, usual, False):
+                return
         present = self._away.present(registration)
         listed: Sequence[Callee] = registration.callees
         avoids = self._outages and (self.waits.is_on(pending) or pending.caller.is_internal)
@@ -543,6 +547,9 @@ class Dealer:
         if pending.refusals is not None:
             pending.refusals.has_queue = has_queue
         self.choice.note_sent(pending, row, callee)
+        return self._attempt_counted(pending, row, callee, waits)
+
+    def _attempt_counted(self, pending: PendingCall, row: Registration, callee: Callee, waits: bool) -> bool:
         reason = self._try_callee(pending, row, callee, waits)
         if reason is None:
             return True

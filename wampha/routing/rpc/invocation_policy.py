@@ -86,6 +86,16 @@ class RoundRobin:
         self._last[registration.id] = chosen.index
         return chosen
 
+    def continued(self, registration: Registration) -> Callee | None:
+        """Choose among all callees like `choose`, but faster. Return None unless a round-robin cycle has begun."""
+        last = self._last.get(registration.id)
+        if last is None:
+            return None
+        callees = registration.callees
+        chosen = callees[bisect_right(callees, last, key=_index) % len(callees)]
+        self._last[registration.id] = chosen.index
+        return chosen
+
     def _prune(self, rows: PatternIndex[Registration] | tuple[()]) -> None:
         """Forget the round-robin positions of removed registrations, once there are many more than existing ones."""
         if len(self._last) > 2 * len(rows) + _SPARE:

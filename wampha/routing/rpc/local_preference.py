@@ -6,11 +6,13 @@ It compares the time that a further call would take instead, which includes the 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Container, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.sessions.callee_record import DOUBT_S, CalleeRecord, ProcedureNorm
+from wampha.routing.sessions.callee_record import DOUBT_S, CalleeRecord, Pace, ProcedureNorm, RunningCall
+from wampha.state.commands import Owner
 from wampha.state.tables import Callee, Registration
 
 # A local callee keeps up while a call takes at most this multiple of its time at the quickest callee, plus the margin.
@@ -28,7 +30,7 @@ class _Allowance(NamedTuple):
     valid_until: float
 
 
-_EXPIRED: Final = _Allowance(0.0, float("-inf"))
+_EXPIRED: Final = _Allowance(0.0, -math.inf)
 
 
 class LocalPreference:
@@ -42,35 +44,71 @@ class LocalPreference:
         self._norms: Final = norms
         self._away: Final = away
 
-    def keeps_up(self, row: Registration, local: Callee, callees: Sequence[Callee], now: float) -> bool:
-        """Return True unless a call would take clearly longer at `local` than at another of `callees`."""
-        expected_s = self._expected_s(row, local, now)
-        is_quick = self._records[local.session].paces[row.id].call_s < _QUICK_S
-        if expected_s <= (_PAUSE_S if is_quick else _MARGIN_S):
-            return True
+    @staticmethod
+    def let_lead(pace: Pace, call: RunningCall) -> None:
+        """Let the next calls follow this one to a callee that keeps up, if that is known to be quick."""
+        if pace.call_s < _QUICK_S and call.sent_at < pace.ended_at + DOUBT_S:
+            pace.lead = call
+
+    @staticmethod
+    def follows(pace: Pace, now: float) -> bool:
+        """Return True if a call goes where the previous one has just gone. It then counts as part of that one.
+
+        A record and a comparison for each call would cost a busy node a third of its capacity.
+        """
+        lead = pace.lead
+        if lead is None or now > lead.sent_at + _QUICK_S:
+            return False
+        lead.followers += 1
+        pace.followers += 1
+        return True
+
+    def quicker(self, row: Registration, local: Callee, callees: Sequence[Callee], now: float) -> Sequence[Callee]:
+        """Return the quickest of `callees` if a call would take clearly longer at `local`. Otherwise return none."""
+        record = self._records[local.session]
+        local_s = self._expected_s(row, local, record, now)
+        if local_s <= (_PAUSE_S if record.paces[row.id].call_s < _QUICK_S else _MARGIN_S):
+            return ()
         allowance = self._allowances.get(row.id, _EXPIRED)
-        if expected_s > allowance.seconds or now >= allowance.valid_until:
-            least_s = min(self._expected_s(row, callee, now) for callee in callees)
-            allowance = self._allowances[row.id] = _Allowance(_FACTOR * least_s + _MARGIN_S, now + _VALID_S)
-        return expected_s <= allowance.seconds
+        if local_s <= allowance.seconds and now < allowance.valid_until:
+            return ()
+        least_s, quickest = self._compare(row, callees, now, local.owner)
+        allowance = self._allowances[row.id] = _Allowance(_FACTOR * least_s + _MARGIN_S, now + _VALID_S)
+        return quickest if local_s > allowance.seconds else ()
 
-    def quickest(self, row: Registration, callees: Sequence[Callee], now: float) -> list[Callee]:
-        """Return the callees at which a further call would end first."""
-        times_s = [self._expected_s(row, callee, now) for callee in callees]
-        least_s = min(times_s)
-        return [callee for callee, time_s in zip(callees, times_s, strict=True) if time_s == least_s]
+    def quickest(self, row: Registration, local: Sequence[Callee], now: float) -> list[Callee]:
+        """Return those of this node's callees at which a further call would end first."""
+        return self._compare(row, local, now, local[0].owner)[1]
 
-    def _expected_s(self, row: Registration, callee: Callee, now: float) -> float:
+    def _compare(
+        self, row: Registration, callees: Sequence[Callee], now: float, own: Owner
+    ) -> tuple[float, list[Callee]]:
+        """Return the shortest expected duration, and the callees that have it."""
+        least_s = math.inf
+        quickest: list[Callee] = []
+        for callee in callees:
+            record = self._records[callee.session]
+            expected_s = self._expected_s(row, callee, record, now)
+            pace = record.paces[row.id]
+            if expected_s < pace.first_s and callee.owner != own and now < pace.ended_at + DOUBT_S:
+                expected_s = max(expected_s, min(pace.first_s, _PAUSE_S))  # even a single call crosses the link
+            if expected_s < least_s:
+                least_s = expected_s
+                quickest = [callee]
+            elif expected_s == least_s:
+                quickest.append(callee)
+        return least_s, quickest
+
+    def _expected_s(self, row: Registration, callee: Callee, record: CalleeRecord, now: float) -> float:
         """Estimate the duration of a further call. An idle callee without recent calls gets 0, so that it is tried."""
-        record = self._records[callee.session]
         pace = record.paces[row.id]
-        load = record.load(row.id, now)
+        load = record.load(row.id, now) + pace.followers
         if now < pace.ended_at + DOUBT_S:
             expected_s = (load + 1) * pace.call_s
         else:
             expected_s = max(load, self._away.long_calls(row, callee)) * self._norms[row.id].duration_s
-        if load and now - pace.awaited_since > _PAUSE_S:
-            return max(expected_s, now - pace.awaited_since)
+        if load and (pace.lag_s > _PAUSE_S or now - pace.awaited_since > _PAUSE_S):  # it may have slowed down
+            return max(expected_s, pace.lag_s, now - pace.awaited_since)
         return expected_s
 
     def keep(self, registrations: Container[int]) -> None:

@@ -16,7 +16,7 @@ MANY: Final = 5  # fewer errors in a row, or the errors of fewer users, may come
 DOUBT_S: Final = 10.0  # a guess about a copy holds this long without new evidence
 MEMORY_S: Final = 60.0  # the longest time for which one call or silence counts against a copy
 _SLOW_FACTOR: Final = 30  # a call counts against its copy for this multiple of its duration
-_FADING: Final = 0.9  # the weight that earlier calls keep in a pace when another call ends
+_FADING: Final = 0.3  # the weight that a call keeps in a pace after a second
 
 
 @attrs.define(eq=False)
@@ -66,16 +66,36 @@ class Pace:
     call_s: float = 0.0  # the time that each running call adds to the duration of a new one
     ended_at: float = -math.inf  # its last call
     awaited_since: float = 0.0  # no call has ended since then, although one was running
+    first_s: float = 0.0  # the duration of the last call that was sent while none was running
+    lag_s: float = 0.0  # the duration of its last call, if others have been running ever since
+    lead: RunningCall | None = None  # the latest running call, if the next ones may follow it without a record
+    followers: int = 0  # the calls that have followed a lead that still runs
     _took_s: float = 0.0  # the fading sum of the calls' durations
     _places: float = 0.0  # and of their places among the running calls
 
-    def add(self, took_s: float, place: int, now: float) -> None:
-        """Record the end of a call. `place` is the number of calls that were running once it was sent."""
-        weight = _FADING if now < self.ended_at + DOUBT_S else 0.0
-        self._took_s = weight * self._took_s + took_s
-        self._places = weight * self._places + place
+    def begin(self, call: RunningCall, running: int) -> None:
+        """Let a new call count. `running` is the number of recorded calls, including this one."""
+        if running == 1:
+            self.awaited_since = call.sent_at
+            self.lag_s = 0.0
+            self.followers = 0
+        call.place = running + self.followers
+        self.lead = None
+
+    def end(self, call: RunningCall, now: float) -> None:
+        took_s = now - call.sent_at
+        self.followers -= call.followers
+        if call is self.lead:
+            self.lead = None
+        weight = _FADING ** (now - self.ended_at)
+        calls = 1 + call.followers
+        self._took_s = weight * self._took_s + calls * took_s
+        self._places = weight * self._places + calls * (call.place + call.followers / 2)
         self.call_s = self._took_s / self._places
         self.ended_at = self.awaited_since = now
+        self.lag_s = took_s
+        if call.place == 1:
+            self.first_s = took_s
 
 
 @attrs.define(eq=False, repr=False)
@@ -118,7 +138,7 @@ class CalleeRecord:
 
     def load(self, registration: int, now: float) -> int:
         """Count the running calls of a registration, and all calls whose handlers may hang."""
-        hanging = self._given_up if self.slow_for_s(now) else 0
+        hanging = self._given_up if self._given_up and self.slow_for_s(now) else 0
         return self.running_of[registration] + hanging
 
     def begin(self, registration: int, now: float) -> None:
@@ -126,12 +146,6 @@ class CalleeRecord:
         self.running_of[registration] += 1
         self.owed += 1
         self.sent_at[registration] = now
-
-    def time(self, call: RunningCall) -> None:
-        """Let a call that has just begun count in its registration's pace."""
-        call.place = self.running_of[call.registration]
-        if call.place == 1:
-            self.paces[call.registration].awaited_since = call.sent_at
 
     def withdraw(self, registration: int) -> None:
         """Stop counting a call that the copy did not take."""
@@ -147,7 +161,7 @@ class CalleeRecord:
         self._ended_at = now
         self._given_up = self._given_up + 1 if answer is None else 0
         if call.place:
-            self.paces[call.registration].add(self._took_s, call.place, now)
+            self.paces[call.registration].end(call, now)
         if answer:
             self._add_error(answer, call.registration, authid, now)
         elif answer is not None:
@@ -184,3 +198,4 @@ class RunningCall(msgspec.Struct):
     norm: ProcedureNorm
     sent_at: float
     place: int = 0  # among the running calls of its registration, from 1; 0 if it does not count in a pace
+    followers: int = 0

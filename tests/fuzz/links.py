@@ -95,7 +95,7 @@ class Reports:
     def on_chunk(self, link: Any) -> None:
         pass
 
-    def on_chunk_end(self) -> None:
+    def on_chunk_end(self, is_large: bool) -> None:
         pass
 
     def on_resumed(self, peer: Any, outgoing: Any, incoming: Any) -> None:

@@ -71,7 +71,7 @@ class End:
     def on_data(self, peer: Owner, reply: Reply) -> None:
         self.hear(reply.call)
 
-    def on_chunk_end(self) -> None:
+    def on_chunk_end(self, is_large: bool) -> None:
         pass
 
     def cut(self) -> None:

@@ -120,6 +120,7 @@ class ControlCarrier:
 
 
 _FAIR_FROM_BYTES: Final = 1024  # fewer bytes outside the stream, such as a keep-alive, delay nothing
+_LARGE_BYTES: Final = 64 * 1024  # the output of frames that exceed this together does not wait for other reads
 _MESSAGES: Final = frozenset(get_args(Relayed))
 _Content = Relayed | Batch | Ack | Resume | Detoured
 
@@ -147,7 +148,7 @@ class DataReceiver(Protocol):
 
 
 class StreamEvents(Protocol):
-    def on_chunk_end(self) -> None:
+    def on_chunk_end(self, is_large: bool) -> None:
         """Send the output for clients and other nodes that the messages of one socket read from a peer have caused."""
 
     def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
@@ -184,6 +185,7 @@ class DataCarrier:
         self._on_chunk_end: Final = events.on_chunk_end
         self._extra: Final = bytearray(encode_frame(stream.connect()))  # to send between stream frames
         self._delivered = 0  # messages since the last `chunk_ended`
+        self._read_bytes = 0  # and the size of the frames
 
     def take(self, bytes_max: int) -> bytes:
         stream = self._stream
@@ -236,6 +238,7 @@ class DataCarrier:
         if not body:
             return ()
         self._stream.count_received(len(body))
+        self._read_bytes += len(body)
         frame = decode_data(body)
         if isinstance(frame, Envelope):
             frame = Batch(frame.target, frame.sequence, (frame.relayed,))
@@ -278,5 +281,6 @@ class DataCarrier:
         if self._delivered:
             self._counters.add("forwards_received", self._delivered)
             self._delivered = 0
-            self._on_chunk_end()
+            self._on_chunk_end(self._read_bytes > _LARGE_BYTES)
+        self._read_bytes = 0
         return self._stream.ack_due

@@ -15,8 +15,8 @@ _EARLY_MAX: Final = 100  # frames to buffer until the peer's data link is up; ab
 
 
 class Flusher(Protocol):
-    def flush(self) -> None:
-        """Write the queued data of all links now."""
+    def on_read(self) -> None:
+        """Write the ledger's frames now, and other messages soon. Called after each read from a socket."""
 
     def schedule_flush(self) -> None:
         """Make sure that `flush` runs by the end of this event-loop iteration."""

@@ -102,7 +102,7 @@ class Links:
         """`voters` maps all voters' names to `host:port`. A secret may be empty only on loopback or with TLS.
 
         Messages for a disconnected peer wait up to `wait_s`.
-        `flush_follows` returns True if the current code path will call `flush` anyway, so that no timer is needed.
+        `flush_follows` returns True if the current code path will call `flush` or `on_read` anyway.
         """
         self._clock: Final = ReactorClock(reactor)
         self._membership: Final = Membership(
@@ -241,6 +241,11 @@ class Links:
         """Write the queued data of all links now, instead of at the end of this event-loop iteration."""
         self._control.flush()
         self._streams.flush()
+
+    def on_read(self) -> None:
+        """Write the ledger's frames now, and other messages soon (`gathering.py`). Call after each socket read."""
+        self._control.flush()
+        self._streams.on_read()
 
     def confirm(self, done: Callable[[], None]) -> None:
         """Call `done` when all live peers have acknowledged all messages forwarded so far.

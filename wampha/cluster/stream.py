@@ -136,6 +136,8 @@ class Stream:
         """
         messages = tuple(self.gathered)
         self.gathered.clear()
+        if 0 < len(messages) <= _BATCH_MESSAGES_MAX:
+            return self._enqueue(messages)
         return sum(
             self._enqueue(messages[start : start + _BATCH_MESSAGES_MAX])
             for start in range(0, len(messages), _BATCH_MESSAGES_MAX)
@@ -193,7 +195,8 @@ class Stream:
         if not ready:
             return b""
         last, data = ready[0]
-        self._written = max(self._written, last)  # a resent chunk may be older than the last one written
+        if last > self._written:  # noqa: PLR1730 - faster than max(); a resent chunk may be older
+            self._written = last
         piece = data[self.offset : self.offset + bytes_max]  # a slice of the whole object makes no copy
         self.queued_bytes -= len(piece)
         self.offset += len(piece)

@@ -21,6 +21,7 @@ from typing import Final, Protocol
 from wampha.cluster.channels import DataCarrier, DataReceiver, StreamLink
 from wampha.cluster.control_links import Flusher
 from wampha.cluster.frames import FrameError, encode_message
+from wampha.cluster.gathering import Gathering
 from wampha.cluster.progress import Progress
 from wampha.cluster.stream import Loss, State, Stream
 from wampha.limits import Limits
@@ -32,6 +33,7 @@ from wampha.state.commands import Owner
 from wampha.system.logger import Logger
 
 _OVERDUE_S: Final = 3.0  # the status shows messages that wait this long for their acknowledgement
+_GATHERED_SHARE: Final = 16  # new messages wait for further reads up to this fraction of the high-water mark
 _BROKEN: Final = State.BROKEN  # a module name is faster than an enum member on the hot path
 
 LOSS_SHOWN_S: Final = 300.0  # the status shows a loss this long if the next large message would be lost too
@@ -56,8 +58,11 @@ class MessageReceiver(DataReceiver, Protocol):
     If `Streams.forward` cannot send a message, the loss is reported later, never during that call.
     """
 
-    def on_chunk_end(self) -> None:
-        """Flush the output for clients, after the `on_data` calls for one read from a link."""
+    def on_chunk_end(self, is_large: bool) -> None:
+        """Flush the output for clients, after the `on_data` calls for one read from a link.
+
+        Unless the read `is_large`, that may wait for the end of this event-loop iteration.
+        """
 
     def on_gap(self, gap: Gap) -> None:
         """Notify this node's router that messages to or from another live node were lost."""
@@ -128,11 +133,13 @@ class Streams:
         self._clock: Final = clock
         self._rng: Final = rng
         self._receiver: Final = receiver
-        self._flush_all: Final = flusher.flush
+        self._on_read: Final = flusher.on_read
         self._schedule_flush: Final = flusher.schedule_flush
         self._incarnation = 0  # this node's incarnation, which owns all streams
         self._stopped = False
         self._high_water_bytes: Final = limits.link_queue_bytes_max // 4
+        self._gathering: Final = Gathering(clock, self.flush)
+        self._gathered_bytes = 0  # roughly, in all streams since the last `flush`
         self._streams: Final[dict[Owner, Stream]] = {}
         self._entries: Final[dict[Owner, _Entry]] = {}  # the same keys
         self._gone: Final[dict[Owner, None]] = {}  # streams without link or messages, oldest first
@@ -153,13 +160,16 @@ class Streams:
             self._refuse(stream, relayed)
             return False
         message = relayed
-        if relayed.__class__ is not Forward:
+        if relayed.__class__ is Forward:
+            self._gathered_bytes += len(relayed.payload.data)
+        else:
             try:
                 message = encode_message(relayed, stream.frame_bytes_max)
             except FrameError as error:
                 self._log.warn("{error}", error=error)
                 self._counters.add("forwards_unsendable")
                 return False
+            self._gathered_bytes += len(message)
         gathered = stream.gathered
         if not gathered:
             self._mark_unflushed(stream)
@@ -229,8 +239,16 @@ class Streams:
 
         return settled
 
+    def on_read(self) -> None:
+        """Write the new messages soon. Write them at once if their size may make a peer count as slow."""
+        if self.behind or self._gathered_bytes > self._high_water_bytes // _GATHERED_SHARE:
+            self.flush()
+        elif self._unflushed:
+            self._gathering.on_read()
+
     def flush(self) -> None:
         if self._unflushed:
+            self._gathered_bytes = 0
             streams = tuple(self._unflushed)
             self._unflushed.clear()
             for stream in streams:
@@ -327,10 +345,10 @@ class Streams:
             events=self,
         )
 
-    def on_chunk_end(self) -> None:
+    def on_chunk_end(self, is_large: bool) -> None:
         """Flush the output that one read from a link caused, first for clients and then for other nodes."""
-        self._receiver.on_chunk_end()
-        self._flush_all()
+        self._receiver.on_chunk_end(is_large)
+        self._on_read()
 
     def _report_gap(self, gap: Gap) -> None:
         if not self._stopped:

@@ -213,8 +213,11 @@ class LinkMessageDispatcher(LinkOwner):
     def on_data(self) -> Callable[[Owner, Relayed], None]:
         return self._parts.router.relayed
 
-    def on_chunk_end(self) -> None:
-        self._parts.delivery.flush()
+    def on_chunk_end(self, is_large: bool) -> None:
+        if is_large:
+            self._parts.delivery.flush()
+        else:  # other links may have messages for the same clients
+            self._parts.delivery.write_batcher.flush_soon()
 
     def on_gap(self, gap: Gap) -> None:
         """Publish `wampha.link.on_gap`, because messages between this node and another one were lost.
@@ -355,7 +358,7 @@ class ClusterLayer:
         links = self.links
         if links is None:
             return ledger.flush
-        return links.flush if ledger is self.raft else partial(_flush_both, ledger, links)
+        return links.on_read if ledger is self.raft else partial(_flush_both, ledger, links)
 
     def linked(self) -> bool:
         members = {owner.name for owner in self.ledger.tables.up} - {self._name}

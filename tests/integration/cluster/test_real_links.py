@@ -66,7 +66,7 @@ class RealPeer:
             on_owner_lost=lambda *told: self.told.append(("lost", *told)),
             on_gap=lambda gap: self.told.append(("gap", gap.source, gap.target, gap.frames)),
             on_chunk=lambda link: None,
-            on_chunk_end=lambda: None,
+            on_chunk_end=lambda _: None,
             on_link_changed=lambda *_: None,
             on_relieved=lambda owner: None,
         )

@@ -240,7 +240,7 @@ class Peer:
             "on_up": lambda name, life, incarnation: self.events.append(("up", name, life, incarnation)),
             "on_down": lambda name, hung_up: self.events.append(("hung up" if hung_up else "down", name)),
             "on_owner_lost": lambda owner: self.events.append(("lost", owner)),
-            "on_chunk_end": lambda: self.events.append(("chunk",)),
+            "on_chunk_end": lambda _: self.events.append(("chunk",)),
             "on_gap": lambda gap: self.events.append(("gap", gap.source, gap.target, gap.frames)),
             "on_relieved": lambda owner: self.events.append(("relieved", owner)),
             "on_link_changed": lambda *_: None,

@@ -6,6 +6,7 @@ import gc
 import weakref
 
 import pytest
+from msgspec.structs import replace
 from twisted.internet import task
 
 from tests.unit.cluster.harness import VOTERS, WAIT_S, Network, Peer, Puppet, Wire, data_puppet, forward, member, settle
@@ -21,7 +22,7 @@ from wampha.cluster.frames import (
 from wampha.cluster.handshake import Channel, Refusal
 from wampha.cluster.streams import GONE_MAX
 from wampha.limits import Limits
-from wampha.messages.payload import NOTHING
+from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.relayed import CallEnd, Reply
 from wampha.state.commands import Owner
 
@@ -143,6 +144,47 @@ def test_flush_writes_before_the_event_loop_iteration_ends(network):
     assert len(two.of_kind("data")) == 1
 
 
+def _writes(network: Network) -> int:
+    return sum(len(wire.written) for pair in network.pipes for wire in pair)
+
+
+def test_the_messages_of_several_reads_share_a_write_but_the_ledger_does_not_wait(network):
+    one, two = _pair(network, flush_follows=lambda: True)
+    before = _writes(network)
+    for number in range(10):
+        one.links.forward(two.owner, forward(number))
+        one.links.on_read()
+    assert _writes(network) == before
+    one.links.send_control("n2", b"raft")
+    one.links.on_read()
+    assert _writes(network) == before + 1
+    network.clock.advance(0)
+    assert _writes(network) == before + 2
+    settle(network.clock)
+    assert [each[2].publication for each in two.of_kind("data")] == list(range(10))
+
+
+@pytest.mark.parametrize("kind", ["event", "result"])
+def test_large_messages_do_not_wait_for_further_reads(network, kind):
+    one, two = _pair(network, flush_follows=lambda: True)
+    before = _writes(network)
+    payload = Payload.of(["x" * 2 * MIB])
+    message = replace(forward(), payload=payload) if kind == "event" else Reply(1, CallEnd.RESULT, "", {}, payload)
+    one.links.forward(two.owner, message)
+    one.links.on_read()
+    assert _writes(network) > before
+
+
+@pytest.mark.parametrize(("size", "is_large"), [(1000, False), (100_000, True)])
+def test_the_node_learns_if_a_read_was_large(network, size, is_large):
+    reads = []
+    one, two = _pair(network, on_chunk_end=reads.append)
+    for each in (size, 1):
+        two.links.forward(one.owner, replace(forward(), payload=Payload.of(["x" * each])))
+        settle(network.clock)
+    assert reads == [is_large, False]
+
+
 def test_no_timer_is_set_if_a_flush_follows(network):
     follows = [False]
     one, two = _pair(network, flush_follows=lambda: follows[0])
@@ -158,14 +200,15 @@ def test_no_timer_is_set_if_a_flush_follows(network):
     assert len(two.of_kind("data")) == 2
 
 
-def test_replies_are_written_at_the_end_of_the_chunk(network):
+def test_replies_are_written_at_the_end_of_the_iteration(network):
     answer = Reply(1, CallEnd.RESULT, "", {}, NOTHING)
     one = Peer(network, "n1", on_data=lambda owner, relayed: one.links.forward(owner, answer)).start()
     data = data_puppet(network)
     written = data.accepted.transport.written
     before = len(written)
     data.accepted.dataReceived(_data_frame(one.owner, 1) + _data_frame(one.owner, 2))
-    assert len(written) == before + 1  # both replies, in this event-loop iteration
+    network.clock.advance(0)
+    assert len(written) == before + 1  # both replies
 
 
 def test_control_frames_are_opaque_and_keep_their_order(network):
@@ -774,7 +817,7 @@ class BusyReceiver:
             self._link.stop_flow()
             self.stopped.append(self._link)
 
-    def _end(self) -> None:
+    def _end(self, is_large) -> None:
         self._link = None
 
     def resume(self) -> None:

@@ -118,6 +118,14 @@ class WriteBatcher:
                 self._write(dirty)
         self.flush_links()
 
+    def flush_soon(self) -> None:
+        """End a read like `flush`, but write only after the other reads of this event-loop iteration."""
+        self.in_chunk = False
+        self._source = None
+        if not self._flush_due:
+            self._flush_due = True
+            call_soon(self._reactor, self._scheduled_flush)
+
     def postpones(self, client: Queued, size: int) -> bool:
         """Return True if a write of `size` bytes must wait, because this event-loop iteration's budget is spent.
 

@@ -22,7 +22,7 @@ from wampha.state.commands import (
     encode,
     version_of,
 )
-from wampha.state.cookie_table import IDENTITY_COOKIES_MAX
+from wampha.state.cookie_table import BINDING, IDENTITY_COOKIES_MAX
 from wampha.state.machine import Machine
 
 A, B, DEAD = Owner("a", 1), Owner("b", 2), Owner("c", 3)
@@ -153,3 +153,23 @@ def test_releases_without_cookies_can_read_a_cluster_that_has_none() -> None:
     assert isinstance(facts, snapshot._Facts)
     assert len(facts.rows) == 9
     assert facts.more == [0]
+
+
+def test_a_logout_blocks_a_late_login_until_its_periods_have_ended() -> None:
+    bench = Bench()
+    bench.forget(b"1")
+    for period in range(2):
+        bench.end_period(period)
+    assert bench.remember(b"1") is Outcome.REFUSED
+    for period in range(2, 4):
+        bench.end_period(period)
+    assert bench.remember(b"1") is Outcome.OK
+
+
+def test_a_lowered_limit_counts_the_cookies_that_it_cuts_but_not_their_bindings() -> None:
+    bench = Bench()
+    bench.remember(b"binding", Identity(f"{BINDING}realm1", "joe", "ticket", b""))
+    for number in range(5):
+        bench.remember(b"%d" % number)
+    bench.remember(b"new", most=1)
+    assert [cut.realm for cut in bench.machine.tables.kept.cuts] == ["realm1"]

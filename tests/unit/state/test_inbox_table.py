@@ -8,6 +8,7 @@ import shutil
 from collections import Counter
 from io import BytesIO
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -20,6 +21,7 @@ from wampha.ledger.disk.stored_data import STORED_VERSION, has_events, persisten
 from wampha.messages.payload import Payload
 from wampha.metrics import Counters
 from wampha.state import inbox_requests, snapshot
+from wampha.state.apply_inboxes import cost_of
 from wampha.state.commands import (
     INBOXES_SINCE,
     VERSION,
@@ -35,7 +37,7 @@ from wampha.state.commands import (
 )
 from wampha.state.disposal import DISPOSAL
 from wampha.state.inbox_requests import Close, Filter, Finish, InboxLimits, Listen, Open, Save, Trim
-from wampha.state.inbox_table import RECEIPTS_MAX, REFERENCE_BYTES, SEPARATOR, InboxTable, News
+from wampha.state.inbox_table import FREEING_COST, RECEIPTS_MAX, REFERENCE_BYTES, SEPARATOR, InboxTable, News
 from wampha.state.machine import Machine
 from wampha.state.session_updates import Claim, Join
 from wampha.state.session_updates import Testament as Will
@@ -303,3 +305,18 @@ def test_a_holder_reads_new_events_after_a_damage_has_lost_earlier_ones(tmp_path
     process.end()
     inbox = process.machine.tables.kept.inboxes["realm1"].inboxes["x"]
     assert inbox.state and inbox.queue[-1] > 1
+
+
+def test_the_estimated_cost_of_a_request_follows_the_messages_that_it_frees() -> None:
+    inbox = SimpleNamespace(queue=list(range(1, 111)), head=10, count=100, filters=FILTERS[:2])
+    kept = SimpleNamespace(inboxes={"realm1": SimpleNamespace(inboxes={"x": inbox})})
+    own = ("realm1", "x", 1)
+
+    def freed(request: Any) -> float:
+        return cost_of(kept, request) / FREEING_COST
+
+    assert freed(Close("realm1", "unknown", 1, 5, None)) == 0
+    assert freed(Save(*own, 30, b"", ())) == 20
+    assert freed(Listen(*own, (), (), 0)) == len(inbox.filters)
+    assert freed(Close(*own, 5, None)) == freed(Trim(*own, 700)) == inbox.count + len(inbox.filters)
+    assert 3 < freed(msgspec.structs.replace(Trim(*own, 700), serials=(11, 12, 13))) < inbox.count

@@ -12,6 +12,7 @@ from wampha.errors import Unavailable
 from wampha.messages.model import Result
 from wampha.messages.payload import Payload
 from wampha.metrics import Counters
+from wampha.names.uri import ID_MAX
 from wampha.routing.pubsub import erasures
 from wampha.routing.pubsub.erasures import Target
 from wampha.routing.rules.permissions import Permission, Permissions
@@ -251,3 +252,51 @@ def test_finding_an_id_and_deleting_it_are_separate_steps() -> None:
         steps = place.node.router.erasures._propose(Target("realm1", "exact", "com.state", 7), print)
         assert [(bool(cost_s), propose.called) for cost_s in steps] == [(True, False), (False, False)]
         assert propose.called
+
+
+@pytest.mark.parametrize("procedure", ["wampha.history.clear", DELETE])
+def test_a_permission_for_everything_does_not_allow_deleting(procedure: str) -> None:
+    place = Place(ALL)
+    assert place.clear("com.", {"match": "prefix"}, procedure=procedure).error == "wamp.error.not_authorized"
+    assert place.histories() == Place().histories()
+
+
+@pytest.mark.parametrize(
+    ("topic", "options"),
+    [
+        ("com.state", {}),
+        ("com.", {"match": "prefix", "publication": 7}),
+        ("..chat", {"match": "wildcard"}),
+        ("com.state", {"publication": ID_MAX + 1}),
+    ],
+)
+def test_delete_needs_exactly_one_event_or_one_prefix(topic: str, options: dict[str, Any]) -> None:
+    place = Place()
+    assert place.clear(topic, options, procedure=DELETE).error == "wamp.error.invalid_argument"
+    assert place.histories() == Place().histories()
+
+
+@pytest.mark.parametrize(
+    ("topic", "options"),
+    [("com.state", {"publication": 1}), ("com.state", {"publication": ID_MAX}), ("com.eva.", {"match": "prefix"})],
+)
+def test_deleting_what_a_history_could_have_succeeds(topic: str, options: dict[str, Any]) -> None:
+    assert isinstance(Place().clear(topic, options, procedure=DELETE), Result)
+
+
+def test_a_later_publication_waits_for_a_slow_deletion() -> None:
+    place = Place()
+    place.node.ledger.hold = True
+    place.operator.ask("wampha.history.clear", "com.state")
+    place.operator.publish("plain", acknowledge=True)
+    for _ in range(90):
+        place.node.tick(0.1)
+    assert place.operator.take() == []
+
+
+def test_one_topic_of_a_history_that_no_node_configures_can_be_deleted() -> None:
+    place = Place()
+    for node in place.cluster.nodes.values():
+        node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL, MEANT])})])
+    assert isinstance(place.clear("com.state"), Result)
+    assert "com.state" not in place.histories()["com."]

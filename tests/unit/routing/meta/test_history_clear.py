@@ -298,5 +298,9 @@ def test_one_topic_of_a_history_that_no_node_configures_can_be_deleted() -> None
     place = Place()
     for node in place.cluster.nodes.values():
         node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL, MEANT])})])
+    for _ in range(3):
+        for node in place.cluster.nodes.values():
+            node.tick(1)
+        place.cluster.settle()
     assert isinstance(place.clear("com.state"), Result)
     assert "com.state" not in place.histories()["com."]

@@ -165,7 +165,9 @@ def test_a_long_wait_names_the_lagging_voters_and_ends_with_an_error(disks: Disk
     disks.run(2)
     assert "(b: its disk is full; c: it does not answer)" in disks.problem()
     assert len(gone.ends) == 1 and limited.ends == []
-    disks.run(TIMEOUT_S - 3)
+    for _ in range(2 * (TIMEOUT_S - 3)):
+        disks.run(0.5)
+        assert disks.problem(), "the problem does not flicker between two retries"
     (error,) = limited.ends
     assert "a power failure could lose it" in str(error) and patient.ends == []
 

@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -20,7 +21,7 @@ from tests.support.nodes import NodeProcess, client_settings, eventually, free_p
 WITHIN_S = 30.0  # allows for a busy machine
 
 WSGI = """
-import os, signal
+import os, signal, threading, time
 
 produced = []
 
@@ -28,6 +29,10 @@ def application(environ, start_response):
     path = environ["PATH_INFO"]
     if path == "/die":
         os.kill(os.getpid(), signal.SIGKILL)
+    if path == "/thread":
+        time.sleep(0.2)
+        start_response("200 OK", [])
+        return [b"%d" % threading.get_ident()]
     if path == "/produced":
         start_response("200 OK", [])
         return [b"%d" % len(produced)]
@@ -95,7 +100,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     settings = client_settings(port)
     resource = {"type": "resource", "python_path": ["lib"], "extra": {"word": "Hi"}}
     settings["listeners"][0]["paths"] = [
-        {"path": "/", "type": "wsgi", "file": "my-site.py"},
+        {"path": "/", "type": "wsgi", "file": "my-site.py", "threads": 3},
         {"path": "/pages", **resource, "class": "pages.Hello", "environment": {"GREETING": "you"}},
         {"path": "/echo", **resource, "class": "echo.Echo"},
         {"path": "/broken", **resource, "class": "broken.Hello"},
@@ -139,6 +144,13 @@ def test_a_wsgi_application_waits_for_a_client_that_does_not_read(node: NodeProc
         assert counts[-1] < 50
         response = client.getresponse()
         assert len(response.read(60 << 20)) == 60 << 20
+
+
+def test_a_wsgi_application_gets_only_the_configured_threads(node: NodeProcess) -> None:
+    with ThreadPoolExecutor(6) as clients:
+        responses = list(clients.map(lambda _: ask(node, "/thread"), range(6)))
+    assert {status for status, _, _ in responses} == {200}
+    assert len({thread for _, _, thread in responses}) <= 3
 
 
 def test_an_application_sees_the_original_request(node: NodeProcess) -> None:

@@ -15,6 +15,7 @@ from tests.support.wampclient import (
     CHALLENGE,
     EVENT,
     HELLO,
+    INVOCATION,
     ROLES,
     AnsweredError,
     ConnectionEndedError,
@@ -216,6 +217,20 @@ def test_a_session_ends_if_its_missed_events_exceed_a_limit(own: int, of_all: in
     assert succeeds(resume_after_large_events, realms=realms, limits={"detached_bytes_max": of_all}) is is_resumed
 
 
+@pytest.mark.parametrize("is_for_role", [False, True], ids=["node", "role"])
+@pytest.mark.parametrize(("limit", "started"), [(15 * KIB, 2), (25 * KIB, 3)])
+def test_large_calls_wait_for_their_sessions_earlier_ones(limit: int, started: int, is_for_role: bool) -> None:
+    limits = {"session_calls_bytes_max": limit}
+    sections = {"realms": [realm(roles=[{**USER, "limits": limits}])]} if is_for_role else {"limits": limits}
+    with FileSite(**sections) as site:
+        callee = site.join()
+        callee.register("a")
+        site.join().pipeline(*[[CALL, {}, "a", ["x" * 10 * KIB]]] * 5)
+        site.run(0.1)
+        callee.synchronize()
+        assert [each[0] for each in callee.inbox] == [INVOCATION] * started
+
+
 # ---- between nodes
 
 
@@ -243,6 +258,18 @@ def test_a_query_does_not_wait_for_a_silent_node(timeout_s: float) -> None:
         with suppress(AnsweredError):
             session.call("wamp.subscription.list_subscribers", [subscription])
         assert site.timeline.time - began == pytest.approx(timeout_s, abs=0.15)
+
+
+@pytest.mark.parametrize(("limit", "is_complete"), [(KIB, False), (4 * KIB, True)])
+def test_a_large_answer_of_another_node_is_left_out(limit: int, is_complete: bool) -> None:
+    with FileSite(3, limits={"gather_answer_bytes_max": limit}) as site:
+        subscribers = [site.join("v1") for _ in range(130)]
+        (subscription,) = {each.subscribe("a") for each in subscribers}
+        site.run(0.2)
+        found = []
+        with suppress(AnsweredError):
+            found = site.join().call("wamp.subscription.list_subscribers", [subscription])[0][0]
+        assert len(found) == (len(subscribers) if is_complete else 0)
 
 
 def ask_twice_at_once(site: FileSite) -> None:

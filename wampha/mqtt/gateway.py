@@ -93,7 +93,10 @@ class Gateway:
             del self.offline[realm]
 
     def has_room(self, realm: str, arriving: int = 0) -> bool:
-        """Return True if the realm may keep one more session. Below an equal share, it may use the limit twice."""
+        """Return True if the realm may keep one more session.
+
+        `arriving` sessions count too. For a realm below an equal share, the limit for all realms together doubles.
+        """
         limit = self.settings.kept_sessions_max
         realm_count = len(self.offline)
         if realm not in self.offline:

@@ -44,7 +44,7 @@ class _Range(NamedTuple):
     before: Order = LAST
 
     def narrowed(self, argument: str, event: Order) -> _Range:
-        """Return the part of this range that one of the `_PUBLICATIONS` selects if it names this event."""
+        """Return this range, limited by an argument of `_PUBLICATIONS` that names `event`. Both ends are exclusive."""
         index, place = event
         if argument == "from_publication":
             return self._replace(after=max(self.after, (index, place - 1)))
@@ -52,6 +52,7 @@ class _Range(NamedTuple):
             return self._replace(after=max(self.after, event))
         if argument == "before_publication":
             return self._replace(before=min(self.before, event))
+        assert argument == "until_publication"
         return self._replace(before=min(self.before, (index, place + 1)))
 
 

@@ -169,7 +169,7 @@ def _has_placeholder(components: Iterable[str]) -> bool:
 
 
 def _overlap(one: _Filter, other: _Filter) -> _Filter | None:
-    """Return the filter for the topics that match both, or None. A placeholder differs from all names."""
+    """Return the filter for the topics that match both, or None. A level such as `%u` equals only itself."""
     common: list[str] = []
     for at, (mine, theirs) in enumerate(zip_longest(one, other)):
         if mine == "#":
@@ -223,7 +223,10 @@ def _pieces(levels: _Filter, levels_max: int) -> Iterator[_Filter]:
 
 
 def _actions(rules: Iterable[Rule], piece: _Filter) -> frozenset[str]:
-    """Return the rights on all topics of a filter. `topic` rules come before patterns, and denials first in each."""
+    """Return the rights on all topics of a filter.
+
+    `topic` rules come before patterns. A rule without actions is a denial: it cancels its own group and the later one.
+    """
     if piece[0] in _ROUTER:
         return frozenset()
     covering = [rule for rule in rules if _covers(rule, piece)]

@@ -58,21 +58,18 @@ def measure(setup: Setup, record: Recorder) -> None:
     plan = SHORT if setup.short else FULL
     release = _release(record)
     nats = next((each for each in setup.peers if isinstance(each, Nats)), None)
-    with ExitStack() as whole_run:
-        standalone = wampha_load(whole_run, setup.wampha, 1, plan, has_local=True)
-        for size in plan.sizes:
-            with part(record, f"{size} nodes"), ExitStack() as stack:
-                loads = {_OURS: standalone}
-                if size > 1:
-                    loads[_STANDALONE] = standalone
-                    loads[_OURS] = wampha_load(stack, setup.wampha, size, plan, has_local=True)
-                has_peers = size == 1 or not setup.short
-                if release and has_peers:
-                    loads[RELEASE] = wampha_load(stack, release, size, plan, has_local=False)
-                if nats and has_peers:
-                    loads[_NATS] = _nats_load(stack, nats, size, plan)
-                setup.settle()
-                _report(record, size, _take_turns(loads, plan))
+    for size in plan.sizes:
+        with part(record, f"{size} nodes"), ExitStack() as stack:
+            loads = {_OURS: _wampha_load(stack, setup.wampha, size, plan, has_local=True)}
+            if size > 1:  # a new one, because full histories would slow it down
+                loads[_STANDALONE] = _wampha_load(stack, setup.wampha, 1, plan, has_local=True)
+            has_peers = size == 1 or not setup.short
+            if release and has_peers:
+                loads[RELEASE] = _wampha_load(stack, release, size, plan, has_local=False)
+            if nats and has_peers:
+                loads[_NATS] = _nats_load(stack, nats, size, plan)
+            setup.settle()
+            _report(record, size, _take_turns(loads, plan))
 
 
 def _release(record: Recorder) -> Wampha | None:
@@ -83,7 +80,7 @@ def _release(record: Recorder) -> Wampha | None:
         return None
 
 
-def wampha_load(stack: ExitStack, version: Wampha, size: int, plan: Plan, *, has_local: bool) -> Load:
+def _wampha_load(stack: ExitStack, version: Wampha, size: int, plan: Plan, *, has_local: bool) -> Load:
     """Start a cluster or a standalone node, with its clients. `has_local` is False if it lacks `balance: local`."""
     realm: dict[str, Any] = {"history": [{"uri": f"{Kind.STORED.value}.*"}]}
     if has_local:

@@ -189,8 +189,10 @@ class CalleeChoice:
         """
         plan = self._plans.get(row.id)
         if plan is None or plan.row is not row or plan.rules is not self._waits.rules:
+            if row.callees[-1].index > self._ledger.safe:  # that callee still waits for its REGISTERED
+                return None
             plan = self._new_plan(row)
-        if not plan.is_spread or row.callees[-1].index > self._ledger.safe:
+        if not plan.is_spread:
             return None
         if plan.local is not None:
             return self._take_local(pending, row, plan.local)

@@ -157,6 +157,17 @@ def test_the_node_s_limit_refuses_only_after_the_call_s_timeout() -> None:
     assert refusal(caller.one(), CALL, request) == "wamp.error.unavailable"
 
 
+def test_a_waiting_caller_gets_a_sign_of_life_every_second() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
+    serve(cluster, "a", features=REROUTES)
+    caller = cluster["a"].join()
+    pings: list[None] = []
+    caller.client.ping = lambda: pings.append(None)
+    accepted(caller, 2)
+    stall(cluster, caller, 10)
+    assert 7 <= len(pings) <= 10
+
+
 @pytest.mark.parametrize("end", ["cancel", "leave", "callee leaves"])
 def test_an_ended_call_counts_no_longer(end: str) -> None:
     cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))

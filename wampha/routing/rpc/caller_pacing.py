@@ -30,6 +30,7 @@ _CALL_OVERHEAD_BYTES: Final = 100  # of a queued INVOCATION
 _RETRY_S: Final = 0.05
 _REST_S: Final = 0.0005  # between two retries, for each waiting caller; far more than the cost of its retry
 _FORGET_S: Final = 1.0  # a caller that has not tried for so long after its turn starts a new wait
+_PING_S: Final = 1.0  # a waiting caller's heartbeats get no answer, so it needs another sign of life
 _REPORT_S: Final = 10.0  # between two reports of one cause
 
 
@@ -54,6 +55,7 @@ class _Wait:
 
     procedure: str
     since: float
+    pinged_at: float
     retried_at: float | None = None  # set from the time that the caller may try again until it does
 
 
@@ -149,12 +151,15 @@ class CallerPacing(Part):
         now = self._clock.now()
         wait = self._waits.get(caller)
         if wait is None:
-            wait = _Wait(call.procedure, now)
+            wait = _Wait(call.procedure, since=now, pinged_at=now)
             self._waits[caller] = wait
             self._counters.add("callers_slowed")
             self._schedule()
         wait.procedure = call.procedure
         wait.retried_at = None
+        if now >= wait.pinged_at + _PING_S:
+            wait.pinged_at = now
+            caller.client.ping()
         self._report(caller, call, cause)
         waited_s = now - wait.since
         if waited_s < timeout_s and (waited_s < STALL_S or not _must_read_on(caller, cause)):

@@ -33,28 +33,37 @@ def show_list(found: _Json, state: str | None) -> None:
     if not found["jobs"]:
         print_note("No job queues found.")
         return
-    listed = found.get("unfinished", [])
-    unfinished = listed if state else _sample(listed)
+    unfinished = found.get("unfinished", [])
+    if not state:
+        unfinished = _sample(unfinished)
     failed = found["failed"] if state in (None, "failed") else []
-    lines = table(_QUEUES, list(map(_queue_row, found["jobs"])))
+    Printer().line("\n".join(_lines(found, unfinished, failed)))
+    _note_omissions(found, state, len(unfinished))
+    if any(job.get("error_hidden") for job in (*unfinished, *failed)):
+        print_note(_HIDDEN)
+
+
+def _lines(found: _Json, unfinished: Sequence[_Json], failed: Sequence[_Json]) -> list[str]:
+    lines = table(_QUEUES, [_queue_row(queue) for queue in found["jobs"]])
     if unfinished:
-        lines += ["", *table(_UNFINISHED, list(map(_unfinished_row, unfinished)))]
+        lines += ["", *table(_UNFINISHED, [_unfinished_row(job) for job in unfinished])]
     if failed:
-        lines += ["", *table(_FAILED, [(*_origin(job), job["error"] or "") for job in failed])]
-    if troubled := [queue for queue in found["jobs"] if queue.get("problem")]:
-        lines += ["", *map(_problem_line, troubled)]
-    Printer().line("\n".join((*lines, *largest_user_lines(found))))
+        lines += ["", *table(_FAILED, [_failed_row(job) for job in failed])]
+    if problems := [_problem_line(queue) for queue in found["jobs"] if queue.get("problem")]:
+        lines += ["", *problems]
+    return lines + largest_user_lines(found)
+
+
+def _note_omissions(found: _Json, state: str | None, unfinished_shown: int) -> None:
     if more := found["count"] - len(found["jobs"]):
         print_note(f"{more} more queues not shown. Name a queue or a realm.")
     if "unfinished" not in found:
         print_note("This node's release lists only failed jobs. Use an upgraded node.")
-    elif not state and len(unfinished) < sum(queue["waiting"] for queue in found["jobs"]):
+    elif not state and unfinished_shown < sum(queue["waiting"] for queue in found["jobs"]):
         print_note("Only some unfinished jobs are shown. --state lists up to 100.")
     if found["missing"]:
         nodes = one_line(", ".join(found["missing"]))
         print_note(f"Some states are unknown, because {nodes} did not answer, or runs an older release.")
-    if any(job.get("error_hidden") for job in (*unfinished, *failed)):
-        print_note(_HIDDEN)
 
 
 def show_job(job: _Json) -> str:
@@ -69,23 +78,45 @@ def show_job(job: _Json) -> str:
         "state": _state(job),
         "failures": job["attempts"],
         "worker": job["worker"] and f"session {job['worker']}",
-        "error": f"{job['error']} (its text is hidden)" if job["error_hidden"] else job["error"] or None,
+        "error": _error(job),
         "size": format_size(job["bytes"]),
         **{name: job.get(name) for name in ("args", "kwargs", "note")},
     }
     return "\n".join(f"{name:<11}{one_line(str(value))}" for name, value in facts.items() if value is not None)
 
 
+def _error(job: _Json) -> str | None:
+    if job["error_hidden"]:
+        return f"{job['error']} (its text is hidden)"
+    return job["error"] or None
+
+
 def _sample(jobs: Sequence[_Json]) -> list[_Json]:
-    return [job for _, same in groupby(jobs, lambda job: job["state"]) for job in islice(same, _SAMPLE)]
+    """Return the first few jobs of each state. The node has sorted them by state."""
+    sample: list[_Json] = []
+    for _, same_state in groupby(jobs, lambda job: job["state"]):
+        sample += islice(same_state, _SAMPLE)
+    return sample
 
 
-def _queue_row(row: _Json) -> tuple[str, ...]:
-    limit = format_size(row["bytes_max"]) if row["bytes_max"] else "not configured"
-    has_states = row.get("running") is not None
-    counts = (str(row["waiting"]), _age(row["oldest_due_ms" if has_states else "oldest_ms"]), str(row["failed"]))
-    states = (str(row[name]) if has_states else "?" for name in ("running", "repeating", "delayed"))
-    return row["name"], row["realm"], *counts, format_size(row["bytes"]), limit, *states
+def _queue_row(queue: _Json) -> tuple[str, ...]:
+    if queue.get("running") is None:  # its dispatching node has reported no states
+        oldest_ms = queue["oldest_ms"]
+        by_state = ["?", "?", "?"]
+    else:
+        oldest_ms = queue["oldest_due_ms"]
+        by_state = [str(queue[state]) for state in ("running", "repeating", "delayed")]
+    limit = format_size(queue["bytes_max"]) if queue["bytes_max"] else "not configured"
+    return (
+        queue["name"],
+        queue["realm"],
+        str(queue["waiting"]),
+        _age(oldest_ms),
+        str(queue["failed"]),
+        format_size(queue["bytes"]),
+        limit,
+        *by_state,
+    )
 
 
 def _problem_line(queue: _Json) -> str:
@@ -98,21 +129,36 @@ def _origin(job: _Json) -> tuple[str, ...]:
 
 
 def _unfinished_row(job: _Json) -> tuple[str, ...]:
-    return *_origin(job), _state(job), "?" if job["attempts"] is None else str(job["attempts"]), job["error"]
+    failures = "?" if job["attempts"] is None else str(job["attempts"])
+    return *_origin(job), _state(job), failures, job["error"]
+
+
+def _failed_row(job: _Json) -> tuple[str, ...]:
+    return *_origin(job), job["error"] or ""
 
 
 def _publisher(job: _Json) -> str:
-    session = job.get("publisher_session")
-    return str(job.get("publisher") or (f"session {session}" if session else "-"))
+    if authid := job.get("publisher"):
+        return str(authid)
+    if session := job.get("publisher_session"):
+        return f"session {session}"
+    return "-"
 
 
 def _state(job: _Json) -> str:
     state: str = job["state"]
     if state == "running":
         return f"running for {_age(job['state_ms'])}"
-    left_s = 0.0 if job["state_ms"] is None else job["state_ms"] / 1000 - time.time()
-    return f"{state}, due in {format_duration(left_s)}" if left_s >= 1 else state
+    if job["state_ms"] is None:
+        return state
+    left_s = job["state_ms"] / 1000 - time.time()
+    if left_s < 1:
+        return state
+    return f"{state}, due in {format_duration(left_s)}"
 
 
 def _age(time_ms: int | None) -> str:
-    return "-" if time_ms is None else format_duration(max(0.0, time.time() - time_ms / 1000))
+    if time_ms is None:
+        return "-"
+    age_s = time.time() - time_ms / 1000
+    return format_duration(max(0.0, age_s))

@@ -20,6 +20,8 @@ from wampha.cli.values import Printer, to_json
 
 _STATES: Final = ("waiting", "delayed", "running", "repeating", "failed")
 
+_Options = Mapping[str, str | None]
+
 
 @click.command()
 @click.argument("queue", default="")
@@ -46,37 +48,56 @@ def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, 
         wampha jobs mail --repeat failed -c config.yaml
         wampha jobs mail --delete 1234567890 -c config.yaml
     """
-    actions = [name for name in ("show", "repeat", "delete") if options[name] is not None]
-    if len(actions) > 1 or (actions and not queue):
-        raise click.UsageError("give a QUEUE, and only one of --show, --repeat and --delete")
-    if actions and options["state"]:
-        raise click.UsageError(f"--state only filters the list, so it does not work with --{actions[0]}")
-    whose = {name: options[name] for name in ("publisher", "session") if options[name] is not None}
-    changes_many = (options["repeat"] or options["delete"]) in ("failed", "all")
-    if len(whose) > 1 or (whose and not changes_many):
-        raise click.UsageError("give --publisher or --session only with `failed` or `all` for --repeat or --delete")
+    action = _chosen_action(queue, options)
+    whose = _chosen_publisher(options)
     with reading_response():
         query = _query(search=queue, realm=options["realm"], state=options["state"])
         found = fetch_list(where, f"/jobs?{query}", login)
-        if not actions:
-            if as_json:
-                Printer().line(to_json(found))
-            else:
-                show_list(found, options["state"])
+        if action is None:
+            _print_list(found, options["state"], as_json=as_json)
             return
-        (action,) = actions
         realm = options["realm"] or _only_realm(found, queue)
-        if whose and "largest" not in found:
-            raise CommandFailed(Exit.FAILED, "that node's release cannot select a publisher; use an upgraded node")
         if action == "show":
             query = _query(realm=realm, queue=queue, job=options["show"])
             job = fetch_list(where, f"/job?{query}", login, needs_login=True)
             Printer().line(to_json(job) if as_json else show_job(job))
             return
+        if whose and "largest" not in found:  # both came with the same release
+            raise CommandFailed(Exit.FAILED, "that node's release cannot select a publisher; use an upgraded node")
         query = _query(realm=realm, queue=queue, jobs=options[action], **whose)
         count = _change(where, f"/jobs/{action}?{query}", login)
     done = "Repeated" if action == "repeat" else "Deleted"
     Printer().line(to_json({"jobs": count}) if as_json else f"{done} {count} job(s).")
+
+
+def _chosen_action(queue: str, options: _Options) -> str | None:
+    """Return "show", "repeat" or "delete", or None for the list. Raises UsageError."""
+    actions = [name for name in ("show", "repeat", "delete") if options[name] is not None]
+    if not actions:
+        return None
+    if len(actions) > 1 or not queue:
+        raise click.UsageError("give a QUEUE, and only one of --show, --repeat and --delete")
+    if options["state"]:
+        raise click.UsageError(f"--state only filters the list, so it does not work with --{actions[0]}")
+    return actions[0]
+
+
+def _chosen_publisher(options: _Options) -> _Options:
+    """Return the parameter that limits a change to one publisher, if there is one. Raises UsageError."""
+    whose = {name: options[name] for name in ("publisher", "session") if options[name] is not None}
+    if len(whose) > 1:
+        raise click.UsageError("give only one of --publisher and --session")
+    changes_many = (options["repeat"] or options["delete"]) in ("failed", "all")
+    if whose and not changes_many:
+        raise click.UsageError("give --publisher or --session only with `failed` or `all` for --repeat or --delete")
+    return whose
+
+
+def _print_list(found: Mapping[str, Any], state: str | None, *, as_json: bool) -> None:
+    if as_json:
+        Printer().line(to_json(found))
+    else:
+        show_list(found, state)
 
 
 def _query(**parameters: str | None) -> str:
@@ -98,6 +119,7 @@ def _change(where: str | Path, request: str, login: OperatorLogin) -> int:
     while True:
         result = msgspec.json.decode(admin_request(where, request, login))
         count += int(result["jobs"])
-        if not 0 < result["left"] < left:
+        is_shrinking = result["left"] < left
+        if not result["left"] or not is_shrinking:
             return count
         left = result["left"]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 import attrs
@@ -20,7 +20,7 @@ from wampha.cli.operate.admin_client import admin_request, fetch_status
 from wampha.cli.operate.operator_login import OperatorLogin
 from wampha.cli.operate.status import reading_response
 from wampha.cli.values import Printer, is_terminal, print_note, to_json
-from wampha.status import ClusterReport
+from wampha.status import ClusterReport, NodeStatus
 
 Json = Mapping[str, Any]
 
@@ -33,6 +33,26 @@ _QUEUES_SPARED: Final = (
 )
 _JOBS_COVERED: Final = "That number includes waiting and failed jobs. Finished jobs are only in the journals."
 _WAIT_S: Final = 300.0  # for the deletion, and again for the journals
+
+
+class _Selection(NamedTuple):
+    """The options that limit a deletion to a part of its realm, under the names of the request's parameters."""
+
+    history: str | None
+    retained: str | None
+    match: str | None
+    publication: str | None
+
+    def describe(self) -> str:
+        if self.retained is not None:
+            return f"the retained events of {self.match or 'exact'} {to_json(self.retained)}"
+        if self.history is None:
+            return "all stored events, jobs, durable sessions and login cookies"
+        if self.publication:
+            return f"event {self.publication} of {to_json(self.history)}"
+        if self.match == "below":
+            return f"the events below {to_json(self.history)}"
+        return f"the history {to_json(self.history)}"
 
 
 @attrs.define
@@ -49,54 +69,72 @@ class Copies:
 
 def delete(realm: str | None, history: str | None, match: str | None, *, yes: bool, options: Json) -> None:
     """Delete a realm's stored data, or a part of it. Raises CommandFailed if a journal still has it."""
+    _refuse_list_options()
+    if not realm:
+        raise click.UsageError("--delete needs --realm NAME")
+    selection = _Selection(history, options["retained"], match, options["publication"])
+    if not yes and is_terminal(sys.stdin):
+        _confirm(realm, selection)
+    where = options["where"]
+    login = options["login"]
+    as_json = options["as_json"]
+    no_erase = options["no_erase"]
+    printer = Printer()
+    with reading_response():
+        result = request_deletion(where, _request_for(realm, selection, no_erase=no_erase), login)
+        if not as_json:
+            _print_result(result)
+        if no_erase:
+            printer.line(to_json(result) if as_json else "The journals have the data until their next rewrite.")
+            return
+        copies = await_journals(where, login, result["erased"])
+    if as_json:
+        printer.line(to_json({**result, **attrs.asdict(copies)}))
+    else:
+        printer.line("\n".join(escape_controls(line) for line in _lines(copies)))
+    _check_rewritten(copies)
+
+
+def _refuse_list_options() -> None:
+    """Raise UsageError for an option that filters the list, because the user may expect it to limit the deletion."""
     context = click.get_current_context()
     for name in ("search", "sort", "limit", "file"):
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
             shown = "SEARCH" if name == "search" else f"--{name}"
             raise click.UsageError(f"--delete takes no {shown}; to delete one history or topic, use --history URI")
-    if not realm:
-        raise click.UsageError("--delete needs --realm NAME")
-    erase = "false" if options["no_erase"] else None
-    part = {"history": history, "retained": options["retained"], "match": match, "publication": options["publication"]}
-    if not yes and is_terminal(sys.stdin):
-        what = _describe(**part)
-        question = escape_controls(f"Delete {what} of realm {to_json(realm)} on all nodes? This cannot be undone.")
-        if not click.confirm(question, err=True):
-            raise CommandFailed(Exit.FAILED, "nothing was deleted")
-    given = {"realm": realm, **part, "erase": erase}
-    query = urlencode({name: value for name, value in given.items() if value is not None}, errors="surrogateescape")
-    where = options["where"]
-    login = options["login"]
-    as_json = options["as_json"]
-    with reading_response():
-        result = request_deletion(where, f"/stored/delete?{query}", login)
-        if not as_json:
-            Printer().line(escape_controls(_summary(result)))
-            if result.get("covers_jobs"):
-                Printer().line(_JOBS_COVERED)
-            if result.get("spares_queues"):
-                Printer().line(_QUEUES_SPARED)
-        if erase:
-            Printer().line(to_json(result) if as_json else "The journals have the data until their next rewrite.")
-            return
-        copies = await_journals(where, login, result["erased"])
-    Printer().line(
-        to_json({**result, **attrs.asdict(copies)}) if as_json else "\n".join(map(escape_controls, _lines(copies)))
-    )
-    if copies.failed or copies.pending:
-        voters = ", ".join((*copies.failed, *copies.pending))
+
+
+def _confirm(realm: str, selection: _Selection) -> None:
+    question = f"Delete {selection.describe()} of realm {to_json(realm)} on all nodes? This cannot be undone."
+    if not click.confirm(escape_controls(question), err=True):
+        raise CommandFailed(Exit.FAILED, "nothing was deleted")
+
+
+def _request_for(realm: str, selection: _Selection, *, no_erase: bool) -> str:
+    parameters = {"realm": realm}
+    for name, value in selection._asdict().items():
+        if value is not None:  # omitting an empty value would delete the whole realm
+            parameters[name] = value
+    if no_erase:
+        parameters["erase"] = "false"
+    return "/stored/delete?" + urlencode(parameters, errors="surrogateescape")
+
+
+def _print_result(result: Json) -> None:
+    printer = Printer()
+    printer.line(escape_controls(_summary(result)))
+    if result.get("covers_jobs"):
+        printer.line(_JOBS_COVERED)
+    if result.get("spares_queues"):
+        printer.line(_QUEUES_SPARED)
+
+
+def _check_rewritten(copies: Copies) -> None:
+    """Raise CommandFailed if a running voter's journal still has the data."""
+    voters = ", ".join((*copies.failed, *copies.pending))
+    if voters:
         status = Exit.FAILED if copies.failed else Exit.TIMEOUT
         raise CommandFailed(status, f"the data is still in the journal of {voters}; see `wampha status`")
-
-
-def _describe(*, history: str | None, retained: str | None, match: str | None, publication: str | None) -> str:
-    if retained is not None:
-        return f"the retained events of {match or 'exact'} {to_json(retained)}"
-    if history is None:
-        return "all stored events, jobs, durable sessions and login cookies"
-    if publication:
-        return f"event {publication} of {to_json(history)}"
-    return f"the {'events below' if match == 'below' else 'history'} {to_json(history)}"
 
 
 def request_deletion(where: str | Path, request: str, login: OperatorLogin | None) -> Json:
@@ -118,16 +156,21 @@ def request_deletion(where: str | Path, request: str, login: OperatorLogin | Non
 
 
 def _summary(result: Json) -> str:
-    events = f"{result['history_events']} history event(s)"
     realm = to_json(result["realm"])
+    events = f"{result['history_events']} history event(s)"
+    retained = f"{result['retained_topics']} retained topic(s)"
+    if not result["match"]:
+        parts = [retained, events]
+        if result.get("inboxes"):
+            parts.append(f"{result['inboxes']} durable session(s)")
+        return f"Deleted {', '.join(parts)} and all login cookies of realm {realm}."
     if result.get("is_retained"):
-        pattern = f"{result['match']} {to_json(result['topic'])}"
-        return f"Deleted {result['retained_topics']} retained topic(s) of {pattern} in realm {realm}."
-    if result["match"]:
-        events = f"at least {events}" if result["match"] == "below" else events
-        return f"Deleted {events} of {result['match']} {to_json(result['topic'])} in realm {realm}."
-    events += f", {result['inboxes']} durable session(s)" if result.get("inboxes") else ""
-    return f"Deleted {result['retained_topics']} retained topic(s), {events} and all login cookies of realm {realm}."
+        amount = retained
+    elif result["match"] == "below":
+        amount = f"at least {events}"
+    else:
+        amount = events
+    return f"Deleted {amount} of {result['match']} {to_json(result['topic'])} in realm {realm}."
 
 
 def await_journals(where: str | Path, login: OperatorLogin | None, erased: int) -> Copies:
@@ -150,34 +193,55 @@ def await_journals(where: str | Path, login: OperatorLogin | None, erased: int) 
 
 
 def _copies(status: ClusterReport, erased: int, slow: list[str]) -> Copies:
+    """Sort the voters by the state of their journals. The `slow` ones have not answered, but may still do so."""
     copies = Copies()
     nodes = {node["name"]: node for node in status["nodes"]}
     for name in dict.fromkeys((*status["voters"], *nodes)):
-        if name not in nodes:
-            (copies.pending if name in slow else copies.absent).append(name)
-        elif storage := nodes[name].get("storage"):
-            if "erased" not in storage:
-                copies.older.append(name)
-            elif storage["erased"] >= erased:
-                copies.rewritten.append(name)
-            elif storage["failure"]:
-                copies.failed[name] = storage["failure"]
-            else:
-                copies.pending.append(name)
-            if storage.get("kept"):
-                copies.kept[name] = storage["kept"]
+        if name in nodes:
+            _add_journal(copies, nodes[name], erased)
+        elif name in slow:
+            copies.pending.append(name)
+        else:
+            copies.absent.append(name)
     return copies
 
 
-def _lines(copies: Copies) -> list[str]:
-    places = [
-        *(f"{name}: {path}; delete that file" for name, paths in copies.kept.items() for path in paths),
-        *(f"{name}: this voter is absent; it rewrites its journal when it returns" for name in copies.absent),
-        *(f"{name}: its release is too old; upgrade it, and delete its journal.former" for name in copies.older),
-        *(f"{name}: cannot write its journal ({why}); it keeps retrying" for name, why in copies.failed.items()),
-        *(f"{name}: it has not rewritten its journal yet" for name in copies.pending),
-    ]
-    lines = [f"Rewrote the journal of {', '.join(copies.rewritten)}."] if copies.rewritten else []
-    if places:
-        lines += ["The data may still be at:", *(f"  {place}" for place in places)]
-    return [*lines, "Backups made earlier still have the data."]
+def _add_journal(copies: Copies, node: NodeStatus, erased: int) -> None:
+    storage = node.get("storage")
+    if not storage:
+        return
+    name = node["name"]
+    if "erased" not in storage:
+        copies.older.append(name)
+    elif storage["erased"] >= erased:
+        copies.rewritten.append(name)
+    elif storage["failure"]:
+        copies.failed[name] = storage["failure"]
+    else:
+        copies.pending.append(name)
+    if storage.get("kept"):
+        copies.kept[name] = storage["kept"]
+
+
+def _lines(copies: Copies) -> Iterator[str]:
+    if copies.rewritten:
+        yield f"Rewrote the journal of {', '.join(copies.rewritten)}."
+    if places := list(_places(copies)):
+        yield "The data may still be at:"
+        for place in places:
+            yield f"  {place}"
+    yield "Backups made earlier still have the data."
+
+
+def _places(copies: Copies) -> Iterator[str]:
+    for name, paths in copies.kept.items():
+        for path in paths:
+            yield f"{name}: {path}; delete that file"
+    for name in copies.absent:
+        yield f"{name}: this voter is absent; it rewrites its journal when it returns"
+    for name in copies.older:
+        yield f"{name}: its release is too old; upgrade it, and delete its journal.former"
+    for name, cause in copies.failed.items():
+        yield f"{name}: cannot write its journal ({cause}); it keeps retrying"
+    for name in copies.pending:
+        yield f"{name}: it has not rewritten its journal yet"

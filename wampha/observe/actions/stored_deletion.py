@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from functools import partial
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -35,6 +35,15 @@ _NO_CONTACT: Final = text(
     HTTPStatus.SERVICE_UNAVAILABLE,
 )
 
+_Query = Mapping[str, str]
+
+
+class _Deletion(NamedTuple):
+    """A running deletion."""
+
+    owner: Owner  # this node's incarnation when it started
+    target: Target
+
 
 @attrs.define(eq=False, repr=False)
 class StoredDeletion:
@@ -43,8 +52,8 @@ class StoredDeletion:
     _ledger: Ledger
     _router: Router
     _clock: Clock
-    # (this node's incarnation, target) of a running deletion -> the requests that wait for it, with their timers
-    _waiting: dict[tuple[Owner, Target], dict[Respond, Cancellable]] = attrs.field(factory=dict, init=False)
+    # deletion -> the requests that wait for it, with their timers
+    _waiting: dict[_Deletion, dict[Respond, Cancellable]] = attrs.field(factory=dict, init=False)
     _log = Logger(namespace="wampha.admin")
 
     def routes(self) -> Routes:
@@ -54,89 +63,151 @@ class StoredDeletion:
         return {"/stored/delete": {"POST": action}}
 
     def _delete(self, request: HttpRequest, respond: Respond) -> None:
-        found = self._target(request) if self._ledger.serving() else _NO_CONTACT
+        found = self._target(request.query)
         if isinstance(found, HttpResponse):
             respond(found)
             return
-        key = (self._ledger.owner, found)
-        self._waiting = {other: each for other, each in self._waiting.items() if other[0] == key[0]}
-        is_new = key not in self._waiting
-        waiting = self._waiting.setdefault(key, {})
+        deletion = _Deletion(self._ledger.owner, found)
+        # The deletions of a former incarnation never finish.
+        self._waiting = {each: requests for each, requests in self._waiting.items() if each.owner == deletion.owner}
+        is_new = deletion not in self._waiting
+        waiting = self._waiting.setdefault(deletion, {})
         waiting[respond] = self._clock.call_later(_WAIT_S, partial(_stop_waiting, waiting, respond))
         if is_new:
-            erasures = self._router.erasures
-            is_one_event = found.publication and not erasures.covers_jobs(found)  # `_target` has found it
-            done = partial(self._finish, key, Amount(0, 1, 0) if is_one_event else erasures.amount(found))
-            try:
-                erasures.erase(found, done)
-            except Unavailable as error:
-                done(error)
+            self._start(deletion)
 
-    def _finish(self, key: tuple[Owner, Target], amount: Amount, error: Unavailable | None) -> None:
-        target = key[1]
+    def _start(self, deletion: _Deletion) -> None:
+        erasures = self._router.erasures
+        target = deletion.target
+        if target.publication and not erasures.covers_jobs(target):
+            amount = Amount(history_events=1)  # `_target` has just found it
+        else:
+            amount = erasures.amount(target)
+        done = partial(self._finish, deletion, amount)
+        try:
+            erasures.erase(target, done)
+        except Unavailable as error:
+            done(error)
+
+    def _finish(self, deletion: _Deletion, amount: Amount, error: Unavailable | None) -> None:
+        target = deletion.target
         if error is None:
-            store = "the retained events" if target.is_retained else "the histories"
-            what = f"{target.match} {target.topic!r} in {store}" if target.match else "all stored data"
-            what = f"event {target.publication} of {what}" if target.publication else what
-            self._log.info("the operator deleted {what} of realm {realm}", what=what, realm=target.realm)
-            spared = {"spares_queues": True} if self._router.erasures.spares_queues(target) else {}
-            jobs = {"covers_jobs": True} if self._router.erasures.covers_jobs(target) else {}
-            response = json(
-                {"erased": self._ledger.tables.kept.erased, **target._asdict(), **amount._asdict(), **spared, **jobs}
-            )
+            self._log.info("the operator deleted {what} of realm {realm}", what=_describe(target), realm=target.realm)
+            response = json(self._result(target, amount))
         else:
             response = text(str(error), HTTPStatus.SERVICE_UNAVAILABLE)
-        for respond, timer in self._waiting.pop(key, {}).items():
+        for respond, timer in self._waiting.pop(deletion, {}).items():
             timer.cancel()
             respond(response)
 
-    def _target(self, request: HttpRequest) -> Target | HttpResponse:
-        """Return the data that the request names, or else a refusal. A misspelled name must not look like success."""
-        return self._retained_target(request.query) if "retained" in request.query else self._other_target(request)
+    def _result(self, target: Target, amount: Amount) -> dict[str, Any]:
+        result = {"erased": self._ledger.tables.kept.erased, **target._asdict(), **amount._asdict()}
+        if self._router.erasures.spares_queues(target):
+            result["spares_queues"] = True
+        if self._router.erasures.covers_jobs(target):
+            result["covers_jobs"] = True
+        return result
 
-    def _other_target(self, request: HttpRequest) -> Target | HttpResponse:
-        realm = request.query["realm"]
-        uri = request.query.get("history")
-        publication = request.query.get("publication")
-        match = request.query.get("match", None if publication is None else EXACT)
-        is_bad_id = publication is not None and not (match == EXACT and re.fullmatch(r"[1-9][0-9]{0,15}", publication))
-        if is_bad_id or (
-            match is not None and (uri is None or (match, uri) == (BELOW, "") or match not in (*MATCHES, BELOW))
-        ):
+    # ---- finding the target; a misspelled name must not look like success
+
+    def _target(self, query: _Query) -> Target | HttpResponse:
+        """Return the data that the request names, or else a refusal."""
+        if not self._ledger.serving():
+            return _NO_CONTACT
+        if "retained" in query:
+            return self._retained_target(query)
+        if not _is_valid_selection(query):
             return text(_USAGE, HTTPStatus.BAD_REQUEST)
-        kept = self._ledger.tables.kept
-        rules = self._router.rules_of(realm)
-        archive = kept.of(realm)
-        has_data = any(self._router.erasures.amount(Target(realm)))
-        is_repeated = kept.was_erased_last(realm)
-        if rules is None and archive is None and not has_data and not is_repeated:
+        realm = query["realm"]
+        if not self._is_known(realm):
             return _not_found(f"Realm {realm!r} is not configured and has no stored data.")
-        if uri is None:
-            return Target(realm)
-        configured = [(ring.match, ring.topic) for ring in rules.histories] if rules else []
-        patterns = {*configured, *(archive or Archive()).event_histories()}
-        matches = sorted(each for each, pattern in patterns if pattern == uri and match in (None, each))
-        if len(matches) > 1:
-            return text(f"Several histories have this URI. Choose a match policy: {', '.join(matches)}.", 400)
-        rewrites = request.query.get("erase") != "false"
-        target = Target(realm, matches[0] if matches else match or EXACT, uri, int(publication or 0), rewrites)
-        is_running = (self._ledger.owner, target) in self._waiting
-        is_configured = (matches and not publication) or self._router.erasures.covers_jobs(target)
-        if is_configured or self._router.erasures.amount(target).history_events or is_running:
-            return target
-        lacking = "such event" if publication else f"history with the URI {uri!r}, and no history has this topic"
-        return _not_found(f"Realm {realm!r} has no {lacking}.")
+        if "history" in query:
+            return self._history_target(query)
+        return Target(realm)
 
-    def _retained_target(self, query: Mapping[str, str]) -> Target | HttpResponse:
-        match = _RETAINED_MATCHES.get(query.get("match", EXACT))
-        if match is None or not query["retained"] or "history" in query or "publication" in query:
-            return text(_RETAINED_USAGE, HTTPStatus.BAD_REQUEST)
-        rewrites = query.get("erase") != "false"
-        target = Target(query["realm"], match, query["retained"], rewrites=rewrites, is_retained=True)
-        is_running = (self._ledger.owner, target) in self._waiting
-        if is_running or self._router.erasures.amount(target).retained_topics:
+    def _is_known(self, realm: str) -> bool:
+        """Return True if the realm is configured, has stored data, or has just had it deleted."""
+        kept = self._ledger.tables.kept
+        if self._router.rules_of(realm) is not None or kept.of(realm) is not None:
+            return True
+        has_data = any(self._router.erasures.amount(Target(realm)))
+        return has_data or kept.was_erased_last(realm)
+
+    def _history_target(self, query: _Query) -> Target | HttpResponse:
+        realm = query["realm"]
+        uri = query["history"]
+        publication = int(query.get("publication", 0))
+        given_match = _match_in(query)
+        policies = [each for each in self._policies_of(realm, uri) if given_match in (None, each)]
+        if len(policies) > 1:
+            message = f"Several histories have this URI. Choose a match policy: {', '.join(policies)}."
+            return text(message, HTTPStatus.BAD_REQUEST)
+        match = policies[0] if policies else given_match
+        target = Target(realm, match or EXACT, uri, publication, rewrites=_rewrites(query))
+        erasures = self._router.erasures
+        is_whole_history = bool(policies) and not publication
+        if is_whole_history or erasures.covers_jobs(target) or self._is_running(target):
             return target
-        return _not_found(f"Realm {target.realm!r} has no retained event for {match} {target.topic!r}.")
+        if erasures.amount(target).history_events:
+            return target
+        if publication:
+            return _not_found(f"Realm {realm!r} has no such event.")
+        return _not_found(f"Realm {realm!r} has no history with the URI {uri!r}, and no history has this topic.")
+
+    def _policies_of(self, realm: str, uri: str) -> list[str]:
+        """Return the match policies of the realm's configured and stored histories with this URI, sorted."""
+        archive = self._ledger.tables.kept.of(realm) or Archive()
+        patterns = set(archive.event_histories())
+        if rules := self._router.rules_of(realm):
+            patterns.update((ring.match, ring.topic) for ring in rules.histories)
+        return sorted(match for match, pattern in patterns if pattern == uri)
+
+    def _retained_target(self, query: _Query) -> Target | HttpResponse:
+        uri = query["retained"]
+        match = _RETAINED_MATCHES.get(query.get("match", EXACT))
+        if match is None or not uri or "history" in query or "publication" in query:
+            return text(_RETAINED_USAGE, HTTPStatus.BAD_REQUEST)
+        target = Target(query["realm"], match, uri, rewrites=_rewrites(query), is_retained=True)
+        if self._is_running(target) or self._router.erasures.amount(target).retained_topics:
+            return target
+        return _not_found(f"Realm {target.realm!r} has no retained event for {match} {uri!r}.")
+
+    def _is_running(self, target: Target) -> bool:
+        return _Deletion(self._ledger.owner, target) in self._waiting
+
+
+def _match_in(query: _Query) -> str | None:
+    """Return the match policy that a request gives or implies, or None."""
+    implied = EXACT if "publication" in query else None
+    return query.get("match", implied)
+
+
+def _rewrites(query: _Query) -> bool:
+    return query.get("erase") != "false"
+
+
+def _is_valid_selection(query: _Query) -> bool:
+    """Return True if the parameters `history`, `match` and `publication` fit together."""
+    match = _match_in(query)
+    if match is None:
+        return True
+    if "history" not in query:
+        return False
+    if "publication" in query:
+        return match == EXACT and bool(re.fullmatch(r"[1-9][0-9]{0,15}", query["publication"]))
+    if match == BELOW:
+        return bool(query["history"])
+    return match in MATCHES
+
+
+def _describe(target: Target) -> str:
+    if not target.match:
+        return "all stored data"
+    store = "the retained events" if target.is_retained else "the histories"
+    topics = f"{target.match} {target.topic!r} in {store}"
+    if target.publication:
+        return f"event {target.publication} of {topics}"
+    return topics
 
 
 def _stop_waiting(waiting: dict[Respond, Any], respond: Callable[[HttpResponse], None]) -> None:

@@ -46,16 +46,31 @@ class Target(NamedTuple):
 
     @property
     def needs_delete(self) -> bool:
+        """True if an `Erase` cannot express this target."""
         return self.match == BELOW or bool(self.publication)
+
+    @property
+    def selects_topics(self) -> bool:
+        """True if the target is some topics in all histories, and neither a whole history nor a realm."""
+        return self.match in (EXACT, BELOW)
 
 
 class Amount(NamedTuple):
     """The size of a target's stored data."""
 
-    retained_topics: int
-    history_events: int  # with `BELOW`, the count stops above `DROPS_MAX`
-    cookies: int  # rows of the cookie table
+    retained_topics: int = 0
+    history_events: int = 0  # with `BELOW`, the count stops above `DROPS_MAX`
+    cookies: int = 0  # rows of the cookie table
     inboxes: int = 0
+
+
+class _Step(NamedTuple):
+    """A proposed `Erase`. A large target needs several."""
+
+    target: Target
+    is_last: bool  # by the count before the proposal
+    inboxes: InboxTable | None  # the realm's, if the command deletes them
+    done: Done
 
 
 class Erasures(Part):
@@ -76,38 +91,40 @@ class Erasures(Part):
 
     def spares_queues(self, target: Target) -> bool:
         """Return True if inboxes may keep events of the target, because they were not searched (rule 238)."""
-        if target.is_retained:
+        if target.is_retained or not target.match:
             return False
-        table = self._ledger.tables.kept.inboxes.get(target.realm)
-        return bool(target.match and table and table.events) and not (target.rewrites and self._posting.may_extend)
+        table = self._inboxes(target)
+        if not table or not table.events:
+            return False
+        are_searched = target.rewrites and self._posting.may_extend
+        return not are_searched
 
     def covers_jobs(self, target: Target) -> bool:
         """Return True if the target has topics of a job queue. Its finished jobs are then only in the journals."""
         if target.is_retained:
             return False
-        is_topic = target.match == EXACT and "*" not in target.topic and all(target.topic.split("."))
-        if not is_topic and target.match != BELOW:  # a pattern names a history, and deletes no job
-            return False
-        match = EXACT if is_topic else PREFIX
-        return any(overlap(each.match, each.uri, match, target.topic) for each in self._stores.of(target.realm).queues)
+        if target.match == BELOW:
+            match = PREFIX
+        elif target.match == EXACT and _is_concrete(target.topic):
+            match = EXACT
+        else:
+            return False  # a pattern names a history, and deletes no job
+        queues = self._stores.of(target.realm).queues
+        return any(overlap(queue.match, queue.uri, match, target.topic) for queue in queues)
 
     def amount(self, target: Target) -> Amount:
-        tables = self._ledger.tables
-        archive = tables.kept.of(target.realm) or Archive()
-        histories = archive.histories
+        archive = self._ledger.tables.kept.of(target.realm) or Archive()
         if target.is_retained:
-            return Amount(_count_retained(archive.retained, target), 0, 0)
-        if not target.match:
-            events = sum(len(history.events) for history in histories.values())
-            cookies = sum(1 for _ in cookies_of(tables, target.realm))
-            inboxes = tables.kept.inboxes.get(target.realm)
-            return Amount(len(archive.retained), events, cookies, 0 if inboxes is None else inboxes.sessions)
-        if target.needs_delete:
-            return Amount(0, len(selected(archive, *target[1:4])), 0)
-        if target.match == EXACT:
-            return Amount(0, sum(len(history.topics.get(target.topic, ())) for history in histories.values()), 0)
-        history = histories.get((target.match, target.topic))
-        return Amount(0, 0 if history is None else len(history.events), 0)
+            return Amount(retained_topics=_count_retained(archive.retained, target))
+        if target.match:
+            return Amount(history_events=_count_history_events(archive, target))
+        inboxes = self._inboxes(target)
+        return Amount(
+            retained_topics=len(archive.retained),
+            history_events=sum(len(history.events) for history in archive.histories.values()),
+            cookies=sum(1 for _ in cookies_of(self._ledger.tables, target.realm)),
+            inboxes=0 if inboxes is None else inboxes.sessions,
+        )
 
     def erase(self, target: Target, done: Done) -> None:
         """Delete a target's data. `done` never runs if this node stops or is declared dead first.
@@ -122,17 +139,26 @@ class Erasures(Part):
             self._clear_retained(target, done)
             return
         self._under_way += 1
-        table = self._ledger.tables.kept.inboxes.get(target.realm)
-        self._start(target, table.serial if table and target.match and target.rewrites else 0, done)
+        table = self._inboxes(target)
+        last_serial = 0
+        if table and target.match and target.rewrites:
+            last_serial = table.serial
+        self._start(target, last_serial, done)
 
     def reset(self) -> None:
         """Forget the deletions in progress. Called when the cluster has declared this node dead."""
         self._under_way = 0
 
+    def _inboxes(self, target: Target) -> InboxTable | None:
+        return self._ledger.tables.kept.inboxes.get(target.realm)
+
     def _clear_retained(self, target: Target, done: Done) -> None:
         def on_cleared() -> None:
-            mark = Entrusted(ERASURES, erasure_mark(target.realm, self._clock.wall_ms()), True, ())
-            self._writer.keep_all([mark] if target.rewrites else [], partial(done, None))
+            if target.rewrites:
+                mark = erasure_mark(target.realm, self._clock.wall_ms())
+                self._writer.keep_all([Entrusted(ERASURES, mark, True, ())], partial(done, None))
+            else:
+                done(None)
 
         clear = Clear(target.realm, target.match, target.topic)
         if target.match == EXACT:
@@ -140,17 +166,17 @@ class Erasures(Part):
         else:
             self._clears.clear(clear, on_cleared)
 
-    def _start(self, target: Target, last: int, done: Done) -> None:
-        self._work.run(self, Job(self._unqueue(target, last, done)))
+    def _start(self, target: Target, last_serial: int, done: Done) -> None:
+        self._work.run(self, Job(self._unqueue(target, last_serial, done)))
 
-    def _unqueue(self, target: Target, last: int, done: Done) -> Steps:
-        """Remove the target's queued events up to the serial `last`. Then search again, since a group moves them."""
-        table = self._ledger.tables.kept.inboxes.get(target.realm)
+    def _unqueue(self, target: Target, last_serial: int, done: Done) -> Steps:
+        """Remove the target's queued events up to `last_serial`. Then search again, since a group moves them."""
+        table = self._inboxes(target)
         requests = list[Trim]()
-        if table is not None and last and self._posting.may_extend:
-            yield from _find_queued(table, target, last, requests)
+        if table is not None and last_serial and self._posting.may_extend:
+            yield from _find_queued(table, target, last_serial, requests)
         if requests:
-            self._writer.keep_all(requests, partial(self._start, target, last, done))
+            self._writer.keep_all(requests, partial(self._start, target, last_serial, done))
         else:
             yield from self._propose(target, done)
 
@@ -159,45 +185,82 @@ class Erasures(Part):
         yield SLICE_S if target.publication else None  # a pause, because the caller may have just scanned for that id
         amount = self.amount(target)
         yield None  # finding an id takes as long as applying its deletion, so this node cannot outpace the others
-        is_last = (amount.history_events if target.match in (EXACT, BELOW) else amount.cookies) <= DROPS_MAX
-        fields = (self._ledger.owner, *target[:3], self._clock.wall_ms() if target.rewrites else 0)
-        erase = Delete(*fields, target.publication) if target.needs_delete else Erase(*fields)
-        table = None if target.match else self._ledger.tables.kept.inboxes.get(target.realm)
-        self._ledger.propose(erase, partial(self._decided, target, is_last, table, done))
+        limited_count = amount.history_events if target.selects_topics else amount.cookies
+        erased_inboxes = None if target.match else self._inboxes(target)
+        step = _Step(target, is_last=limited_count <= DROPS_MAX, inboxes=erased_inboxes, done=done)
+        self._ledger.propose(self._command_for(target), partial(self._decided, step))
 
-    def _decided(self, target: Target, is_last: bool, table: InboxTable | None, done: Done, outcome: Outcome) -> None:
-        kept = self._ledger.tables.kept
-        if outcome is Outcome.OK and table is not None:
-            queues = (each for each in table.inboxes.values() if each.count)
-            self._posting.report(News(dropped=[(table.realm, each.name, each.count, "erased") for each in queues]))
-        index = max((kept.erased, *kept.spared))
-        archive = kept.of(target.realm)
-        if is_last and archive and target.match in (EXACT, BELOW) and not target.publication:
-            is_last = all(left.index > index for _, left in selected(archive, *target[1:4]))  # the count may have grown
-        if outcome is Outcome.OK and not is_last:
-            self._work.run(self, Job(self._propose(target, done)))
+    def _command_for(self, target: Target) -> Erase:
+        owner = self._ledger.owner
+        time_ms = self._clock.wall_ms() if target.rewrites else 0
+        if target.needs_delete:
+            return Delete(owner, target.realm, target.match, target.topic, time_ms, target.publication)
+        return Erase(owner, target.realm, target.match, target.topic, time_ms)
+
+    def _decided(self, step: _Step, outcome: Outcome) -> None:
+        """Propose the next step of a deletion, or end it. Called with the outcome of each `Erase`."""
+        if outcome is not Outcome.OK:
+            self._count_end()
+            step.done(Unavailable(_UNCONFIRMED))
             return
-        self._under_way = max(0, self._under_way - 1)
-        if outcome is Outcome.OK:
-            self._log_waits.when_safe(index, partial(done, None))
+        if step.inboxes is not None:
+            self._report_dropped(step.inboxes)
+        kept = self._ledger.tables.kept
+        index = max((kept.erased, *kept.spared))
+        if step.is_last and not self._has_events_up_to(index, step.target):  # the count may have grown
+            self._count_end()
+            self._log_waits.when_safe(index, partial(step.done, None))
         else:
-            done(Unavailable(_UNCONFIRMED))
+            self._work.run(self, Job(self._propose(step.target, step.done)))
+
+    def _count_end(self) -> None:
+        self._under_way = max(0, self._under_way - 1)
+
+    def _report_dropped(self, table: InboxTable) -> None:
+        dropped = [(table.realm, inbox.name, inbox.count, "erased") for inbox in table.inboxes.values() if inbox.count]
+        self._posting.report(News(dropped=dropped))
+
+    def _has_events_up_to(self, index: int, target: Target) -> bool:
+        """Return True if the topics of a target still have an event that was stored at this log index or earlier."""
+        archive = self._ledger.tables.kept.of(target.realm)
+        if not archive or not target.selects_topics or target.publication:
+            return False
+        left = selected(archive, target.match, target.topic, target.publication)
+        return any(stored.index <= index for _, stored in left)
+
+
+def _is_concrete(topic: str) -> bool:
+    """Return True if the URI has neither a star nor an empty component."""
+    return "*" not in topic and all(topic.split("."))
 
 
 def _count_retained(table: RetainedTable, target: Target) -> int:
     if target.match == EXACT:
-        return int(target.topic in table)
-    return sum(len(part.topics(*search)) for part, *search in table.view(target.match, target.topic).searches())
+        return 1 if target.topic in table else 0
+    searches = table.view(target.match, target.topic).searches()
+    return sum(len(part.topics(*search)) for part, *search in searches)
 
 
-def _find_queued(table: InboxTable, target: Target, last: int, requests: list[Trim]) -> Steps:
+def _count_history_events(archive: Archive, target: Target) -> int:
+    if target.needs_delete:
+        return len(selected(archive, target.match, target.topic, target.publication))
+    if target.match == EXACT:
+        return sum(len(history.topics.get(target.topic, ())) for history in archive.histories.values())
+    history = archive.histories.get((target.match, target.topic))
+    return 0 if history is None else len(history.events)
+
+
+def _find_queued(table: InboxTable, target: Target, last_serial: int, requests: list[Trim]) -> Steps:
     """Add the requests that remove a target's events from all queues."""
-    matches = matcher(PREFIX if target.match == BELOW else target.match, target.topic)
+    match = PREFIX if target.match == BELOW else target.match
+    matches = matcher(match, target.topic)
     found = set[int]()
     for number, serial in enumerate(list(table.events), 1):
-        stored = table.events.get(serial) if serial <= last else None
-        if stored and matches(stored.event.topic) and target.publication in (0, stored.event.publication):
-            found.add(serial)
+        stored = table.events.get(serial)  # it may have left since the last step
+        if stored and serial <= last_serial:
+            has_wanted_id = target.publication in (0, stored.event.publication)
+            if has_wanted_id and matches(stored.event.topic):
+                found.add(serial)
         if not number % _STEP_EVENTS:
             yield None
     if not found:

@@ -7,7 +7,7 @@ announces a *ceiling*: the size of the store that it can hold.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from wampha.limits import MEMORY_PER_STORED_BYTE, MIB
@@ -17,6 +17,8 @@ from wampha.routing.ports import Ports
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.parts import Part
 from wampha.state.apply_jobs import queue_bytes
+from wampha.state.event_table import Archive
+from wampha.state.inbox_table import InboxTable
 
 _SLACK_BYTES: Final = MIB  # a store at its own limits varies by less, so it is never refused
 _NEAR_BYTES: Final = 256 * MIB  # publishers may fill this much between two readings
@@ -38,7 +40,7 @@ class Store(NamedTuple):
     store: str  # "retained", "queues", "longest queue", "jobs" with a name, or "history" with its policy and pattern
     bytes: int  # in the template's fullest realm
     bytes_max: int  # 0 for a history that is not configured
-    dropped: int  # events that its limits have pushed out since this process loaded it
+    dropped: int = 0  # events that its limits have pushed out since this process loaded it
 
 
 class _Ceiling(NamedTuple):
@@ -59,37 +61,34 @@ class StoreRoom(Part):
         self._own = math.inf
         self._workers: Final[set[str]] = set()  # of this node; one that restarts is no member while it copies the store
         self.peak = 0  # the store's largest size in this process
-        self._count_at = self._read_at = self._repeat_at = 0.0
+        self._count_at = 0.0
+        self._read_at = 0.0
+        self._repeat_at = 0.0
         queries.answer(StoreCeiling, self._note, answers=bool)
 
     def stores(self, rules_of: Callable[[str], RealmRules | None]) -> list[Store]:
         """Describe the stores for the metrics and the dashboard."""
         kept = self._ports.ledger.tables.kept
-        found = dict[tuple[str, str], Store]()
-
-        def add(rules: RealmRules | None, name: str, size: int, size_max: int, dropped: int) -> None:
-            key = (rules.template or rules.name if rules else "", name)
-            known = found.get(key) or Store(*key, 0, 0, 0)
-            found[key] = Store(*key, max(size, known.bytes), size_max, dropped + known.dropped)
-
+        found: list[Store] = []
         for realm, archive in kept.archives.items():
-            rules = rules_of(realm)
-            stores = self._ports.stores.of(realm)
-            add(rules, "retained", archive.retained_bytes, self._ports.stores.limits.retained_bytes_max, 0)
-            limits = {(ring.match, ring.topic): ring.bytes_max for ring in stores.histories}
-            for pattern, history in archive.event_histories().items():
-                add(rules, " ".join(("history", *pattern)), history.bytes, limits.get(pattern, 0), history.dropped)
-            for queue in stores.queues:
-                add(rules, f"jobs {queue.name}", queue_bytes(archive, queue.name), queue.bytes_max, 0)
+            found += self._event_stores(realm, _shown_name(rules_of(realm)), archive)
         for realm, table in kept.inboxes.items():
-            add(
-                rules_of(realm), "queues", table.queue_bytes + table.record_bytes, table.limits.bytes_max, table.dropped
-            )
-            add(rules_of(realm), "longest queue", table.longest().event_bytes, table.limits.queue_bytes_max, 0)
-        return sorted(found.values())
+            found += _queue_stores(_shown_name(rules_of(realm)), table)
+        return sorted(_merged(found))
 
-    def _note(self, told: StoreCeiling) -> bool:
-        self._ceilings[told.name] = _Ceiling(told.bytes_max, told.name, self._ports.clock.now() + _VALID_S)
+    def _event_stores(self, realm: str, shown_name: str, archive: Archive) -> Iterator[Store]:
+        in_effect = self._ports.stores.of(realm)
+        yield Store(shown_name, "retained", archive.retained_bytes, self._ports.stores.limits.retained_bytes_max)
+        limits = {(ring.match, ring.topic): ring.bytes_max for ring in in_effect.histories}
+        for (match, uri), history in archive.event_histories().items():
+            bytes_max = limits.get((match, uri), 0)
+            yield Store(shown_name, f"history {match} {uri}", history.bytes, bytes_max, history.dropped)
+        for queue in in_effect.queues:
+            yield Store(shown_name, f"jobs {queue.name}", queue_bytes(archive, queue.name), queue.bytes_max)
+
+    def _note(self, announced: StoreCeiling) -> bool:
+        valid_until = self._ports.clock.now() + _VALID_S
+        self._ceilings[announced.name] = _Ceiling(announced.bytes_max, announced.name, valid_until)
         return True
 
     def ticked(self) -> None:
@@ -100,30 +99,45 @@ class StoreRoom(Part):
         stored = ledger.tables.kept.total_bytes()
         self._count_at = now + _REST_S * len(ledger.tables.kept.archives)
         self.peak = max(self.peak, stored)
-        if now >= self._read_at and (stored > _SLACK_BYTES or self.refusal):
-            former = self._own
-            self._own = self._measure()
-            self._read_at = now + _READING_S
-            if now >= self._repeat_at or min(former, self._own) < stored + _NEAR_BYTES:
-                self._repeat_at = now + _REPEAT_S
-                self._queries.ask(StoreCeiling(ledger.owner.name, self._own), lambda _: None, is_limited=False)
+        needs_ceiling = stored > _SLACK_BYTES or self.refusal
+        if needs_ceiling and now >= self._read_at:
+            self._update_own(stored, now)
         if self._ceilings:
             self._ceilings = {name: each for name, each in self._ceilings.items() if now < each.valid_until}
             self._decide(stored, min(self._ceilings.values(), default=None))
 
+    def _update_own(self, stored: int, now: float) -> None:
+        """Measure this process's ceiling. Announce it each time if the store is near it, and otherwise rarely."""
+        former = self._own
+        self._own = self._measure()
+        self._read_at = now + _READING_S
+        is_near = min(former, self._own) < stored + _NEAR_BYTES
+        if is_near or now >= self._repeat_at:
+            self._repeat_at = now + _REPEAT_S
+            announcement = StoreCeiling(self._ports.ledger.owner.name, self._own)
+            self._queries.ask(announcement, lambda _: None, is_limited=False)
+
     def _measure(self) -> float:
-        """Return this process's ceiling. It keeps the reserve for clients, and as much again for copying the store."""
+        """Return this process's ceiling: the lowest one among its memory limits."""
         ledger = self._ports.ledger
-        share = self._ports.limits.memory_reserved_percent / 100
-        self._workers.update(each.name for each in ledger.tables.up if node_of(each.name) == node_of(ledger.owner.name))
-        copies = max(1, len(self._workers))
-        ceiling = math.inf
-        for limit, free in self.read_memory() if share else ():
-            spare = (free - limit * share - min(limit * share, self.peak * copies / 4)) / copies
-            room = self.peak + _SLACK_BYTES + max(0, spare) / MEMORY_PER_STORED_BYTE
-            least = limit / 20 / copies  # a smaller store is not what fills the memory
-            ceiling = min(ceiling, max(least, room if spare > 0 else min(room, self._own)))
-        return ceiling
+        node = node_of(ledger.owner.name)
+        self._workers.update(each.name for each in ledger.tables.up if node_of(each.name) == node)
+        if not self._ports.limits.memory_reserved_percent:
+            return math.inf
+        return min((self._ceiling_within(limit, free) for limit, free in self.read_memory()), default=math.inf)
+
+    def _ceiling_within(self, limit: int, free: float) -> float:
+        """Return the ceiling for one memory limit. It keeps the reserve for clients, and up to as much for copying."""
+        copies = max(1, len(self._workers))  # each worker has the whole store
+        for_clients = limit * (self._ports.limits.memory_reserved_percent / 100)
+        for_copying = min(for_clients, self.peak * copies / 4)
+        spare = (free - for_clients - for_copying) / copies
+        if spare > 0:
+            ceiling = self.peak + _SLACK_BYTES + spare / MEMORY_PER_STORED_BYTE
+        else:
+            ceiling = min(self.peak + _SLACK_BYTES, self._own)  # or else it would rise with the peak
+        least = limit / 20 / copies  # a smaller store is not what fills the memory
+        return max(least, ceiling)
 
     def _decide(self, stored: int, lowest: _Ceiling | None) -> None:
         if lowest is None or stored <= lowest.bytes_max:
@@ -139,3 +153,28 @@ class StoreRoom(Part):
             self._ports.audit.record("store_full", {"message": message})
         self._ports.counters.problems.report("store_full", message)
         self.refusal = f"The event was not published: {message}."
+
+
+def _shown_name(rules: RealmRules | None) -> str:
+    """Return the value of `Store.realm` for a realm with these rules."""
+    if rules is None:
+        return ""
+    return rules.template or rules.name
+
+
+def _queue_stores(shown_name: str, table: InboxTable) -> Iterator[Store]:
+    size = table.queue_bytes + table.record_bytes
+    yield Store(shown_name, "queues", size, table.limits.bytes_max, table.dropped)
+    yield Store(shown_name, "longest queue", table.longest().event_bytes, table.limits.queue_bytes_max)
+
+
+def _merged(stores: Iterable[Store]) -> Iterable[Store]:
+    """Combine the stores that have one name, as those of a template's realms do."""
+    merged: dict[tuple[str, str], Store] = {}  # by realm and store
+    for store in stores:
+        key = (store.realm, store.store)
+        if known := merged.get(key):
+            merged[key] = store._replace(bytes=max(store.bytes, known.bytes), dropped=store.dropped + known.dropped)
+        else:
+            merged[key] = store
+    return merged.values()

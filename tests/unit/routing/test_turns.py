@@ -258,6 +258,15 @@ def test_a_user_with_many_rooms_hardly_delays_others_at_a_blocking_authorizer(se
 
 
 @pytest.mark.parametrize("queue", [0, 1000])
+def test_no_session_of_a_user_starves_at_an_authorizer_with_one_slot(queue):
+    guarded = Guarded(queue, concurrency=1)
+    guarded.open_rooms("careless", 100, 3)
+    while guarded.work():
+        pass
+    assert (guarded.node.counters["authorizations_asked"], guarded.node.counters["authorizations_failed"]) == (300, 0)
+
+
+@pytest.mark.parametrize("queue", [0, 1000])
 def test_users_take_turns_from_the_start_at_an_authorizer_with_concurrency(queue):
     guarded = Guarded(queue, concurrency=4)
     guarded.open_rooms("careless", 100, 5)

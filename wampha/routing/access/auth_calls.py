@@ -184,7 +184,8 @@ class AuthCalls(Part):
                 return
         call.since = min(call.since, self._clock.now())
         window = self._windows.get(_procedure(call)) or self._add_window(call)
-        if not window.has_room or self._calls_of_user(window, call) >= AHEAD:
+        is_busy = _procedure(call) in self._by_procedure or window.users.get(call.user, 0) >= AHEAD
+        if is_busy or not window.has_room:
             self._read_declared(window, _procedure(call))
         if call.is_login and self._is_too_late(window, call):
             self._shed(call)

@@ -14,7 +14,7 @@ from tests.fuzz.framing import FITTING, HEAD, cut
 from tests.support.core import Cluster
 from tests.unit.cluster.harness import VOTERS, forward, member
 from wampha.cluster.channels import ControlCarrier, DataCarrier
-from wampha.cluster.frames import KEEP_ALIVE, Ack, Envelope, Resume, encode_batch, encode_frame, framed
+from wampha.cluster.frames import KEEP_ALIVE, Ack, Resume, encode_batch, encode_frame, framed
 from wampha.cluster.handshake import Channel, Handshake, Membership, Refusal, refusal
 from wampha.cluster.link import Link, State
 from wampha.cluster.stream import Stream
@@ -319,7 +319,5 @@ def data_seeds() -> list[bytes]:
     resume = encode_frame(Resume(4711, 0, 0, 1, 4711))
     seeds = []
     for each in _RELAYED:
-        seeds.append(
-            b"\x00" + resume + framed(msgspec.msgpack.encode(Envelope(_INCARNATION, 1, each))) + encode_frame(Ack(1))
-        )
+        seeds.append(b"\x00" + resume + encode_batch(_INCARNATION, 1, [each]) + encode_frame(Ack(1)))
     return [*seeds, b"\x05" + resume + KEEP_ALIVE + encode_batch(_INCARNATION, 1, _RELAYED)]

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
-import signal
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -14,12 +11,10 @@ from typing import Any, Final
 import pytest
 
 from tests.integration.libraries import AUTOBAHN_JS, HERE, converse
-from tests.integration.rolling_restart import use_code
-from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, client_settings, eventually
+from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, client_settings
 from tests.support.ports import free_ports
 from tests.support.presence import FEED, FOUR, Roster
-from tests.support.releases import COMMITS, unpacked
-from tests.support.wampclient import EVENT, HELLO, ROLES, SUBSCRIBE, AnsweredError, Connection, Session, connect
+from tests.support.wampclient import EVENT, HELLO, ROLES, SUBSCRIBE, Connection, Session, connect
 
 TOPIC: Final = "room.lobby"
 AUTHENTICATE: Final = 5
@@ -95,34 +90,3 @@ def test_a_user_who_fails_over_from_a_dead_node_never_leaves(fresh_cluster: Call
             assert set(watcher.roster.left) <= {"bob", script}
         everybody = sorted(("ann", "bob", "cy", script))
         assert seen.result()["lists"] == [["ann", "bob", "cy"], everybody, [e for e in everybody if e != "bob"]]
-
-
-def test_presence_works_beside_an_older_node_and_reaches_it_after_its_upgrade(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 1)
-    new, old = cluster["a"], cluster.observer("old")
-    configure(new, leave_s=0)
-    configure(old, presence=False)
-    use_code([old], unpacked(COMMITS["0.6.0"], tmp_path / "release"))
-    try:
-        cluster.start()
-        with ExitStack() as stack:
-            tab(stack, old, "bob")
-            ann, watcher = tab(stack, new, "ann"), Watcher(stack, new)
-            assert watcher.until(bool) == {"ann"}
-            ann.close()
-            watcher.until(lambda users: not users)
-            old.stop()
-            use_code([old], None)
-            old.launch().wait_until_serving()
-            tab(stack, old, "bob")
-            with pytest.raises(AnsweredError, match="not_authorized"):
-                Watcher(stack, old)
-            configure(old)
-            (tmp_path / "old.yaml").write_text(json.dumps(old.settings))
-            os.kill(old.pid, signal.SIGHUP)
-            assert watcher.until(bool) == {"bob"}
-            eventually(lambda: "1 of at most" in old.status()["extensions"]["presence"], START_S, "a summary")
-            assert Watcher(stack, old).until(bool) == {"bob"}
-        cluster.check_logs()
-    finally:
-        cluster.tear_down()

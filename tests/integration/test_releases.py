@@ -35,7 +35,7 @@ from tests.integration.libraries import (
 from tests.integration.rolling_restart import LONG_S, Life, Outcome, Stop, restart, use_code
 from tests.support import warm
 from tests.support.nodes import META_REALM, QUEUED_REALM, START_S, Cluster, NodeProcess, eventually
-from tests.support.releases import COMMITS, LAST, V0_2, V0_5, V0_7, unpacked
+from tests.support.releases import COMMITS, LAST, V0_2, V0_7, V0_8, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
 from wampha import __version__
 from wampha.cluster.handshake import Refusal
@@ -194,12 +194,12 @@ def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
         check_library(AUTOBAHN_PYTHON, "clients/autobahn_python_kept.py", older.port, newer.port)
 
 
-@pytest.mark.parametrize("release", [V0_7, LAST])
 def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
-    release: str, fresh_cluster: Callable[[], Cluster], tmp_path: Path
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
-    number = next(number for number, commit in COMMITS.items() if commit == release)  # nodes act on each other's
-    cluster, code = fresh_cluster(), unpacked(release, tmp_path / "earlier", number)
+    number = list(COMMITS)[-1]
+    cluster = fresh_cluster()
+    code = unpacked(LAST, tmp_path / "earlier", number)
     use_code(cluster, code)
     for node in cluster:
         node.settings["listeners"][0]["auth"].update(PRINCIPALS)
@@ -240,14 +240,16 @@ def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_releas
             if V0_2 not in watch.versions.values():
                 eventually(lambda: len(digests(cluster["a"])) == 1, START_S, "equal configurations", node.log)
 
-    roll(V0_7, unpacked(V0_7, tmp_path / "between"))  # today's code does not link with the founder
+    roll(V0_7, unpacked(V0_7, tmp_path / "between"))  # it links with the founder and with the last release
+    last = unpacked(LAST, tmp_path / "last")
+    roll(LAST, last)
     roll(__version__, None)
     for node in cluster:
         directory = tmp_path / f"data-{node.name}"
         node.settings["node"]["data_dir"] = str(directory)
         restart(node)
         eventually((directory / "journal").exists, START_S, f"the journal of {node.name}", node.log)
-    roll(LAST, unpacked(LAST, tmp_path / "last"))
+    roll(LAST, last)
     roll(__version__, None)
     for node in cluster:
         node.kill()
@@ -260,7 +262,7 @@ def test_an_outdated_release_is_refused_and_keeps_its_cluster_and_data(
 ) -> None:
     cluster, advice = fresh_cluster(), Refusal.OUTDATED.value
     a, b, c = cluster
-    use_code(cluster, unpacked(V0_5, tmp_path / "outdated"))
+    use_code(cluster, unpacked(V0_8, tmp_path / "outdated"))
     cluster.start()
     with a.session() as session:
         session.publish("history.state", ["saved"], retain=True)

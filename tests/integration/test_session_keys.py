@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
-from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
-from tests.integration.rolling_restart import use_code
 from tests.support.nodes import ALL_RIGHTS, REALM, SECRET, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.releases import COMMITS, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, PUBLISH, AnsweredError, Session
 
 CLAIM: Final = "wampha.session.claim"
@@ -124,40 +121,3 @@ def test_a_node_that_stops_keeps_the_testaments_of_its_clients(
     with node.session() as session:
         session.subscribe("dev.", match="prefix", get_retained=True)
         assert [session.next(EVENT)[4] for _ in range(8)] == [["offline"]] * 8
-
-
-def test_a_rollback_needs_a_full_stop_only_after_the_first_use(
-    fresh_cluster: Callable[[], Cluster], tmp_path: Path
-) -> None:
-    cluster, code = fresh_cluster(), unpacked(COMMITS["0.7.0"], tmp_path / "release")
-    new, old = cluster["a"], cluster["c"]
-    configure(cluster, retains=False)
-    use_code([old], code)
-    cluster.start()
-    with old.session() as watcher, new.session() as device:
-        watcher.subscribe("dev.", match="prefix")
-        with pytest.raises(AnsweredError, match=r"older release: c\. Upgrade all nodes"):
-            device.call(CLAIM, ["dev"])
-        device.publish(STATUS, ["online"], retain=True)
-        device.publish(STATUS, ["cleared"], retain=True, _clear=True)
-        bequeath(device)
-        device.leave()
-        assert [watcher.next(EVENT)[4][0] for _ in range(3)] == ["online", "cleared", "offline"]
-    assert retained(old) == retained(new) == []
-
-    configure([new, old])
-    use_code([old], None)
-    for node in (old, new):
-        node.stop()
-        node.launch().wait_until_serving()
-    with new.session() as device:
-        bequeath(go_online(device))
-    eventually(lambda: retained(old) == ["offline"], START_S, "the testament")
-
-    configure(cluster, retains=False)
-    use_code(cluster, code)
-    old.stop()
-    old.expect_log("version 4")
-    old.launch().wait_for_log("version 4; this release reads 3")
-    cluster.tear_down()
-    assert retained(cluster.start()["b"]) == ["offline"]

@@ -77,7 +77,7 @@ def test_an_older_voter_counts_while_it_restarts(old: set[str], end: str, monkey
         world.kill(name)
     world.run(10.0)
     tables = world.leader.ledger.tables
-    assert (tables.readable_by_members(), tables.readable(), tables.older_nodes(2)) == (2, 1, ["v2"])
+    assert (tables.readable_by_members(), tables.readable(), tables.older_voters) == (2, 1, {"v2": 1})
     if end == "upgraded":
         old.clear()
         world.start("v2")
@@ -86,7 +86,7 @@ def test_an_older_voter_counts_while_it_restarts(old: set[str], end: str, monkey
     else:
         assert register(world, world.leader) is Outcome.OK  # as from a node that never saw the voter
     world.run(3.0)
-    assert (tables.readable(), tables.older_nodes(2)) == (2, [])
+    assert (tables.readable(), tables.older_voters) == (2, {})
     world.check_equal_tables()
 
 
@@ -99,7 +99,7 @@ def test_rule_217_no_node_serves_beside_an_outdated_member(old: set[str], monkey
     world.start("w0")
     assert world.run(2.0, lambda: not any(host.ledger.serving() for host in voters))
     assert not world.run(8.0, lambda: any(host.ledger.serving() for host in voters))
-    assert all("0.5.0 or earlier runs on w0" in host.ledger.status()["founding"] for host in voters)
+    assert all("0.8.0 or earlier runs on w0" in host.ledger.status()["founding"] for host in voters)
     world.kill("w0")
     world.until_serving(host.name for host in voters)
     well(world, voters)

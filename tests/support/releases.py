@@ -24,8 +24,9 @@ COMMITS: Final = {
 FIRST: Final = COMMITS["0.1.0"]  # docs/development/decisions.md, 30
 V0_2: Final = COMMITS["0.2.0"]  # the last one whose `wampha certs` made one CA for clients and nodes
 V0_4: Final = COMMITS["0.4.0"]  # the first one with journals in a cluster; they have no lineage
-V0_5: Final = COMMITS["0.5.0"]  # the last one whose links today's code refuses
-V0_7: Final = COMMITS["0.7.0"]  # the oldest one that must run beside today's code
+V0_5: Final = COMMITS["0.5.0"]  # the last one that reads only command version 2
+V0_7: Final = COMMITS["0.7.0"]  # it links with all releases from 0.1.0 to 0.10.0
+V0_8: Final = COMMITS["0.8.0"]  # the last one whose links today's code refuses
 LAST: Final = list(COMMITS.values())[-1]
 ROOT: Final = Path(__file__).parents[2]
 

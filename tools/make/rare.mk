@@ -73,7 +73,7 @@ reliability: $(READY) # write the recorded figures into docs/reference/figures.m
 
 .PHONY: test-inboxes
 test-inboxes: $(READY) # roll back from durable sessions, and simulate inboxes with each wrong variant (five minutes)
-	$(BIN)/python -m pytest tests/integration/mqtt/test_durable_rollback.py tests/integration/mqtt/test_durable_operation.py
+	$(BIN)/python -m pytest tests/integration/mqtt/test_durable_operation.py
 	$(BIN)/python -m tests.simulation.inboxes --count 25
 	$(BIN)/python -m tests.simulation.inboxes --count 200 --mutants
 

@@ -17,7 +17,6 @@ from wampha.cluster.frames import (
     Ack,
     Batch,
     Detoured,
-    Envelope,
     Resume,
     decode_data,
     decode_marked,
@@ -240,8 +239,6 @@ class DataCarrier:
         self._stream.count_received(len(body))
         self._read_bytes += len(body)
         frame = decode_data(body)
-        if isinstance(frame, Envelope):
-            frame = Batch(frame.target, frame.sequence, (frame.relayed,))
         if not isinstance(frame, Batch) or frame.target != self._incarnation:
             return (frame,)
         duplicates = (

@@ -20,7 +20,7 @@ import attrs
 from wampha.cluster.connections import Connections
 from wampha.cluster.dialer import Contacts
 from wampha.cluster.frames import Detoured, Step
-from wampha.cluster.handshake import DETOURS_SINCE, Channel, Membership
+from wampha.cluster.handshake import Channel, Membership
 from wampha.cluster.link import Link, State
 from wampha.cluster.tunnel import Tunnel
 from wampha.metrics import Counters
@@ -149,9 +149,9 @@ class Detours:
         return any(link.state is State.HANDSHAKING and link.is_responsive for link in links)
 
     def _direct(self, name: str, channel: Channel) -> Link | None:
-        """Return the direct link to a peer whose release knows detours, or None."""
+        """Return the direct link to a peer, or None."""
         link = self._current.get((name, channel))
-        return link if link is not None and not link.via and link.handshake.version >= DETOURS_SINCE else None
+        return link if link is not None and not link.via else None
 
     def _frame(self, key: _Key, step: Step, number: int = 0) -> Detoured:
         return Detoured(self._membership.name, key[0], key[1] is Channel.DATA, step, number)

@@ -3,7 +3,7 @@
     frame        a length (4 bytes, big-endian), then a body of that length
     keep-alive   a frame of length 0, on either channel
     control      the ledger's bytes, unchanged; or `DETOUR_MARK` and a `Detoured`
-    data         `Resume` first, then `Envelope`, `Batch`, `Ack` and `Detoured`, in MessagePack
+    data         `Resume` first, then `Batch`, `Ack` and `Detoured`, in MessagePack
 
 `handshake.py` defines the frames of the handshake.
 """
@@ -35,17 +35,6 @@ class FrameError(WamphaError):
     def __init__(self, message: str, length: int = 0) -> None:
         super().__init__(message)
         self.length: Final = length
-
-
-class Envelope(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """A message and its number in the stream. Only earlier releases send it, if they queued it before any link.
-
-    `target` is the receiver's incarnation id, so that a restarted node ignores messages to its previous run (rule 29).
-    """
-
-    target: int
-    sequence: int
-    relayed: Relayed
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
@@ -92,7 +81,7 @@ class Step(enum.IntEnum):
 
 
 class Detoured(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """A frame between two nodes that a third one passes on. Needs link protocol version 7."""
+    """A frame between two nodes that a third one passes on."""
 
     source: _Name
     target: _Name
@@ -104,7 +93,7 @@ class Detoured(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
     data: Annotated[bytes, msgspec.Meta(max_length=64 * 1024)] = b""
 
 
-DataFrame = Envelope | Ack | Resume | Batch | Detoured
+DataFrame = Ack | Resume | Batch | Detoured
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(DataFrame).decode
 

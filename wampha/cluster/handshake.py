@@ -37,8 +37,7 @@ from wampha.names.voters import share_majority
 from wampha.names.workers import node_of
 
 VERSIONS: Final = (3, 7)  # the oldest and newest link protocol versions that this release offers in its hello
-_LINKS_SINCE: Final = 6  # older versions are offered only so that such a peer answers, and gets `Refusal.OUTDATED`
-DETOURS_SINCE: Final = 7  # the first version with `frames.Detoured`
+_LINKS_SINCE: Final = 7  # older versions are offered only so that such a peer answers, and gets `Refusal.OUTDATED`
 HANDSHAKE_FRAME_BYTES_MAX: Final = 4096  # a hello takes less than 1 KiB
 NONCE_BYTES: Final = 32
 _TERMS_CHARACTERS_MAX: Final = 255
@@ -69,8 +68,8 @@ class Refusal(enum.Enum):
     GARBAGE = "the received data is not a wampha handshake"
     VERSION = "the nodes have no protocol version in common; upgrade the older node"
     OUTDATED = (
-        "one node runs release 0.5.0 or earlier, which cannot link with 0.9.0 or later; upgrade all nodes to 0.8.0 "
-        "first, one release at a time"
+        "one node runs release 0.8.0 or earlier, which cannot link with releases after 0.10.0; upgrade all nodes to "
+        "0.10.0 first, one release at a time"
     )
     CLUSTER = "the nodes have different values for cluster.name"
     CONFIGURATION = "the nodes disagree on cluster.voters (names or order) or on cluster.election_timeout_s"

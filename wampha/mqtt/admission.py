@@ -76,7 +76,7 @@ class Acceptor:
             **({} if connect.client_id else {"assigned_client_id": client_id}),
             "maximum_packet_size": connection.packet_bytes_max,
             "receive_maximum": settings.in_flight_max,
-            **({} if gateway.obstacle() is None else {"shared_available": 0}),
+            **({} if gateway.settings.durable_sessions else {"shared_available": 0}),
         }
         greeting = hello_of(
             connect,

@@ -81,12 +81,6 @@ class Gateway:
             self._translators[realm] = found
         return found
 
-    def obstacle(self) -> str | None:
-        """Return why a session cannot get a new inbox, or None if it can."""
-        if not self.settings.durable_sessions:
-            return "mqtt.durable_sessions is off"
-        return self.host.router.inboxes.obstacle()
-
     def count_offline(self, realm: str, change: int) -> None:
         self.offline[realm] += change
         if not self.offline[realm]:

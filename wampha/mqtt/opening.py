@@ -316,7 +316,7 @@ class Opening:
         session = self._session
         found = self._inboxes.find(session.session.realm, session.client_id)
         clean = clean or found is None or not found.expiry_s
-        is_wanted = not clean or (session.expiry_s > 0 and session.gateway.obstacle() is None)
+        is_wanted = not clean or (session.expiry_s > 0 and session.gateway.settings.durable_sessions)
         if found is None and not is_wanted:
             return False
         session.is_taking = False  # nothing exists only here

@@ -252,8 +252,9 @@ class MqttSession(RouterClient, metaclass=_SessionType):
             self.close(Refused("the durable session was deleted or taken over", Reason.ADMINISTRATIVE_ACTION))
 
     def check_sharing(self) -> None:
-        if self.inbox is None and (obstacle := self.gateway.obstacle()):
-            raise Refused(f"shared subscriptions need durable sessions, but {obstacle}", Reason.SHARED_UNSUPPORTED)
+        if self.inbox is None and not self.gateway.settings.durable_sessions:
+            message = "shared subscriptions need durable sessions, but mqtt.durable_sessions is off"
+            raise Refused(message, Reason.SHARED_UNSUPPORTED)
 
     def store_filters(self, texts: Collection[str], done: Stored) -> None:
         def store() -> None:
@@ -273,7 +274,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
 
     def _become_durable(self, delay_s: float = 0.05) -> None:
         """Give a session in memory an inbox, once its client has got all messages (protocol rule 236)."""
-        if self.state is not _ONLINE or self.inbox is not None or not self.expiry_s or self.gateway.obstacle():
+        should_be_durable = self.expiry_s and self.gateway.settings.durable_sessions
+        if self.state is not _ONLINE or self.inbox is not None or not should_be_durable:
             return
         if self.outgoing.count or self.outgoing.released or self.publisher.received:
             self._timers = (self._clock.call_later(delay_s, self._become_durable, min(2 * delay_s, _IDLE_CHECK_MAX_S)),)

@@ -394,9 +394,10 @@ VERSION: Final = 7  # the newest command version that this release can read
 KEYS_SINCE: Final = 4  # the version that introduced session keys and retained testaments
 INBOXES_SINCE: Final = 5
 EXTENDED_INBOXES_SINCE: Final = 6
+FREE_SLOTS_SINCE: Final = 6  # a node that reads it offers its callees' free slots to queued calls
 JOB_RUNS_SINCE: Final = 7  # no command has it: a node that reads it delays jobs, and takes over running ones
 # The first release that reads each version. Still earlier releases cannot join at all (rule 217).
-_FIRST_READERS: Final = {3: "0.6.0", 4: "0.8.0", 5: "0.9.0", 6: "0.10.0"}
+_FIRST_READERS: Final = {5: "0.9.0", 6: "0.10.0"}
 # The version that introduced each command, if later than 1.
 SINCE: Final[dict[type[Command], int]] = {
     RememberCookie: 2,

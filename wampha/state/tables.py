@@ -17,7 +17,6 @@ import msgspec
 
 from wampha.names.patterns import PatternIndex, overlap
 from wampha.names.uri import PREFIX
-from wampha.names.workers import nodes_in
 from wampha.state.commands import Owner
 from wampha.state.cookie_table import Cookies
 from wampha.state.disposal import DISPOSAL
@@ -94,12 +93,6 @@ class Tables:
     def readable(self) -> int:
         """Return the newest log format version that a feature may use. It leaves an absent voter able to return."""
         return min((self.readable_by_members(), *self.older_voters.values()))
-
-    def older_nodes(self, version: int) -> list[str]:
-        """Return the names of the nodes that keep `readable` below this version."""
-        members = [owner.name for owner, node in self.nodes.items() if node.reads < version]
-        voters = [name for name, reads in self.older_voters.items() if reads < version]
-        return nodes_in(members + voters)
 
     def readable_by_members(self) -> int:
         """Return the newest log format version that all live nodes can read. Newer commands are refused."""

@@ -14,7 +14,7 @@ from tests.endurance.watches.job_workers import JobWorkers
 from tests.endurance.watches.power import Outdated, Returning, Writers
 from tests.endurance.watches.stored import Steady, Upgrades
 from tests.endurance.watches.timed_jobs import AUTOBAHN, PACKAGES, BadWorkers, LongJobs
-from tests.support.releases import LAST, V0_7
+from tests.support.releases import LAST
 from wampha.ledger.founding.bootstrap import LONG_WAIT_S
 
 
@@ -57,8 +57,7 @@ def voters(size: Size) -> Rows:
 
 def stored_upgrade(size: Size) -> Rows:
     """The nodes are upgraded one by one, and then rolled back."""
-    for commit in size([LAST], [V0_7, LAST]):
-        yield Row(Setup(), [Upgrades(commit)], [Step("restart", at) for at in "abcabc"], title=commit)
+    yield Row(Setup(), [Upgrades(LAST)], [Step("restart", at) for at in "abcabc"], title=LAST)
 
 
 def job_queue(size: Size) -> Rows:

@@ -10,9 +10,8 @@ from contextlib import ExitStack
 import pytest
 
 from tests.endurance.watches.hops import Traffic
-from tests.support import releases
 from tests.support.mqtt import DISCONNECT, Client, Message, accept_mqtt, connect, connect_packet
-from tests.support.mqtt_cluster import drain, gauge, mqtt_cluster, stop
+from tests.support.mqtt_cluster import drain, gauge, mqtt_cluster
 from tests.support.nodes import START_S, eventually
 from tests.support.plugins import reload
 from tests.support.provider import Provider
@@ -122,22 +121,6 @@ def test_a_drain_waits_for_a_slow_hand_over_and_the_sessions_still_share_a_messa
         with connect(b.port, f"sharer{number}", **KEPT) as client:
             assert client.connack.present
             assert len(client.message().payload) == 100_000
-
-
-def test_clients_are_refused_while_an_older_release_is_a_member(fresh_cluster, tmp_path):
-    cluster = fresh_cluster()
-    a, b, old = cluster
-    old.environment["PYTHONPATH"] = str(releases.unpacked(releases.COMMITS["0.7.0"], tmp_path / "old"))
-    accept_mqtt(a)
-    cluster.start()
-    will = Message("status", b"offline", retain=True)
-    for version in (4, 5):
-        with pytest.raises(EOFError):  # without CONNACK, so that libraries try again
-            connect(a.port, "lamp", version, will=will)
-    assert "lamp" in a.wait_for_log("older release: c. Upgrade all nodes")
-    stop(old)
-    with connect(a.port, "lamp", will=will), b.session() as backend:
-        backend.publish("status", ["served"], acknowledge=True)
 
 
 def test_sessions_move_between_the_workers_of_a_standalone_node(fresh_node):

@@ -7,11 +7,8 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from tests.support import releases
-from tests.support.deployment import Deployment
 from tests.support.mqtt import Message, connect
-from tests.support.mqtt_cluster import mqtt_cluster, stop
-from tests.support.nodes import ALL_RIGHTS, eventually, free_ports
+from tests.support.nodes import ALL_RIGHTS, free_ports
 from tests.support.wampclient import INVOCATION, YIELD
 
 KEPT = {"clean": False, "session_expiry": 60}
@@ -170,22 +167,3 @@ def test_a_user_name_without_a_password_needs_an_authenticator_that_accepts_it(s
     device.connect(site.a, ("closed", "ann", None), reason=0x87).close()
     assert device.visit(site.a, ("open", "ann", None)) == NEW
     assert "mistyped-key" not in site.log()
-
-
-def test_sessions_move_to_and_from_release_0_8_and_the_tables_stay_equal(tmp_path):
-    with mqtt_cluster(tmp_path, election_timeout_s=2) as cluster:
-        old, new, other = cluster
-        old.environment["PYTHONPATH"] = str(releases.unpacked(releases.COMMITS["0.8.0"], tmp_path / "old"))
-        mixed = Deployment(tmp_path, [old, new, other]).start(configure)
-        logins = (CLAIMED_ANN, ANN_AS_GUEST, CARL, NAMELESS, ANN)
-        devices = {Device(mixed, number): login for number, login in enumerate(logins)}
-        with authenticator_at(other):
-            for device, login in devices.items():
-                device.leave_mail(login)
-                assert [device.visit(node, login) for node in (new, old, new)] == [CONTINUED] * 3
-            (upgraded := Device(mixed, "-upgraded")).leave_mail(ANONYMOUS)
-            assert upgraded.visit(new, ("open", "lamp", "password")) == NEW
-            eventually(lambda: len({node.status()["digest"] for node in cluster}) == 1, 30, "equal tables", mixed.log)
-            assert [device.visit(old, login) for device, login in devices.items()] == [CONTINUED] * len(logins)
-            stop(old)
-            assert [device.visit(new, login) for device, login in devices.items()] == [CONTINUED] * len(logins)

@@ -202,7 +202,7 @@ def test_an_unfinished_change_fails_only_with_strict(
     assert CliRunner().invoke(command.status, ["--json", "--strict"]).exit_code == strict
 
 
-@pytest.mark.parametrize(("version", "release"), [(1, "0.6.0"), (4, "0.8.0"), (5, "0.9.0"), (6, "0.10.0")])
+@pytest.mark.parametrize(("version", "release"), [(1, "0.9.0"), (5, "0.9.0"), (6, "0.10.0")])
 def test_the_oldest_release_that_reads_the_log_is_shown(version: int, release: str) -> None:
     status = cluster(node("a"), node("b", oldest_release=oldest_release(version)), node("c"))
     assert f"oldest release that can still join: {release}" in lines(status, None)

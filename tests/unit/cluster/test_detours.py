@@ -151,20 +151,6 @@ def test_a_detour_has_one_hop(network):
     assert one.links.status()["n2"]["fault"].startswith("has no link to n2")
 
 
-@pytest.mark.parametrize("older", VOTERS)
-def test_a_node_of_an_earlier_release_gets_no_frame_of_a_detour(network, older):
-    peers = [Peer(network, name) for name in VOTERS]
-    old = peers[list(VOTERS).index(older)]
-    old.links._membership.versions = (3, 6)
-    old.links.on_detoured = lambda link, frame: pytest.fail(f"an older node got {frame}")
-    for peer in peers:
-        peer.start()
-    settle(network.clock, 2)
-    cut(network, peers[1], peers[0])
-    settle(network.clock, 10)
-    assert peers[0].links.connected() == ["n3"]
-
-
 def test_requests_for_a_dead_peer_become_rare(network):
     Peer(network, "n1").start()
     puppet = data_puppet(network)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 
-import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,7 +12,6 @@ from tests.unit.cluster.harness import forward
 from wampha.cluster.frames import (
     KEEP_ALIVE,
     Batch,
-    Envelope,
     FrameError,
     FrameReader,
     decode_data,
@@ -37,8 +35,6 @@ RELAYED = (
 
 @pytest.mark.parametrize("relayed", RELAYED, ids=lambda relayed: type(relayed).__name__)
 def test_every_relayed_message_arrives_as_it_was_sent(relayed):
-    single = Envelope(2**64 - 1, 2**40, relayed)
-    assert decode_data(msgspec.msgpack.encode(single)) == single
     (body,) = FrameReader(MIB).frames(encode_batch(2**64 - 1, 2**40, [encode_message(relayed, MIB)]))
     assert decode_data(body) == Batch(2**64 - 1, 2**40, [relayed])
 

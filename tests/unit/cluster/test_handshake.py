@@ -103,8 +103,8 @@ def test_the_handshake_succeeds_if_neither_side_has_a_secret():
         ({"configuration": configuration_hash("demo", VOTERS[::-1], {"F": 1.5})}, {}, Refusal.CONFIGURATION),
         ({"versions": (VERSIONS[1] + 1, VERSIONS[1] + 2)}, {}, Refusal.VERSION),
         ({"versions": (1, 1)}, {"versions": (2, 3)}, Refusal.VERSION),
-        ({"versions": (3, 5)}, {}, Refusal.OUTDATED),
-        ({}, {"versions": (3, 5)}, Refusal.OUTDATED),
+        ({"versions": (3, 6)}, {}, Refusal.OUTDATED),
+        ({}, {"versions": (3, 6)}, Refusal.OUTDATED),
         ({"name": "n1"}, {}, Refusal.OWN_NAME),
         ({"expects": "n3"}, {}, Refusal.EXPECTED),
         ({"name": "n0", "voters": frozenset({"n0", "n1"})}, {"voters": frozenset({"n0", "n1"})}, Refusal.DIRECTION),
@@ -121,9 +121,9 @@ def test_a_peer_with_mismatched_settings_is_refused(dialer, acceptor, reason):
 
 
 def test_the_highest_common_version_is_used():
-    dialer, acceptor = _dialer(versions=(3, 6)), _acceptor(versions=(6, 8))
+    dialer, acceptor = _dialer(versions=(3, 7)), _acceptor(versions=(6, 8))
     _run(dialer, acceptor)
-    assert dialer.version == acceptor.version == 6
+    assert dialer.version == acceptor.version == 7
 
 
 def test_an_observer_may_have_any_name_and_dials_the_voter():

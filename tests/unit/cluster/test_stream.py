@@ -11,7 +11,7 @@ from msgspec import msgpack, structs
 from tests.unit.cluster.harness import forward
 from wampha.cluster import stream as stream_module
 from wampha.cluster.channels import DataCarrier
-from wampha.cluster.frames import Ack, Batch, Envelope, FrameError, FrameReader, Resume, decode_data
+from wampha.cluster.frames import Ack, Batch, FrameError, FrameReader, Resume, decode_data
 from wampha.cluster.stream import ACK_BYTES, Loss, State, Stream
 from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import THE_ROUTER, Invoke, Relayed
@@ -97,16 +97,6 @@ def test_a_reconnect_can_resume_in_the_middle_of_a_chunk():
     assert stream.connect() == Resume(7, 100, 0, 1, 7, 2 * MIB)
     assert stream.resume(Resume(100, 7, 3, 1, 100)) == (None, None)
     assert taken(stream) == [1, 2, 3, 4, 5, 6, 7]  # the peer skips the duplicates
-
-
-def test_single_messages_of_an_earlier_release_are_accepted():
-    stream, told = flowing(), []
-    node = Mock(on_data=lambda _, event: told.append(event.publication))
-    carrier = DataCarrier(stream=stream, incarnation=1, counters=Counters(), link=None, receiver=node, events=node)
-    carrier.receive(Resume(100, 7, 0, 1, 100))
-    for number in (1, 2):
-        carrier.receive(msgpack.encode(Envelope(1, number, forward(number))))
-    assert told == [1, 2]
 
 
 def test_each_write_is_one_frame():

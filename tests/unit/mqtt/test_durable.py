@@ -342,7 +342,8 @@ def test_a_node_without_the_switch_serves_existing_sessions_and_creates_none():
 def test_a_session_in_memory_becomes_durable_once_its_queue_is_empty(monkeypatch):
     node = durable()
     with monkeypatch.context() as patch:
-        patch.setattr(node.core.router.inboxes, "obstacle", lambda: "a node is old")
+        (gateway,) = node.extension._gateways
+        patch.setitem(vars(gateway.settings), "durable_sessions", False)
         client = subscriber(node)
         assert client.connack.properties["shared_available"] == 0 and client.subscribe(JOBS) == (0x9E,)
         client.disconnect()

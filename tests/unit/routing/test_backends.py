@@ -557,7 +557,7 @@ def test_calls_wait_at_their_callees_while_a_node_of_0_9_is_a_member():
     shop = Shop("b", concurrency=1, queue=10)
     for _ in range(3):
         shop.call()
-    shop.cluster["a"].ledger.tables.nodes[shop.cluster["c"].owner] = NodeRow("127.0.0.1:1", "0.9.0")
+    shop.cluster["a"].ledger.tables.nodes[shop.cluster["c"].owner] = NodeRow("127.0.0.1:1", "0.9.0", 5)
     shop.call()
     assert not shop.cluster["a"].router._rpc.queues.by_registration
     assert shop.work(shop.copies[0]) == [1, 2, 3, 4]

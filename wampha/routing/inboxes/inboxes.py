@@ -23,7 +23,7 @@ from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.runtime.work import Job
 from wampha.routing.sessions.session import Session
 from wampha.state.changes import EventsStored
-from wampha.state.commands import EXTENDED_INBOXES_SINCE, INBOXES_SINCE, ExtendInboxes, UseInboxes
+from wampha.state.commands import EXTENDED_INBOXES_SINCE, ExtendInboxes, UseInboxes
 from wampha.state.inbox_requests import QUEUE_BYTES_MAX, AnyInboxRequest, Close, InboxLimits, Open
 from wampha.state.inbox_table import SEPARATOR, Inbox, InboxTable, News
 
@@ -83,11 +83,6 @@ class Inboxes(Part):
                 if inbox.holder == session and SEPARATOR not in inbox.name:
                     return realm, inbox
         return None
-
-    def obstacle(self) -> str | None:
-        """Return why no inbox can be opened now, or None."""
-        older = self._ledger.tables.older_nodes(INBOXES_SINCE)
-        return f"these nodes run an older release: {', '.join(older)}; upgrade all nodes" if older else None
 
     def check(self, session: Session, name: str) -> None:
         """Raise NotAuthorized if the inbox belongs to a user whom the session may not replace."""
@@ -217,8 +212,6 @@ class Inboxes(Part):
         holder = self._ledger.tables.session_table.holder(session.realm, name)
         if not session.open or holder is None or holder.id != session.id:
             return Unavailable("The session has lost its key meanwhile; try again.")
-        if (obstacle := self.obstacle()) is not None:
-            return Unavailable(f"Inboxes are not available, because {obstacle}.")
         try:
             self.check(session, name)
         except NotAuthorized as error:

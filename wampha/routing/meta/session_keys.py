@@ -19,7 +19,7 @@ from wampha.errors import InvalidArgument, NotAuthorized, Unavailable, WampError
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.meta.ordered_testaments import OrderedTestaments
 from wampha.routing.meta.sessions import undecided
-from wampha.routing.meta.testaments import check_members, count_added
+from wampha.routing.meta.testaments import count_added
 from wampha.routing.order.confirmations import AtIndex, Callback
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Cancellable, Ports
@@ -94,7 +94,7 @@ class SessionKeys(Part):
         return None if row is None or (row.owner == self._ledger.owner and row.id not in self._sessions) else row
 
     def check(self, session: Session, key: str) -> None:
-        """Raise InvalidArgument, Unavailable or NotAuthorized if this node can tell that `take` would fail."""
+        """Raise InvalidArgument or NotAuthorized if this node can tell that `take` would fail."""
         self._check_usable(key)
         holder = self.holder(session.realm, key)
         if holder is not None and not session.may_replace(User.of(session.grant).holder(holder)):
@@ -145,7 +145,6 @@ class SessionKeys(Part):
             raise InvalidArgument("A session key must be valid Unicode.") from None
         if not 0 < size <= KEY_BYTES_MAX:
             raise InvalidArgument(f"A session key must have 1 to {KEY_BYTES_MAX} bytes; this one has {size}.")
-        check_members(self._ledger.tables)
 
     # ---- the steps of a request
 

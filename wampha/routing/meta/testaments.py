@@ -29,7 +29,6 @@ from wampha.messages.options import BINARY, RECEIVER_LISTS, OptionsReader
 from wampha.messages.payload import Payload, Untranscodable
 from wampha.messages.values import Family, dump
 from wampha.names.uri import check_not_reserved
-from wampha.names.workers import nodes_in
 from wampha.routing.meta.ordered_testaments import SEALED_LISTS, OrderedTestaments, is_sealed, sealed
 from wampha.routing.meta.sessions import undecided
 from wampha.routing.order.kinds import CHECK, MOOT, TESTAMENT
@@ -44,11 +43,10 @@ from wampha.routing.sessions.details import event_details
 from wampha.routing.sessions.session import Session
 from wampha.state.apply_testaments import is_silent
 from wampha.state.changes import EventsStored, SessionLeft, TestamentsDue
-from wampha.state.commands import KEYS_SINCE, KeptEvent
+from wampha.state.commands import KeptEvent
 from wampha.state.session_table import Load
 from wampha.state.session_updates import DESTROYED, DETACHED, SCOPES, Bequeath, Flush, Testament
 from wampha.state.stored_event import OVERHEAD_BYTES
-from wampha.state.tables import Tables
 
 
 class TestamentApi:
@@ -160,8 +158,6 @@ class TestamentApi:
         is_ordered = realm.retention.is_ordered(topic)
         if is_ordered:
             check_no_session_ids(options)
-        if retain:
-            check_members(self._ledger.tables)
         if verdict.checks:
             try:
                 payload = realm.payload_checks.checked(message, session, verdict, (topic, "publish", options), payload)
@@ -228,8 +224,6 @@ class TestamentApi:
         def decided(affected: tuple[int, ...] | None) -> None:
             if affected is None:
                 call.refuse(undecided(self._limits))
-            elif is_extended and self._ledger.tables.newest < KEYS_SINCE:
-                call.refuse(Unavailable("The testament was not added, because a node of an older release has joined."))
             else:
                 call.answer()
 
@@ -239,17 +233,6 @@ class TestamentApi:
 def _may_deliver(realm: Realm, event: KeptEvent) -> bool:
     """Return True unless a testament's event is sealed or on an ordered topic. It then comes in a later entry."""
     return event.lists != SEALED_LISTS and not realm.retention.is_ordered(event.topic)
-
-
-def check_members(tables: Tables) -> None:
-    """Raise Unavailable if a member of the cluster cannot read session keys and retained testaments."""
-    if tables.newest < KEYS_SINCE and (
-        older := [each.name for each, row in tables.nodes.items() if row.reads < KEYS_SINCE]
-    ):
-        raise Unavailable(
-            "Session keys and retained testaments cannot be used while a node runs an older release: "
-            f"{', '.join(nodes_in(older))}. Upgrade all nodes first."
-        )
 
 
 def count_added(session: Session, scope: str, testament: Testament) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import re
 from typing import Final
 
 import msgspec
@@ -16,7 +15,6 @@ from wampha.routing.sessions.session import Session
 from wampha.state.tables import Tables
 
 KEY_BYTES_MAX: Final = 256
-_SEPARATING: Final = re.compile(r"0\.(9|\d\d+)\.|[1-9]\d*\.")  # releases from 0.9 on separate unverified names
 
 
 def key_of(publisher: Session, publish: Publish, tables: Tables) -> bytes:
@@ -36,7 +34,7 @@ def key_of(publisher: Session, publish: Publish, tables: Tables) -> bytes:
             "UUID or a hash."
         )
     digest = _digest(_identity(publisher), publish.topic, key)
-    if User.of(publisher.grant).kind is Name.UNVERIFIED and not _may_be_stored(digest, publisher.realm, tables):
+    if User.of(publisher.grant).kind is Name.UNVERIFIED and not _is_stored(digest, publisher.realm, tables):
         return _digest(digest, Name.UNVERIFIED.value)  # so that it cannot suppress an event of the name's owner
     return digest
 
@@ -45,11 +43,10 @@ def _digest(*parts: object) -> bytes:
     return hashlib.blake2b(msgspec.msgpack.encode(parts), digest_size=16).digest()
 
 
-def _may_be_stored(digest: bytes, realm: str, tables: Tables) -> bool:
-    """Return True if a node of an older release may have stored the event with this digest, or may get its repeat."""
+def _is_stored(digest: bytes, realm: str, tables: Tables) -> bool:
+    """Return True if a history has this digest. Releases before 0.9.0 stored it for unverified names too."""
     archive = tables.kept.of(realm)
-    is_known = archive is not None and any(digest in history.keys for history in archive.histories.values())
-    return is_known or not all(_SEPARATING.match(node.version) for node in tables.nodes.values())
+    return archive is not None and any(digest in history.keys for history in archive.histories.values())
 
 
 def _identity(session: Session) -> tuple[object, ...]:

@@ -6,7 +6,6 @@ and offer each free slot to the one whose turn it is (`free_slots.py`). So the n
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from itertools import islice
@@ -23,13 +22,12 @@ from wampha.routing.rpc.free_slots import REST_S, CallsQueued, SlotFree, Waiting
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.turns import Turns
 from wampha.routing.sessions.session import IncomingCall, PendingCall
-from wampha.state.commands import Owner
+from wampha.state.commands import FREE_SLOTS_SINCE, Owner
 from wampha.state.tables import Callee, Registration
 
 _AGES_MAX: Final = 32  # the calls and users of one queue that another node knows, and so can reserve slots for
 _PAUSE_S: Final = 0.25  # the longest pause for a node that may return calls; then other nodes' callees continue
 _REPEAT_S: Final = 1.0  # between announcements, for a node that has missed one
-_OFFERS_SLOTS: Final = re.compile(r"0\.\d\d|[1-9]\d*\.|\d$")  # releases from 0.10 on, and simulated nodes
 _order: Final = attrgetter("order")
 
 
@@ -111,8 +109,7 @@ class CallQueues(Part):
     def is_supported(self) -> bool:
         """Return True if all members offer their free slots."""
         if self._is_supported is None:
-            nodes = self._ledger.tables.nodes.values()
-            self._is_supported = all(_OFFERS_SLOTS.match(node.version) for node in nodes)
+            self._is_supported = self._ledger.tables.readable_by_members() >= FREE_SLOTS_SINCE
         return self._is_supported
 
     def add(self, pending: PendingCall, row: Registration, router: QueuedCallRouter, awaited: Iterable[Owner]) -> None:

@@ -12,7 +12,7 @@ from tests.unit.routing.inboxes.holders import JOBS, LIMITS, Fleet, Holder, post
 from tests.unit.routing.meta.keyed import says, session_of
 from wampha.auth.fixed import FixedLogin
 from wampha.auth.steps import Grant
-from wampha.errors import NodeBehind, NotAuthorized, Unavailable
+from wampha.errors import NodeBehind, NotAuthorized
 from wampha.messages.model import Error, Event, Published
 from wampha.messages.payload import Payload
 from wampha.routing.inboxes.inboxes import InboxesFull
@@ -83,19 +83,6 @@ def test_only_events_for_an_inbox_take_the_log_and_only_after_a_first_inbox(flee
     post(publisher, 2, "dev.other")
     fleet.run()
     assert len(fleet.log.entries) == length
-
-
-def test_no_inbox_opens_while_an_older_release_is_a_member(fleet: Fleet) -> None:
-    peer = fleet["a"].join()
-    fleet.take(peer, "d")
-    fleet.run()
-    holder = Holder(fleet, peer, "d")
-    fleet.add("old", reads=4)  # it joins before the mark
-    fleet.run()
-    assert isinstance(holder.held, Unavailable) and "older release: old" in str(holder.held)
-    post(peer, 1, retain=True)
-    fleet.run()
-    assert isinstance(peer.one(), Published)
 
 
 def test_a_stored_event_also_enters_inboxes_and_a_refused_one_does_not() -> None:

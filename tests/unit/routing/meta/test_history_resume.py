@@ -24,7 +24,7 @@ from wampha.routing.realms import expiry
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
 from wampha.state.commands import VERSION, DeclareOrdered, ExtendedRing, Lead, Leave, Owner, Ring, Up
-from wampha.state.tables import NodeRow, Tables
+from wampha.state.tables import Tables
 
 
 @pytest.fixture
@@ -524,11 +524,11 @@ def test_an_unverified_name_cannot_suppress_the_events_of_the_verified_one() -> 
 
 
 def test_an_unverified_name_can_repeat_an_event_across_an_upgrade() -> None:
-    publish, mixed, upgraded = Publish(1, {"_key": "k"}, "doc.1", NOTHING), Tables(), Tables()
+    publish = Publish(1, {"_key": "k"}, "doc.1", NOTHING)
+    upgraded = Tables()
     released = bytes.fromhex("32c4795275d0ef11da9315420b4f24bb")  # from 0.8.0
-    mixed.nodes[Owner("b", 1)] = NodeRow("b:1", "0.8.0")
     upgraded.kept.in_realm("realm1").history("prefix", "doc.").keys[released] = 1
-    assert {key_of(publisher_named(verified=False), publish, each) for each in (mixed, upgraded)} == {released}
+    assert key_of(publisher_named(verified=False), publish, upgraded) == released
     assert key_of(publisher_named(verified=True), publish, Tables()) == released
 
 

@@ -22,7 +22,7 @@ from wampha.routing.meta.session_keys import CLAIM, KEY_BYTES_MAX
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.sessions import kill
 from wampha.routing.sessions.end_reasons import LOST, REPLACED
-from wampha.state.commands import ExtendedReport, Owner
+from wampha.state.commands import Owner
 from wampha.state.session_table import NAME_KIND, SessionRow
 from wampha.state.session_updates import Transport
 
@@ -322,30 +322,6 @@ def test_many_requests_share_entries_and_queries(devices: Devices) -> None:
         assert outcomes == [[None]] * count
         assert len(devices.log.entries) - entries < 20 and devices[node].counters["gathers"] - queries < 20
     assert len(texts(watcher)) == count
-
-
-def test_nothing_new_enters_the_log_while_an_older_node_is_a_member(devices: Devices) -> None:
-    devices.add("old", reads=3)
-    peer = devices["a"].join()
-    devices.run()
-    assert devices.ask(peer, CLAIM, "k") == devices.bequeath(peer, "offline", retain=True) == Unavailable.uri
-    with pytest.raises(Unavailable, match=r"older release: old\. Upgrade"):
-        devices["a"].router.session_keys.check(session_of(peer), "k")
-    assert not any(isinstance(command, ExtendedReport) for command in devices["a"].ledger.proposed)
-
-
-def test_an_older_node_that_joins_meanwhile_blocks_no_session_updates(devices: Devices) -> None:
-    peer = devices["a"].join()
-    devices.run()
-    outcome = devices.take(peer, "k")
-    peer.ask("wamp.session.add_testament", STATUS, [], {}, {"retain": True})
-    later = devices["a"].join()
-    devices.add("old", reads=3)
-    devices.run(0.3)
-    assert [type(each) for each in outcome] == [Unavailable] and peer.one().error == Unavailable.uri
-    tables = devices["old"].ledger.tables
-    assert (tables.newest, tables.session_table.all_testaments()) == (3, {})
-    assert tables.session_table.has(later.session)
 
 
 def test_a_bug_in_one_answer_does_not_stop_later_requests(devices: Devices) -> None:

@@ -63,6 +63,7 @@ reference: $(READY) chart ## generate the reference pages and schemas from the c
 	@$(BIN)/python -m tools.docs.reference
 	@$(BIN)/python -m tools.docs.commands
 	@$(BIN)/python -m tools.docs.metrics
+	@$(BIN)/python -m tools.docs.problems
 	@$(BIN)/python -m tools.docs.features
 	@$(BIN)/python -m bench.figures.page
 	@$(BIN)/wampha schema > schema.new && mv schema.new wampha/config/schema.json

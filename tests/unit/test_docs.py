@@ -7,7 +7,7 @@ import re
 import click
 
 from tools.chart import generate
-from tools.docs import commands, metrics, reference
+from tools.docs import commands, metrics, problems, reference
 from wampha.cli.client.target import NAMES
 from wampha.config.schema import Settings
 
@@ -38,6 +38,14 @@ def test_the_manual_has_every_option_of_every_command() -> None:
 
 def test_the_tables_of_metrics_are_current() -> None:
     assert metrics.PAGE.read_text() == metrics.page(), "run: make reference"
+
+
+def test_the_list_of_problems_is_current() -> None:
+    assert problems.PAGE.read_text() == problems.page(), "run: make reference"
+
+
+def test_the_list_of_problems_has_each_kind_that_the_code_reports() -> None:
+    assert problems.reported_kinds() == set(problems.MEANINGS), "edit tools/docs/problems.toml"
 
 
 def test_the_generated_chart_files_are_current() -> None:

@@ -145,6 +145,7 @@ def test_a_careless_member_is_limited_and_named_and_its_part_is_deleted(tmp_path
         eventually(lambda: run(*adding.split()).code == 0, LIMIT_S, "the backend adds a member", said.read_text)
         assert [run("call", "members.add", room, "ann", *login).code for room in "123"] == [0, 0, 0]
         assert "too_many_rooms" in run("call", "members.add", "4", "ann", *login).err
+        assert "no_such_user" in run("call", "members.add", "1", "invented", *login).err  # each takes a retained topic
         assert "payload_size_exceeded" in run("pub", "room.1", "x" * 5000, *login).err
         assert run("pub", "room.1", "x" * 3000, "--retain", *login).code == 0
         largest = {each["kind"]: each for each in json.loads(run("stored", "--json").out)["largest"]}

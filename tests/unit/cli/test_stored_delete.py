@@ -44,3 +44,10 @@ def test_a_voter_that_cannot_write_fails_the_command(monkeypatch: pytest.MonkeyP
     Node(monkeypatch, erased=0, failure="No space left on device")
     result = delete("--yes")
     assert result.exit_code == 1 and "a: cannot write its journal (No space left on device)" in result.output
+
+
+@pytest.mark.parametrize("option", ["history", "retained"])
+def test_an_empty_uri_does_not_become_a_deletion_of_the_realm(monkeypatch: pytest.MonkeyPatch, option: str) -> None:
+    node = Node(monkeypatch)
+    delete("--yes", f"--{option}", "")
+    assert node.requests == [f"/stored/delete?realm=shop&{option}="]

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.support.job_routes import listed, request
 from tests.support.jobs import QUEUE, World, calls, fill, finish, realm_with
 from tests.support.presence import ROLE
 from wampha.cli.operate.job_tables import show_job, show_list
@@ -14,29 +15,10 @@ from wampha.observe.actions.job_changes import JobChanges
 from wampha.observe.http.server import HttpRequest, Operator
 from wampha.observe.job_queues import JobQueues
 from wampha.observe.lists import job_list
-from wampha.observe.lists.shared_answers import SharedAnswers
 from wampha.routing.job_reports import JobOf, JobsOf
 
 SECRET = "ann@example.com"
 ERROR = f"app.broken: {SECRET} is no address"
-
-
-def request(world, path, *, node="b", private=True, operator=None, **query):
-    """Send a request to a node, and return its status and its JSON or text."""
-    at, responses = world[node], []
-    listing = job_list.JobList(at.ledger, at.router, JobQueues(at.ledger, at.router), SharedAnswers(at.clock))
-    routes = {**listing.routes(private=private), **JobChanges(at.ledger, at.router).routes()}
-    (handler,) = routes[path].values()
-    handler(HttpRequest({name: str(value) for name, value in query.items()}, "", operator=operator), responses.append)
-    world.cluster.settle()
-    while not responses:
-        world.run(0.05)
-    (response,) = responses
-    return response.status, json.loads(response.body) if response.status == 200 else response.body.decode()
-
-
-def listed(world, **options):
-    return request(world, "/jobs", **options)[1]
 
 
 def inspect(world, job, **options):

@@ -1,16 +1,18 @@
 """A full store names its largest user, and an operator can delete just that part."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 
 from tests.support import jobs, presence
+from tests.support.job_routes import listed, request
 from tests.support.jobs import QUEUE, calls, realm_with
 from tests.support.presence import ROLE
-from tests.unit.observe.test_job_list import listed, request
 from wampha.cli.operate.largest_users import largest_user_lines
 from wampha.limits import Limits
 from wampha.messages.model import Error, Goodbye, Published
+from wampha.mqtt.readers import Readers
 from wampha.observe.actions import job_changes
 from wampha.observe.actions.stored_deletion import StoredDeletion
 from wampha.observe.http.server import HttpRequest
@@ -110,6 +112,18 @@ def test_the_note_on_blocked_expiry_names_no_tenant():
     assert "acme" not in str(note)
 
 
+def test_the_note_on_differing_mqtt_settings_names_no_tenant():
+    world = World("a", realm=realm_with())
+    world.reload("a", realm_with(), realm_templates=[realm_with(name="tenants.*")])
+    readers = Readers(world["a"])
+    for realm in ("tenants.acme", "tenants.other"):
+        readers.refusal(SimpleNamespace(realm=realm, authrole="device"), "a filter is forbidden", ["b"])
+    (note,) = world["a"].counters.problems.current()
+    assert note.kind == "mqtt_settings_differ"
+    assert "role 'device' in realm 'tenants.*'" in note.message
+    assert "acme" not in str(note)
+
+
 def test_ordinary_turnover_is_no_note_and_only_a_new_largest_user_is_logged_again():
     world = World("a", realm=realm_with(history=[ROOMS | {"limit": 10}]))
     for name in ("ann", "ann", "bob"):
@@ -169,6 +183,15 @@ def test_deleting_the_largest_users_retained_events_makes_room_and_spares_the_ot
     assert isinstance(retain(world, "bob", ["dev.8.state"])[0], Published)
     assert delete(world, realm="app", retained="dev.8.state", erase="false")[1]["erased"] == result["erased"]
     assert list(world["a"].ledger.tables.kept.of("app").retained) == ["dev.70.state"]
+
+
+def test_deleting_one_retained_topic_spares_longer_names_and_the_history():
+    world = World("a", "b", realm=realm_with(history=[ROOMS]))
+    retain(world, "ann", ["room.7", "room.70", "room.7.typing"])
+    assert delete(world, realm="app", retained="room.7")[1]["retained_topics"] == 1
+    archive = world["a"].ledger.tables.kept.of("app")
+    assert sorted(archive.retained) == ["room.7.typing", "room.70"]
+    assert len(archive.histories["prefix", "room."].events) == 3
 
 
 @pytest.mark.parametrize(
@@ -236,6 +259,18 @@ def test_a_publisher_that_was_not_disclosed_is_named_by_its_former_session():
     assert change(world, "delete", jobs="failed", session=session)[1] == {"jobs": 8, "left": 0}
     assert change(world, "repeat", jobs="failed", publisher="ann")[1] == {"jobs": 1, "left": 0}
     assert world.counts() == {"mail": (6, 0)}
+
+
+def test_repeating_all_jobs_of_a_publisher_takes_only_the_failed_ones():
+    world, _ = full_queue(DISCLOSING)
+    assert change(world, "repeat", jobs="all", publisher="mallory")[1] == {"jobs": 8, "left": 0}
+    assert world.counts() == {"mail": (13, 1)}
+
+
+def test_a_list_names_no_user_of_another_realm_or_queue():
+    world, _ = full_queue(DISCLOSING)
+    assert listed(world, realm="other")["largest"] == []
+    assert listed(world, search="video")["largest"] == []
 
 
 def test_an_unclear_publisher_changes_no_job():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.jobs import World, realm_with
+from tests.support.jobs import QUEUE, World, realm_with
 from tests.support.presence import ROLE
 from wampha.messages.model import Error, Published
 from wampha.messages.payload import Payload
@@ -77,4 +77,13 @@ def test_a_lower_limit_applies_once_all_nodes_have_it(former):
     world.reload("b", realm(ordered=True))
     world.run(0.3)
     assert isinstance(say(world, client, "room.1", LARGE), Error)
+    assert rooms(world, "a") == {"room.1": 1}
+
+
+def test_a_job_enters_its_queue_although_a_plain_history_omits_it():
+    world = World("a", realm=realm_with(QUEUE | {"uri": "room.*"}, history=[ROOMS]))
+    client = world.client("a")
+    for text in ("small", LARGE):
+        assert isinstance(say(world, client, "room.1", text), Published)
+    assert world.counts() == {"mail": (2, 0)}
     assert rooms(world, "a") == {"room.1": 1}

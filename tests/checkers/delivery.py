@@ -120,10 +120,12 @@ def _may_be_late(late: Invocation, history: History) -> bool:
     """
     if late.procedure.startswith(REPEATABLE) and _has_lost_callee(late, history):
         return True
-    if not any(fault.begin <= late.time for fault in history.faults):
-        return False
-    if late.procedure.startswith(REPEATABLE):
+    follows_fault = any(fault.begin <= late.time for fault in history.faults)
+    is_configured = late.procedure.startswith(REPEATABLE)  # its calls also wait for a restart (rule 129)
+    if follows_fault and is_configured:
         return True
+    if not (follows_fault or is_configured):
+        return False
     call = next(
         (each for each in history.of("call") if (each.session, each.number) == (late.caller, late.number)), None
     )
@@ -140,6 +142,7 @@ def _may_be_late(late: Invocation, history: History) -> bool:
     # Calls of a procedure that this callee had already don't wait: nobody knew that it would take the other one too.
     # Nor do those of a procedure that did not fail over.
     had = {each.uri for each in registers if each.returned <= call.invoke or _was_given_up(each, history)}
+    had.update(each.uri for each in registers if _is_first_callee(each, history))
     had.discard(late.procedure)
     return all(each.procedure in had or each.time - call.invoke >= _ORDER_WAIT_S for each in passing)
 
@@ -149,6 +152,12 @@ def _has_lost_callee(late: Invocation, history: History) -> bool:
     ended = {each.session for each in history.endings if each.time <= late.time} - {late.session}
     attempts = (each for each in history.invocations if (each.caller, each.number) == (late.caller, late.number))
     return any(each.session in ended for each in attempts)
+
+
+def _is_first_callee(register: Operation, history: History) -> bool:
+    """Return True if no call can have waited for this REGISTER, because its procedure had no callee before."""
+    others = (each for each in history.of("register") if each.uri == register.uri and each is not register)
+    return not register.uri.startswith(REPEATABLE) and not any(each.invoke < register.returned for each in others)
 
 
 def _was_given_up(register: Operation, history: History) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import signal
@@ -270,6 +271,17 @@ def test_a_client_is_identified_by_its_certificate(
     for who in ("eva", None):
         with Encrypted(running, context(folder, who), transport) as client:
             assert client.join(authmethods=["tls"])[::2] == [ABORT, "wamp.error.authentication_failed"]
+
+
+def test_a_sha1_fingerprint_admits_only_its_certificate(node: Callable[..., NodeProcess], folder: Path) -> None:
+    certificate = ssl.PEM_cert_to_DER_cert((folder / "joe.pem").read_text())
+    joe = {"certificate-sha1": hashlib.sha1(certificate).hexdigest(), "role": "anonymous"}
+    running = node({"tls": {"principals": {"joe@example.org": joe}}}, client_ca="ca.pem", client_certificate="optional")
+    with Encrypted(running, context(folder, "joe")) as client:
+        code, _, details = client.join(authmethods=["tls"])
+        assert (code, details["authid"]) == (WELCOME, "joe@example.org")
+    with Encrypted(running, context(folder, "eva")) as client:
+        assert client.join(authmethods=["tls"])[::2] == [ABORT, "wamp.error.authentication_failed"]
 
 
 def test_a_long_poll_client_is_identified_by_its_certificate(node: Callable[..., NodeProcess], folder: Path) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import yaml
 
@@ -23,6 +23,14 @@ LISTENER = {"endpoint": "tcp:8080", "auth": {"anonymous": {"role": "user"}}}
 def realm(**settings: Any) -> dict[str, Any]:
     """Return the section of `realm1`, in which the role `user` may do everything."""
     return {"name": "realm1", "roles": [USER], **settings}
+
+
+class Response(NamedTuple):
+    """An HTTP response. The names of its headers are in lowercase."""
+
+    status: int
+    headers: dict[str, str]
+    body: bytes
 
 
 class BlockingLine(Line):
@@ -70,11 +78,13 @@ class FileSite(Site):
     def join(self, node: str = "v0", realm: str = "realm1", port: int = 8080, **options: Any) -> Session:
         return Session(0, "rawsocket", realm=realm, connected=self.line(node, port), **options)
 
-    def http(self, request: str, *headers: str, body: bytes = b"") -> tuple[int, bytes]:
-        """Send an HTTP request such as `GET /` to the first node. Return the status and the body of the response."""
-        line = self.line()
-        head = [f"{request} HTTP/1.1", "Host: v0:8080", f"Content-Length: {len(body)}", *headers, "", ""]
+    def http(self, request: str, *headers: str, body: bytes = b"", port: int = 8080) -> Response:
+        """Send an HTTP request such as `GET /` to the first node, and return the response."""
+        line = self.line(port=port)
+        head = [f"{request} HTTP/1.1", f"Host: v0:{port}", f"Content-Length: {len(body)}", *headers, "", ""]
         line.sendall("\r\n".join(head).encode() + body)
         self.run(0.1)
-        response = line.recv(0)
-        return int(response.split()[1]), response.partition(b"\r\n\r\n")[2]
+        response_head, _, response_body = line.recv(0).partition(b"\r\n\r\n")
+        status_line, *header_lines = response_head.decode().split("\r\n")
+        pairs = (each.split(": ", 1) for each in header_lines)
+        return Response(int(status_line.split()[1]), {name.lower(): value for name, value in pairs}, response_body)

@@ -19,9 +19,13 @@ from tests.support.wampclient import (
     ROLES,
     AnsweredError,
     ConnectionEndedError,
+    Session,
     connect,
 )
+from wampha.config.schema import Settings
 from wampha.limits import KIB, MIB
+from wampha.node import listeners
+from wampha.system.cgroups import Memory
 
 TENANTS = [{"name": "tenant.*", "roles": [USER]}]
 ASKING = {
@@ -66,6 +70,12 @@ def register_twice(site: FileSite) -> None:
     callee.register("b")
 
 
+def subscribe_twice(site: FileSite) -> None:
+    subscriber = site.join()
+    subscriber.subscribe("a")
+    subscriber.subscribe("b")
+
+
 def register_in_two_sessions(site: FileSite) -> None:
     site.join().register("a")
     site.join().register("b")
@@ -108,6 +118,7 @@ class Case(NamedTuple):
 
 
 ROLE_CASES = [
+    Case("session_subscriptions_max", subscribe_twice, 1, 2),
     Case("session_registrations_max", register_twice, 1, 2),
     Case("session_calls_max", call_twice_at_once, 1, 2),
 ]
@@ -231,6 +242,19 @@ def test_large_calls_wait_for_their_sessions_earlier_ones(limit: int, started: i
         assert [each[0] for each in callee.inbox] == [INVOCATION] * started
 
 
+@pytest.mark.parametrize(("percent", "is_admitted"), [(20, True), (40, False)])
+def test_a_new_client_may_not_use_the_reserved_memory(
+    percent: int, is_admitted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def join_twice(site: FileSite) -> None:
+        site.hosts["v0"].node.client_listeners.reserve_memory()  # only a node in a real process does this itself
+        site.join()
+        site.join()
+
+    monkeypatch.setattr(listeners, "memory_limits", lambda: [Memory(MIB, MIB * 3 // 10)])
+    assert succeeds(join_twice, limits={"memory_reserved_percent": percent}) is is_admitted
+
+
 # ---- between nodes
 
 
@@ -300,3 +324,81 @@ def test_a_further_handshake_replaces_the_oldest(limit: int) -> None:
         silent = [site.line(port=8071) for _ in range(10)]
         site.run(0.1)
         assert [each.is_closed for each in silent] == [True] * (10 - limit) + [False] * limit
+
+
+def received(site: FileSite, session: Session) -> list[Any]:
+    """Return the first argument of each event or call that reaches a session within two seconds."""
+    site.run(2)
+    session.synchronize()
+    return [each[4][0] for each in session.inbox if each[0] in (EVENT, INVOCATION)]
+
+
+class Suspension:
+    """A callee whose node has just lost its lease but still receives, and a caller on another node."""
+
+    def __init__(self, site: FileSite) -> None:
+        near, far = site.followers
+        self.caller = site.join(near)
+        self.callee = site.join(far)
+        self.callee.register("a")
+        self.counters = site.hosts[far].node.counters
+        site.run(0.2)
+        site.network.cut("suspension", [(far, near), (far, site.leader.name)])
+        assert site.run(3, lambda: not site.hosts[far].serves())
+
+
+@pytest.mark.parametrize(("held_s", "expected"), [(0.1, []), (3, [1])])
+def test_a_call_waits_only_so_long_for_its_callees_node(held_s: float, expected: list[int]) -> None:
+    with FileSite(3, limits={"call_held_s": held_s, "call_wait_s": 0}) as site:
+        suspension = Suspension(site)
+        suspension.caller.start(CALL, {}, "a", [1])
+        site.run(0.3)
+        site.network.heal("suspension")
+        assert received(site, suspension.callee) == expected
+
+
+@pytest.mark.parametrize(("limit", "held"), [(15 * KIB, 2), (25 * KIB, 3)])
+def test_a_node_that_holds_too_many_bytes_reads_further_calls_later(limit: int, held: int) -> None:
+    with FileSite(3, limits={"calls_held_bytes_max": limit, "call_held_s": 3}) as site:
+        suspension = Suspension(site)
+        for number in range(4):
+            suspension.caller.start(CALL, {}, "a", [number, "x" * 10 * KIB])
+            site.run(0.02)
+        assert suspension.counters["calls_held"] == held
+        site.network.heal("suspension")
+        assert received(site, suspension.callee) == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize(("limit", "expected"), [(MIB, [2, 3]), (2 * MIB, [1, 2, 3])])
+def test_a_broken_link_resends_only_what_it_has_kept(limit: int, expected: list[int]) -> None:
+    with FileSite(3, limits={"link_ring_bytes_max": limit, "message_bytes_max": 2 * MIB}) as site:
+        near, far = site.followers
+        publisher = site.join(near)
+        subscriber = site.join(far)
+        subscriber.subscribe("a")
+        site.run(0.2)
+        site.network.cut("break", [(near, far)])
+        publisher.publish("a", [1, "x" * 20 * KIB])
+        publisher.publish("a", [2, "x" * (MIB - 10 * KIB)])
+        site.network.reset_between(near, far)
+        site.run(0.01)
+        site.network.heal("break")
+        publisher.publish("a", [3])
+        assert received(site, subscriber) == expected
+
+
+@pytest.mark.parametrize(("limit", "is_reported"), [(MIB, True), (2 * MIB, False)])
+def test_an_event_that_exceeds_another_nodes_frames_is_reported(limit: int, is_reported: bool) -> None:
+    class Unequal(FileSite):
+        def settings(self, name: str, certified: bool) -> Settings:
+            small = {"link_frame_bytes_max": limit, "message_bytes_max": 512 * KIB}
+            self._sections["limits"] = small if name == "v1" else {"message_bytes_max": 2 * MIB}
+            return super().settings(name, certified)
+
+    with Unequal(3) as site:
+        site.join("v1").subscribe("a")
+        site.run(0.2)
+        site.join().publish("a", ["x" * MIB])
+        site.run(0.2)
+        kinds = [each.kind for each in site.hosts["v0"].node.counters.problems.current()]
+        assert ("event_too_large_for_link" in kinds) is is_reported

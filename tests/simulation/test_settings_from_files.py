@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.simulation.file_site import LISTENER, USER, FileSite, realm
-from tests.support.wampclient import CALL, INVOCATION, PUBLISH, SUBSCRIBE, YIELD, AnsweredError, Session
+from tests.support.wampclient import CALL, ERROR, INVOCATION, PUBLISH, SUBSCRIBE, YIELD, AnsweredError, Session
 
 BRIDGES = {"publisher": b'{"topic": "a"}', "caller": b'{"procedure": "wamp.session.count"}', "webhook": b"{}"}
 JSON = "Content-Type: application/json"
@@ -151,6 +151,63 @@ def test_only_crossbars_session_details_name_the_realm() -> None:
         assert [each.get("realm") for each in details] == [None, "other", "tenant.a"]
 
 
+@pytest.mark.parametrize("name", ["other", "tenant.a"])
+def test_strict_uris_have_no_capital_letters(name: str) -> None:
+    with FileSite(**two_realms(uri_check="strict")) as site:
+        site.join().publish("A")
+        with pytest.raises(AnsweredError, match="invalid_uri"):
+            site.join(realm=name).publish("A")
+
+
+@pytest.mark.parametrize("name", ["other", "tenant.a"])
+def test_a_realm_chooses_the_unit_of_a_calls_timeout(name: str) -> None:
+    with FileSite(**two_realms(call_timeout_unit="s")) as site:
+
+        def seconds_until_timeout(realm_name: str) -> float:
+            site.join(realm=realm_name).register("a")
+            caller = site.join(realm=realm_name)
+            began = site.timeline.time
+            with pytest.raises(AnsweredError):
+                caller.call("a", timeout=2)
+            return site.timeline.time - began
+
+        assert seconds_until_timeout("realm1") < 0.5
+        assert seconds_until_timeout(name) == pytest.approx(2, abs=0.5)
+
+
+@pytest.mark.parametrize("name", ["other", "tenant.a"])
+def test_a_realm_with_a_call_queue_refuses_only_what_exceeds_it(name: str) -> None:
+    with FileSite(**two_realms(call_queue_max=2)) as site:
+
+        def answered(realm_name: str) -> int:
+            callee = site.join(realm=realm_name)
+            callee.register("a", concurrency=1)
+            site.join(realm=realm_name).pipeline(*[[CALL, {}, "a"]] * 5)
+            return answer_all(site, callee)
+
+        assert answered("realm1") == 1
+        assert answered(name) == 3
+
+
+@pytest.mark.parametrize("attempts_max", [2, 3])
+def test_a_call_is_offered_to_only_so_many_unavailable_callees(attempts_max: int) -> None:
+    roles = {"callee": {"features": {"shared_registration": True, "call_reroute": True}}, "caller": {}}
+    with FileSite(limits={"call_attempts_max": attempts_max}) as site:
+        callees = [site.join(roles=roles) for _ in range(4)]
+        for callee in callees:
+            callee.register("a", invoke="roundrobin")
+        caller = site.join()
+        request = caller.start(CALL, {}, "a")
+        attempts = 0
+        for callee in callees * len(callees):
+            for each in invocations(site, callee):
+                callee.connection.send([ERROR, INVOCATION, each[1], {}, "wamp.error.unavailable"])
+                attempts += 1
+        assert attempts == attempts_max
+        with pytest.raises(AnsweredError):
+            caller.answer(request)
+
+
 # ---- listeners
 
 
@@ -172,7 +229,7 @@ def test_only_an_optional_listener_may_fail_to_bind() -> None:
 def test_a_websocket_client_without_a_subprotocol_needs_a_setting(settings: dict[str, str], status: int) -> None:
     upgrade = ("Upgrade: websocket", "Connection: Upgrade", "Sec-WebSocket-Version: 13")
     with FileSite(listeners=[{**LISTENER, **settings}]) as site:
-        assert site.http("GET /ws", *upgrade, "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==")[0] == status
+        assert site.http("GET /ws", *upgrade, "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==").status == status
 
 
 # ---- the HTTP bridge
@@ -198,9 +255,9 @@ def signed(body: bytes, age_s: float) -> str:
 @pytest.mark.parametrize("kind", BRIDGES)
 def test_only_tls_refuses_a_plain_request(kind: str) -> None:
     with with_bridges(kind, open={}, strict={"only_tls": True}) as site:
-        assert site.http("POST /open", JSON, body=BRIDGES[kind])[0] in (200, 202)
-        status, body = site.http("POST /strict", JSON, body=BRIDGES[kind])
-        assert status == 403 and b"TLS" in body
+        assert site.http("POST /open", JSON, body=BRIDGES[kind]).status in (200, 202)
+        refusal = site.http("POST /strict", JSON, body=BRIDGES[kind])
+        assert refusal.status == 403 and b"TLS" in refusal.body
 
 
 @pytest.mark.parametrize("kind", BRIDGES)
@@ -211,7 +268,40 @@ def test_each_path_has_its_own_tolerance_for_timestamps(kind: str) -> None:
     with with_bridges(kind, strict=strict, lenient=lenient) as site:
 
         def is_accepted(path: str, age_s: float) -> bool:
-            return site.http(f"POST /{path}?{signed(BRIDGES[kind], age_s)}", JSON, body=BRIDGES[kind])[0] in (200, 202)
+            response = site.http(f"POST /{path}?{signed(BRIDGES[kind], age_s)}", JSON, body=BRIDGES[kind])
+            return response.status in (200, 202)
 
         assert is_accepted("strict", 0) and not is_accepted("strict", 200)
         assert is_accepted("lenient", 1000) and not is_accepted("lenient", 3000)
+
+
+@pytest.mark.parametrize("kind", BRIDGES)
+def test_each_path_admits_only_its_own_networks(kind: str) -> None:
+    with with_bridges(kind, near={"networks": ["0.0.0.0/0"]}, far={"networks": ["2001:db8::/32"]}) as site:
+        assert site.http("POST /near", JSON, body=BRIDGES[kind]).status in (200, 202)
+        assert site.http("POST /far", JSON, body=BRIDGES[kind]).status == 403
+
+
+@pytest.mark.parametrize("kind", BRIDGES)
+def test_each_path_has_its_own_limit_for_bodies(kind: str) -> None:
+    body = BRIDGES[kind].ljust(1500)
+    with with_bridges(kind, small={"body_bytes_max": 1024}, large={"body_bytes_max": 2048}) as site:
+        assert site.http("POST /large", JSON, body=body).status in (200, 202)
+        assert site.http("POST /small", JSON, body=body).status == 413
+
+
+def test_each_caller_has_its_own_timeout() -> None:
+    with with_bridges("caller", hasty={"timeout_s": 1}, patient={"timeout_s": 3}) as site:
+        site.join().register("a")
+        for path, timeout_s in (("hasty", 1), ("patient", 3)):
+            began = site.timeline.time
+            site.http(f"POST /{path}", JSON, body=b'{"procedure": "a"}')
+            assert site.timeline.time - began == pytest.approx(timeout_s, abs=0.5)
+
+
+def test_a_webhook_answers_with_its_own_texts() -> None:
+    texts = {"success_response": "thanks", "error_response": "sorry"}
+    forbidden = {"topic": "wamp.reserved"}
+    with with_bridges("webhook", good=texts, bad={**texts, **forbidden}, plain={}, plain_bad=forbidden) as site:
+        bodies = [site.http(f"POST /{path}", JSON, body=b"{}").body for path in ("good", "bad", "plain", "plain_bad")]
+        assert bodies == [b"thanks", b"sorry", b"OK", b"NOT OK"]

@@ -155,3 +155,19 @@ def test_a_full_cache_of_verdicts_by_name_starts_again(monkeypatch: pytest.Monke
         assert may_subscribe(permissions, EXACT, f"u.ann.{number}")
         sizes.append(len(permissions._by_name["subscribe"]))
     assert sizes == [1, 2, 1, 2]
+
+
+# ---- costs
+
+
+@pytest.mark.parametrize("uris", ["a.* !a.b", "a.* !a.b u.{authid}"])
+def test_the_rules_are_searched_only_once_for_a_topic(uris: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    permissions = role(uris).for_name("ann")
+    expected = {"a.a": True, "a.b": False, "u.ann": "{authid}" in uris, "u.bob": False}
+    assert {topic: permissions.may_receive(topic) for topic in expected} == expected
+    monkeypatch.setattr(type(permissions._index), "narrowest", lambda *_: pytest.fail("searched again"))
+    assert {topic: permissions.may_receive(topic) for topic in expected} == expected
+
+
+def test_a_role_without_an_authorizer_asks_nothing_ahead() -> None:
+    assert role("a").ask_ahead("subscribe", EXACT, "a", {}) is False

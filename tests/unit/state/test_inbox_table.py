@@ -319,4 +319,27 @@ def test_the_estimated_cost_of_a_request_follows_the_messages_that_it_frees() ->
     assert freed(Save(*own, 30, b"", ())) == 20
     assert freed(Listen(*own, (), (), 0)) == len(inbox.filters)
     assert freed(Close(*own, 5, None)) == freed(Trim(*own, 700)) == inbox.count + len(inbox.filters)
-    assert 3 < freed(msgspec.structs.replace(Trim(*own, 700), serials=(11, 12, 13))) < inbox.count
+    few, more = (msgspec.structs.replace(Trim(*own, 700), serials=tuple(range(11, 11 + count))) for count in (3, 7))
+    assert 3 < freed(few) < inbox.count / 2
+    assert freed(more) - freed(few) == pytest.approx(4)
+
+
+def test_an_event_costs_more_if_it_pushes_others_out_of_several_queues() -> None:
+    full = 1 << 24
+
+    def cost(size: int, *queue_bytes: int) -> int:
+        members = {number: SimpleNamespace(event_bytes=each) for number, each in enumerate(queue_bytes)}
+        index = SimpleNamespace(match=lambda _: [members])
+        kept = SimpleNamespace(inboxes={"realm1": SimpleNamespace(limits=InboxLimits(9, full, full), index=index)})
+        return cost_of(kept, Posted("realm1", event(1, "a", data=bytes(size)), False, (), b"", ""))
+
+    assert cost(10_000, 0, 0) == cost(10, 0, 0) == cost(10, 0) + 1
+    assert cost(10_000, full) == cost(10_000, 0)
+    assert cost(10_000, 0, full) > cost(10, 0, full) > cost(10, 0, 0)
+
+
+def test_the_epoch_of_inboxes_fits_a_signed_64_bit_number() -> None:
+    machine = new_machine()
+    machine.execute(2, UseInboxes((3 << 62) + 7))
+    machine.restore(machine.snapshot())
+    assert machine.tables.kept.inbox_epoch == 7, "all releases must derive the same epoch from one command"

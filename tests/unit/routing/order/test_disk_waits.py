@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.core import Node
 from wampha.limits import Limits
+from wampha.metrics import Counters
 from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.disk_waits import DiskWaits, SyncJournal
 from wampha.state.commands import Owner
@@ -53,16 +54,15 @@ class Disks:
     def __init__(self, voters: str = "abc") -> None:
         node = Node()
         self.clock = node.clock
-        self.problems = node.counters.problems
+        counters = Counters(node.clock)  # problems must expire by the test's clock
+        self.problems = counters.problems
         self.owners = {name: Owner(name, 1) for name in f"o{voters}"}
         tables = SimpleNamespace(up=list(self.owners.values()))
         self.ledger = SimpleNamespace(voters=tuple(voters), tables=tables, journal=Journal(tables), applied=0)
         self.questions: dict[str, Question] = {}
         self.stopped = False
         limits = Limits(acknowledge_on_disk=True, decide_timeout_s=TIMEOUT_S)
-        ports = SimpleNamespace(
-            ledger=self.ledger, clock=node.clock, work=node.work, counters=node.counters, limits=limits
-        )
+        ports = SimpleNamespace(ledger=self.ledger, clock=node.clock, work=node.work, counters=counters, limits=limits)
         self.waits = DiskWaits(ports, cluster_queries=self)
 
     def answer_later(self, _kind: type, handler: Callable[..., None], answers: type) -> None:
@@ -170,6 +170,23 @@ def test_a_long_wait_names_the_lagging_voters_and_ends_with_an_error(disks: Disk
         assert disks.problem(), "the problem does not flicker between two retries"
     (error,) = limited.ends
     assert "a power failure could lose it" in str(error) and patient.ends == []
+
+
+def test_the_problem_ends_soon_after_the_disks_have_caught_up(disks: Disks) -> None:
+    disks.publish(5)
+    disks.run(4.5)
+    assert disks.problem()
+    disks.answer("ab")
+    disks.run(6)
+    assert disks.problem() == ""
+
+
+def test_each_acknowledgement_counts_as_work(disks: Disks) -> None:
+    busy = disks.publish(5)
+    disks.publish(5, busy)
+    disks.publish(6, busy)
+    disks.waits._durable_index = 5
+    assert disks.waits._end_due_waits(busy) == len(busy.ends) == 2, "`in_steps` ends a step by this number"
 
 
 def test_a_new_incarnation_trusts_no_earlier_answer(disks: Disks) -> None:

@@ -27,7 +27,7 @@ from bench.rig.process import listening_rss_kib
 from bench.rig.routers import Wampha
 from wampha.ledger.raft import RaftLedger
 from wampha.messages.payload import Payload
-from wampha.state.commands import VERSION, AddRoute, Command, ExtendedReport, Outcome, Owner, Up
+from wampha.state.commands import VERSION, AddRoute, Command, ExtendedReport, Incarnation, Outcome, Up
 from wampha.state.commands import Report as SessionReport
 from wampha.state.session_updates import Claim, Join, Testament, Transport
 
@@ -50,10 +50,10 @@ class Cluster:
         self._wills: Final = wills
         self._topics: Final = topics  # of each client
         self.ledger: Final = ledger
-        self.alive = [Owner(f"n{number}", number) for number in range(1, NODES)]
+        self.alive = [Incarnation(f"n{number}", number) for number in range(1, NODES)]
         self.iterations_ms: list[float] = []
         self._numbers: Final = count(1)  # of route commands
-        self._reports: Final[Counter[Owner]] = Counter()
+        self._reports: Final[Counter[Incarnation]] = Counter()
         self._outcomes: Final[list[Outcome]] = []
 
     def run(self, until: Callable[[], bool]) -> None:
@@ -92,7 +92,7 @@ class Cluster:
                 for topic in range(self._topics):
                     yield self.route(owner, f"com.example.client.{client:016}.{topic}", client)
 
-    def route(self, owner: Owner, topic: str, session: int) -> AddRoute:
+    def route(self, owner: Incarnation, topic: str, session: int) -> AddRoute:
         return AddRoute(owner, next(self._numbers), "realm1", "exact", topic, session, 1_700_000_000_000)
 
     def finish(self, phase: str, add: Callable[..., Figure], goal: float | None = None, logins: int = 0) -> None:

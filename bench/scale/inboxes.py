@@ -25,7 +25,7 @@ from wampha.cli.operate.stored_delete import await_journals, request_deletion
 from wampha.ledger.disk.journal_file import END, HEADS, NUMBER_BYTES, PIECE, Frame, pack
 from wampha.state.commands import INBOXES_SINCE, VERSION
 from wampha.state.inbox_requests import Close, Filter, InboxLimits, Listen, Open, Save
-from wampha.state.inbox_table import InboxTable, News
+from wampha.state.inbox_table import InboxChanges, InboxTable
 from wampha.state.snapshot import Decoder, encode
 from wampha.state.tables import Tables
 
@@ -40,9 +40,9 @@ def snapshot(count: int) -> list[bytes]:
         name, session = f"device-{number:08}", 2**52 + number
         own, user = ("realm1", name, session), (name, "user", "verified", False)
         filters = (Filter(f"fleet..{name}.#", data=bytes(30)), Filter("all.cmd", data=bytes(16)))
-        table.apply(Open("realm1", name, 0, session, user, 10**6, True, limits), News())
+        table.apply(Open("realm1", name, 0, session, user, 10**6, True, limits), InboxChanges())
         for request in (Listen(*own, filters), Save(*own, 0, bytes(20)), Close(*own, int(time.time() * 1000))):
-            table.apply(request, News())
+            table.apply(request, InboxChanges())
     return encode(tables)
 
 

@@ -37,7 +37,16 @@ from wampha.metrics import Counters
 from wampha.routing.rules.client_features import Undeclared
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
-from wampha.state.commands import VERSION, AddRegistration, AddRoute, DeclareOrdered, ExtendedRing, Owner, Ring, Up
+from wampha.state.commands import (
+    VERSION,
+    AddRegistration,
+    AddRoute,
+    DeclareOrdered,
+    ExtendedHistorySpec,
+    HistorySpec,
+    Incarnation,
+    Up,
+)
 from wampha.system.clock import ReactorClock
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.listener_context import Service
@@ -58,7 +67,7 @@ LIMITS: Final = Limits(
 _PATIENT: Final = Limits(ping_interval_s=3600, ping_timeout_s=3600)  # for Ana and Ben: no pings
 _GRACE_S: Final = 20.0
 _SETTLED_S: Final = 400  # all timeouts expire within this time
-_NEIGHBOUR: Final = Owner("b", 7)
+_NEIGHBOUR: Final = Incarnation("b", 7)
 _FORWARDED_MAX: Final = 10**6  # bytes of one frame
 _OBJECTS_MORE_MAX: Final = 200_000  # allowed growth, for the bounded caches of verdicts, options and matchers
 
@@ -166,7 +175,7 @@ class Company:
                     session_messages_burst=10,
                 )
             },
-            histories=(Ring("prefix", "a.", 5, 1000), ExtendedRing("prefix", "a.x", 5, 1000, True, 2)),
+            histories=(HistorySpec("prefix", "a.", 5, 1000), ExtendedHistorySpec("prefix", "a.x", 5, 1000, True, 2)),
             resumption=ResumptionRules(_GRACE_S, 4096, 10_000),
             call_queue_max=3,
             realms=[
@@ -175,7 +184,7 @@ class Company:
                     {"meant": Permissions((ALL, MEANT)), "user": Permissions((ALL,))},
                     strict_uris=True,
                     undeclared=Undeclared.ACCEPTED,
-                    histories=(Ring("prefix", "a.", 5, 1000),),
+                    histories=(HistorySpec("prefix", "a.", 5, 1000),),
                     history_as_list=True,
                 )
             ],
@@ -201,7 +210,7 @@ class Company:
 
     behind: Final = ()
 
-    def forward(self, owner: Owner, relayed: Any) -> bool:
+    def forward(self, owner: Incarnation, relayed: Any) -> bool:
         assert owner == _NEIGHBOUR
         encode_message(relayed, _FORWARDED_MAX)
         if type(relayed) is Invoke:

@@ -19,25 +19,25 @@ from wampha.state.commands import (
     Command,
     DeclareOrdered,
     Down,
-    Entrusted,
     Expire,
-    ExtendedEntrusted,
-    ExtendedKeep,
-    ExtendedRing,
-    Keep,
+    ExtendedHistorySpec,
+    ExtendedStoreBatch,
+    ExtendedStoreEvent,
+    HistorySpec,
+    Incarnation,
     KeptEvent,
     Lead,
     Leave,
     MoveJobs,
-    Owner,
     RemoveRoute,
-    Ring,
+    StoreBatch,
+    StoreEvent,
     UnreadableError,
     Up,
 )
 from wampha.state.machine import Machine, SnapshotRestore
 
-_A, _B = Owner("a", 1), Owner("b", 2)
+_A, _B = Incarnation("a", 1), Incarnation("b", 2)
 _FOUNDED: Final = (Lead(1, "a"), Up(_A, (), "127.0.0.1:1", "0", VERSION), Up(_B, (), "127.0.0.1:2", "0", VERSION))
 _COUNTERS: Final = Counters()
 _LENGTH: Final = 2  # bytes in each record's length prefix
@@ -98,22 +98,24 @@ def commands(data: bytes) -> bool:
 
 def _some() -> list[Command]:
     event = KeptEvent(1, "a.topic", 10, 5, False, b"", b"", 1, 1, b"[1]")
-    ring = Ring("prefix", "a.", 10, 1000)
-    ordered = ExtendedEntrusted("realm1", event, False, (ExtendedRing("prefix", "a.", 10, 1000, True, 1),), b"key")
-    job = ExtendedEntrusted("realm1", event, False, (ExtendedRing(JOBS, "queue", 1000, 1000),), b"job")
+    spec = HistorySpec("prefix", "a.", 10, 1000)
+    ordered = ExtendedStoreEvent(
+        "realm1", event, False, (ExtendedHistorySpec("prefix", "a.", 10, 1000, True, 1),), b"key"
+    )
+    job = ExtendedStoreEvent("realm1", event, False, (ExtendedHistorySpec(JOBS, "queue", 1000, 1000),), b"job")
     return [
         AddRoute(_A, 1, "realm1", "exact", "a.topic"),
         AddRoute(_B, 1, "realm1", "wildcard", "a..b"),
         AddRegistration(_A, 2, "realm1", "exact", "a.procedure", "roundrobin", 5, 0, 0, False, False, 0, None),
-        Keep(_A, 3, 1, 1, (Entrusted("realm1", event, True, (ring,)),)),
+        StoreBatch(_A, 3, 1, 1, (StoreEvent("realm1", event, True, (spec,)),)),
         DeclareOrdered(_A, 1, (b"history",), "epoch"),
-        ExtendedKeep(_B, 1, 1, 1, (ordered, ordered, Expire("realm1", "prefix", "a.", 11, 1))),
-        ExtendedKeep(_B, 2, 1, 1, (job,)),
+        ExtendedStoreBatch(_B, 1, 1, 1, (ordered, ordered, Expire("realm1", "prefix", "a.", 11, 1))),
+        ExtendedStoreBatch(_B, 2, 1, 1, (job,)),
         MoveJobs(_A, "realm1", "queue", JOBS, FAILED_JOBS, ((10, 0, 1, "error"),)),
         MoveJobs(_A, "realm1", "queue", FAILED_JOBS, JOBS, ((11, 0, 1, ""),)),
         MoveJobs(_A, "realm1", "queue", JOBS, JOB_KEYS, ((12, 0, 1, ""),)),
         RemoveRoute(_B, 2, "realm1", "wildcard", "a..b"),
-        Up(Owner("b", 7), (2,), "127.0.0.1:2", "0", VERSION),
+        Up(Incarnation("b", 7), (2,), "127.0.0.1:2", "0", VERSION),
         Lead(2, "b"),
         Down(_B, 2),
         Leave(_A),

@@ -16,7 +16,7 @@ from wampha.cli.values import to_json
 from wampha.ledger.disk.backup_file import HEAD, Origin, backup_parts, sealed, snapshot_frames
 from wampha.ledger.disk.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
 from wampha.ledger.disk.stored_file import UnusableFileError, read_stored_file
-from wampha.state.commands import EndPeriod, Identity, Keep, Owner, RememberCookie, encode
+from wampha.state.commands import EndPeriod, Identity, Incarnation, RememberCookie, StoreBatch, encode
 
 _FORMS: Final = 4
 _ORIGIN: Final = Origin(cluster="c", node="a", voters=("a:1",), release="1", time_ms=5, generation=1, log_index=9)
@@ -48,9 +48,9 @@ def stored_file(data: bytes) -> bool:
 
 
 def stored_file_seeds() -> list[bytes]:
-    machine, owner = _founded(), Owner("a", 1)
-    keep = next(each for each in _some() if isinstance(each, Keep))
-    machine.execute(9, Keep(owner, 1, 10, 10_000, keep.wishes))
+    machine, owner = _founded(), Incarnation("a", 1)
+    keep = next(each for each in _some() if isinstance(each, StoreBatch))
+    machine.execute(9, StoreBatch(owner, 1, 10, 10_000, keep.requests))
     lines, *frames, trailer = backup_parts(machine.tables, _ORIGIN)
     *pieces, end = (bytes([frame.kind]) + frame.content for frame in FrameReader(BytesIO(b"".join(frames))))
     cookie = RememberCookie(owner, b"digest", Identity("realm1", "joe", "ticket", b"proof"), 10, 10)

@@ -12,7 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_sta
 from tests.unit.routing.meta.ordered import POSITION, RESUME, Place, docs
 from wampha.limits import Limits
 from wampha.names.patterns import matcher
-from wampha.state.commands import VERSION, DeclareOrdered, Leave, Owner, Up
+from wampha.state.commands import VERSION, DeclareOrdered, Incarnation, Leave, Up
 
 TOPICS = ("doc.a.1", "doc.a.2", "doc.b.1", "doc.b.2")
 PATTERNS = (*(("exact", topic) for topic in TOPICS), ("prefix", "doc."), ("prefix", "doc.a"), ("wildcard", "doc..1"))
@@ -30,8 +30,8 @@ class Sent(NamedTuple):
 class OrderedHistory(RuleBasedStateMachine):
     @initialize(limit=st.integers(1, 8), topic_limit=st.integers(0, 3), page=st.integers(1, 4))
     def start(self, limit: int, topic_limit: int, page: int) -> None:
-        self.ring = docs(events_max=limit, topic_events_max=topic_limit, age_ms=AGE_S * 1000)
-        self.place = Place(self.ring, limits=Limits(history_events_answered_max=page))
+        self.spec = docs(events_max=limit, topic_events_max=topic_limit, age_ms=AGE_S * 1000)
+        self.place = Place(self.spec, limits=Limits(history_events_answered_max=page))
         self.sent: list[Sent] = []
         self.kept: list[Sent] = []
         self.day = 0
@@ -54,9 +54,9 @@ class OrderedHistory(RuleBasedStateMachine):
             self.sent.append(Sent(publication, topic, key, visible, self.day))
             self.kept.append(self.sent[-1])
             own = [each for each in self.kept if each.topic == topic]
-            if len(own) > self.ring.topic_events_max > 0:
+            if len(own) > self.spec.topic_events_max > 0:
                 self.kept.remove(own[0])
-            del self.kept[: -self.ring.events_max]
+            del self.kept[: -self.spec.events_max]
 
     @rule()
     def time_passes(self) -> None:
@@ -70,11 +70,11 @@ class OrderedHistory(RuleBasedStateMachine):
         """That changes nothing, because the other node still has it (G23)."""
         self.place.configure("a")
         self.publish(topics, key="", visible=True)
-        self.place.configure("a", self.ring)
+        self.place.configure("a", self.spec)
 
     @rule()
     def a_node_of_an_earlier_release_lacks_the_history_for_a_while(self) -> None:
-        old = Owner("old", len(self.positions))
+        old = Incarnation("old", len(self.positions))
         for command in (Up(old, (), "", "0.10.0", VERSION), DeclareOrdered(old, 1, (), "epoch"), Leave(old)):
             self.place.cluster.log.append(command)
             self.place.cluster.settle()

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.wire import FAMILIES, Wire
-from wampha.messages.model import NO_OPTIONS, Event, Invocation, Result, Uncarried
+from wampha.messages.model import NO_OPTIONS, Event, InvalidPayload, Invocation, Result
 from wampha.messages.payload import Family
 
 # In JSON, a leading NUL marks binary data. Such text can be neither sent nor delivered as JSON.
@@ -132,7 +132,7 @@ def written(family: Family, message: list[Any]) -> bytes:
 def test_any_value_reaches_every_client_or_is_refused_for_its_request(data: st.DataObject, source: Family) -> None:
     args = data.draw(st.lists(RICH[source], max_size=3))
     message = WIRE[source].parse(written(source, [48, 7, {}, "a.procedure", args]))
-    if isinstance(message, Uncarried):
+    if isinstance(message, InvalidPayload):
         sentence = str(message.error)
         assert "two keys that are equal" in sentence or "begins with NUL" in sentence
         return

@@ -18,7 +18,7 @@ from wampha.messages.model import Abort, Error, Event, Published, Result, Subscr
 from wampha.messages.payload import Payload
 from wampha.names.uri import EXACT, PREFIX, WILDCARD
 from wampha.routing.rules.realm_rules import ResumptionRules
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 
 SEEDS: Final = range(50)
 STEPS: Final = 200
@@ -49,7 +49,7 @@ MAY_ASK: Final = (
     Stated(Pattern(PREFIX, "wamp."), frozenset({"subscribe"})),
     Stated(Pattern(EXACT, GET_EVENTS), frozenset({"call", "subscribe"})),
 )
-HISTORY: Final = Ring(PREFIX, "t.", 100, 10**6)
+HISTORY: Final = HistorySpec(PREFIX, "t.", 100, 10**6)
 RULES: Final = ResumptionRules(grace_s=1000.0, buffer_bytes=10**6, sessions_max=100)
 
 

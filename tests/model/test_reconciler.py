@@ -14,9 +14,9 @@ from tests.support.core import FakeClock, FakeLedger, Log
 from tests.support.rows import rows_on
 from wampha.metrics import Counters
 from wampha.routing.reconciler import NOTHING, REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Want
-from wampha.state.commands import AddRegistration, Command, Outcome, Owner, RemoveRegistration, Up
+from wampha.state.commands import AddRegistration, Command, Incarnation, Outcome, RemoveRegistration, Up
 
-OWN, OTHER = Owner("a", 1), Owner("b", 2)
+OWN, OTHER = Incarnation("a", 1), Incarnation("b", 2)
 KEYS = (
     RowKey(ROUTES, "r", "exact", "t"),
     RowKey(ROUTES, "r", "prefix", "t"),

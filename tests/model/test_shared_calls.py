@@ -290,8 +290,8 @@ class Fire:
             assert not session.calls
             assert not session.invocations
             assert not session.slots
-        for offer in node.router._realms["realm1"].offers:
-            assert offer.slots is None or (not offer.slots.queue and not offer.slots._taken)
+        for local in node.router._realms["realm1"].registrations:
+            assert local.slots is None or (not local.slots.queue and not local.slots._taken)
 
 
 @pytest.mark.fault(42)

@@ -18,18 +18,18 @@ from wampha.state.commands import (
     Command,
     Down,
     EndPeriod,
-    Entrusted,
     ForgetCookie,
+    HistorySpec,
     Identity,
-    Keep,
+    Incarnation,
     KeptEvent,
     Lead,
     Leave,
-    Owner,
     RememberCookie,
     RemoveRegistration,
     RemoveRoute,
-    Ring,
+    StoreBatch,
+    StoreEvent,
     UnreadableError,
     Up,
     decode,
@@ -43,7 +43,7 @@ text = st.text(max_size=8)
 
 
 def commands(name: st.SearchStrategy[str], integer: st.SearchStrategy[int]) -> st.SearchStrategy[Command]:
-    owner = st.builds(Owner, name, integer)
+    owner = st.builds(Incarnation, name, integer)
     clear = st.builds(Clear, name, st.sampled_from(["exact", "prefix", "wildcard", "other"]), name)
     key = (name, st.sampled_from(["exact", "prefix", "wildcard", "other"]), name)
     policy = st.sampled_from(["single", "random", "roundrobin", "other"])
@@ -74,15 +74,15 @@ def commands(name: st.SearchStrategy[str], integer: st.SearchStrategy[int]) -> s
         st.builds(RememberCookie, owner, digest, identity, few, few),
         st.builds(ForgetCookie, owner, digest, identity, few, few),
         st.builds(EndPeriod, owner, few),
-        st.builds(Keep, owner, integer, few, integer, st.lists(entrusted(name) | clear, max_size=3).map(tuple)),
+        st.builds(StoreBatch, owner, integer, few, integer, st.lists(store_event(name) | clear, max_size=3).map(tuple)),
     )
 
 
-def entrusted(name: st.SearchStrategy[str]) -> st.SearchStrategy[Entrusted]:
+def store_event(name: st.SearchStrategy[str]) -> st.SearchStrategy[StoreEvent]:
     blob = st.binary(max_size=3)
     event = st.builds(KeptEvent, few, name, few, few, st.booleans(), blob, blob, few, few, blob)
-    ring = st.builds(Ring, name, name, few, st.integers(min_value=0, max_value=2000))
-    return st.builds(Entrusted, name, event, st.booleans(), st.lists(ring, max_size=2).map(tuple))
+    spec = st.builds(HistorySpec, name, name, few, st.integers(min_value=0, max_value=2000))
+    return st.builds(StoreEvent, name, event, st.booleans(), st.lists(spec, max_size=2).map(tuple))
 
 
 anything = commands(text, number)
@@ -118,11 +118,22 @@ def test_apply_is_total_and_a_snapshot_anywhere_changes_nothing(entries: list[by
     assert straight.snapshot() == restored.snapshot()
 
 
-OWNERS = (Owner("a", 1), Owner("a", 2), Owner("b", 3))
+OWNERS = (Incarnation("a", 1), Incarnation("a", 2), Incarnation("b", 3))
 effective = st.tuples(
     st.sampled_from(
         [
-            *(AddRoute, AddRoute, AddRoute, RemoveRoute, AddRegistration, RemoveRegistration, Keep, Keep, Up, Leave),
+            *(
+                AddRoute,
+                AddRoute,
+                AddRoute,
+                RemoveRoute,
+                AddRegistration,
+                RemoveRegistration,
+                StoreBatch,
+                StoreBatch,
+                Up,
+                Leave,
+            ),
             *(RememberCookie, RememberCookie, ForgetCookie, EndPeriod),
         ]
     ),
@@ -132,14 +143,14 @@ effective = st.tuples(
 )
 
 
-def numbered(machine: Machine, kind: type[Command], owner: Owner, index: int, uri: str) -> Command:
+def numbered(machine: Machine, kind: type[Command], owner: Incarnation, index: int, uri: str) -> Command:
     """A command that is not refused for its number or an unknown owner."""
-    if kind is Keep:
+    if kind is StoreBatch:
         event = KeptEvent(index, uri, 0, 0, False, uri.encode() if index % 3 else b"", b"", 0, 0, b"")
-        rings = (Ring("exact", uri, 2, 1000), Ring("prefix", "", 3, 1000))
+        specs = (HistorySpec("exact", uri, 2, 1000), HistorySpec("prefix", "", 3, 1000))
         number = machine.tables.kept.handled_of(owner).number + 1
-        wish = Entrusted("r", event, index % 2 > 0, rings) if index % 5 else Clear("r", "exact", uri)
-        return Keep(owner, number, 3, 1000, (wish,))
+        request = StoreEvent("r", event, index % 2 > 0, specs) if index % 5 else Clear("r", "exact", uri)
+        return StoreBatch(owner, number, 3, 1000, (request,))
     if kind is EndPeriod:
         return EndPeriod(owner, machine.tables.cookies.period)
     if kind in (RememberCookie, ForgetCookie):
@@ -154,7 +165,7 @@ def numbered(machine: Machine, kind: type[Command], owner: Owner, index: int, ur
 @pytest.mark.limit("_ROWS_MAX")
 @given(st.lists(effective, min_size=10, max_size=60), st.integers(min_value=1, max_value=3), st.data())
 def test_a_snapshot_made_while_the_log_goes_on_holds_what_was_applied_when_it_began(
-    steps: list[tuple[type[Command], Owner, str, int]], rows: int, data: st.DataObject
+    steps: list[tuple[type[Command], Incarnation, str, int]], rows: int, data: st.DataObject
 ) -> None:
     machine, then = Machine(Counters()), Machine(Counters())
     for index, owner in enumerate(OWNERS, 1):

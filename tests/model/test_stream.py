@@ -18,7 +18,7 @@ from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import CallEnd, Reply
 from wampha.metrics import Counters
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _NAMES = itertools.count(1)
 
@@ -28,7 +28,7 @@ class End:
 
     def __init__(self, ring_bytes_max: int) -> None:
         self.stream = Stream(
-            peer=Owner("peer", 1),
+            peer=Incarnation("peer", 1),
             new_id=lambda: next(_NAMES),
             frame_bytes_max=100_000,
             ring_bytes_max=ring_bytes_max,
@@ -68,7 +68,7 @@ class End:
     def on_chunk(self, link: None) -> None:
         pass
 
-    def on_data(self, peer: Owner, reply: Reply) -> None:
+    def on_data(self, peer: Incarnation, reply: Reply) -> None:
         self.hear(reply.call)
 
     def on_chunk_end(self, is_large: bool) -> None:
@@ -79,13 +79,13 @@ class End:
             self.connection = None
             self.stream.disconnect()
 
-    def on_resumed(self, peer: Owner, ours: Loss | None, theirs: Loss | None) -> None:
+    def on_resumed(self, peer: Incarnation, ours: Loss | None, theirs: Loss | None) -> None:
         if theirs is not None:
             self.on_missing(peer, theirs)
         if ours is not None:
             self.declare(ours)
 
-    def on_missing(self, peer: Owner, loss: Loss) -> None:
+    def on_missing(self, peer: Incarnation, loss: Loss) -> None:
         assert loss.frames is not None, "no end ever forgot the other"
         self.missing += loss.frames
         self.other_gave_up = True

@@ -11,8 +11,8 @@ from wampha.routing.reconciler import REGISTRATIONS, ROUTES, RowKey
 from wampha.state.commands import (
     AddRegistration,
     AddRoute,
+    Incarnation,
     Outcome,
-    Owner,
     RemoveRegistration,
     RemoveRoute,
     UnreadableError,
@@ -86,12 +86,12 @@ class Invariants:
         self._leaders: dict[tuple[int, int], str] = {}  # (cluster, term) -> name
         self._claims: dict[int, int] = {}  # cluster -> highest claim
         self._ends: dict[int, int] = {}  # cluster -> the last index that anybody applied
-        self._numbers: dict[tuple[int, Owner], int] = {}  # (cluster, owner) -> highest number that took effect
+        self._numbers: dict[tuple[int, Incarnation], int] = {}  # (cluster, owner) -> highest number that took effect
         self._applied: dict[tuple[str, int, int], int] = {}  # (name, life, cluster) -> applied index
         self._clusters: list[int] = []  # oldest first
         self._ended: set[int] = set()  # clusters that a later, serving cluster has replaced
-        self._rows: dict[RowKey, dict[Owner, Acknowledged]] = {}  # key -> owner -> row
-        self.buried: set[Owner] = set()  # incarnations whose death some node has applied
+        self._rows: dict[RowKey, dict[Incarnation, Acknowledged]] = {}  # key -> owner -> row
+        self.buried: set[Incarnation] = set()  # incarnations whose death some node has applied
 
     def violated(self, sentence: str) -> None:
         if len(self.violations) < VIOLATIONS_MAX:
@@ -132,7 +132,7 @@ class Invariants:
             self.violated(f"{command} took effect at {index} after number {number} had")
         self._numbers[key] = max(number, command.number)
 
-    def remove_node(self, owners: Iterable[Owner]) -> None:
+    def remove_node(self, owners: Iterable[Incarnation]) -> None:
         """Record dead incarnations, which must never serve again (invariant 3)."""
         gone = set(owners) - self.buried
         if gone:

@@ -41,7 +41,7 @@ from wampha.routing.reconciler import REGISTRATIONS, TABLES, Rows
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.rpc.invocation_policy import RoundRobin
 from wampha.routing.rpc.invocations import Callees
-from wampha.routing.rpc.registrations import Offers
+from wampha.routing.rpc.registrations import LocalRegistrations
 from wampha.routing.sessions.call_attempts import FailedAttempts
 from wampha.state.apply_context import ApplyContext
 from wampha.state.apply_nodes import NodeRules
@@ -123,34 +123,36 @@ def _called_without_a_lease(original: Any, self: Callees, source: Any, invoke: A
 
 @_wrapped("3-session", Callees, "invoke")
 def _whoever_offers_it_is_called(original: Any, self: Callees, source: Any, invoke: Any) -> None:
-    offers = [offer for key, offer in self._active.items() if key[0] == invoke.registration]
-    offer = offers[0] if offers else None
-    original(self, source, msgspec.structs.replace(invoke, callee=offer.session.id) if offer else invoke)
+    registrations = [local for key, local in self._active.items() if key[0] == invoke.registration]
+    local = registrations[0] if registrations else None
+    original(self, source, msgspec.structs.replace(invoke, callee=local.session.id) if local else invoke)
 
 
 @_wrapped("3-registered", Callees, "__init__")
-def _called_before_registered(original: Any, self: Callees, *args: Any, offers: Offers, **kwargs: Any) -> None:
-    original(self, *args, offers=offers, **kwargs)
-    self._active = _Offered(offers)
+def _called_before_registered(
+    original: Any, self: Callees, *args: Any, registrations: LocalRegistrations, **kwargs: Any
+) -> None:
+    original(self, *args, registrations=registrations, **kwargs)
+    self._active = _Registered(registrations)
 
 
-class _Offered:
+class _Registered:
     """All requested registrations, including those that have not been acknowledged with REGISTERED."""
 
-    def __init__(self, offers: Offers) -> None:
-        self._offers: Final = offers
+    def __init__(self, registrations: LocalRegistrations) -> None:
+        self._registrations: Final = registrations
 
     def get(self, key: tuple[int, int]) -> Any:
         registration, session = key
-        for offer in self._offers:
-            if offer.session.id == session:
-                offer.id = registration
-                return offer
+        for local in self._registrations:
+            if local.session.id == session:
+                local.id = registration
+                return local
         return None
 
 
 # The callee's node ignores the owner in its table.
-_replaced("3-table", Callees, "_owns", lambda self, offer: True)
+_replaced("3-table", Callees, "_owns", lambda self, local: True)
 _replaced("4-suspended", RaftLedger, "_fence_if_suspended_for_long", _nothing)
 
 

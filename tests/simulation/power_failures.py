@@ -33,14 +33,14 @@ from wampha.ledger.disk.voter_files import VoterRecord
 from wampha.ledger.founding import bootstrap
 from wampha.metrics import Counters
 from wampha.state import snapshot
-from wampha.state.commands import Clear, Entrusted, Keep, KeptEvent, Outcome, Ring
+from wampha.state.commands import Clear, HistorySpec, KeptEvent, Outcome, StoreBatch, StoreEvent
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
 PROMISE_S: Final = 2.0  # an acknowledged write is on a majority of the disks after this time
 LONG_WAIT_S: Final = 15.0  # replaces W, to keep the runs short
 TOPICS: Final = 4
-ALL_WRITES: Final = Ring("prefix", "", 10**6, 10**9)  # a history that shows which writes a copy of the data has
+ALL_WRITES: Final = HistorySpec("prefix", "", 10**6, 10**9)  # a history that shows which writes a copy of the data has
 
 
 @dataclass(frozen=True)
@@ -107,8 +107,8 @@ class DiskWorld(World):
         number, ledger = len(self.writes) + 1, host.ledger
         write = self.writes[number] = Write(f"topic.{topic}", clears)
         event = KeptEvent(number, write.topic, 0, 1, False, b"", b"", 1, 1, b"x")
-        requests = (Entrusted(REALM, event, not clears, (ALL_WRITES,)), *[Clear(REALM, "exact", write.topic)] * clears)
-        keep = Keep(ledger.owner, ledger.tables.kept.handled_of(ledger.owner).number + 1, 100, 10**6, requests)
+        requests = (StoreEvent(REALM, event, not clears, (ALL_WRITES,)), *[Clear(REALM, "exact", write.topic)] * clears)
+        keep = StoreBatch(ledger.owner, ledger.tables.kept.handled_of(ledger.owner).number + 1, 100, 10**6, requests)
         ledger.propose(keep, lambda outcome: self._on_outcome(host, number, outcome))
         return number
 

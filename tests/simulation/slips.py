@@ -40,7 +40,7 @@ from wampha.ledger.disk.voter_files import RESTORED, VOTER_FILE, VoterRecord
 from wampha.metrics import Counters
 from wampha.problems import Problem
 from wampha.state import snapshot
-from wampha.state.commands import Entrusted, Keep, KeptEvent, Outcome, Owner, Up
+from wampha.state.commands import Incarnation, KeptEvent, Outcome, StoreBatch, StoreEvent, Up
 from wampha.state.machine import Machine
 
 
@@ -120,12 +120,12 @@ class SlipWorld(DiskWorld):
         self.disks[name].full, self.disks[name].load_s = False, 0.0
         return SimulatedDirectory(self.disks[name], self.clock, self.chance)
 
-    def _store(self, machine: Machine, index: int) -> Keep:
+    def _store(self, machine: Machine, index: int) -> StoreBatch:
         """Apply a new write to `machine`, at the log index after `index`, and return its command."""
-        number, owner = len(self.writes) + 1, Owner("outside", index)
+        number, owner = len(self.writes) + 1, Incarnation("outside", index)
         self.writes[number] = Write("topic.0", clears=False)
         event = KeptEvent(number, "topic.0", 0, 1, False, b"", b"", 1, 1, b"x")
-        keep = Keep(owner, 1, 100, 10**6, (Entrusted(REALM, event, True, (ALL_WRITES,)),))
+        keep = StoreBatch(owner, 1, 100, 10**6, (StoreEvent(REALM, event, True, (ALL_WRITES,)),))
         machine.execute(index, Up(owner, (), "", "", machine.reads))
         machine.execute(index + 1, keep)
         return keep

@@ -8,7 +8,7 @@ from tests.simulation.scenes import a_cluster, acknowledge, logged
 from tests.simulation.world import REALM, World
 from wampha.ledger.consensus.pysyncobj_adapter import REPAIRS
 from wampha.ledger.timing import RHO, K, Timing
-from wampha.state.commands import VERSION, Down, Outcome, Owner, Up
+from wampha.state.commands import VERSION, Down, Incarnation, Outcome, Up
 
 TIMING = Timing.of()
 F, LS, S, D, P = TIMING.lease_s, TIMING.leader_lease_s, TIMING.suspended_s, TIMING.silence_s, TIMING.ping_s
@@ -62,7 +62,7 @@ class TestProposals:
         world.network.partition([host.name], [other.name for other in world.alive if other is not host])
         began, outcomes = world.clock.time, []
         host.ledger.propose(
-            Up(Owner("x", 1), (), "", "", VERSION), lambda outcome: outcomes.append((outcome, world.clock.time))
+            Up(Incarnation("x", 1), (), "", "", VERSION), lambda outcome: outcomes.append((outcome, world.clock.time))
         )
         world.run(1.5)
         assert [outcome for outcome, _ in outcomes] == [Outcome.UNKNOWN]
@@ -73,7 +73,7 @@ class TestProposals:
         host, leader = world.followers[0], world.leader
         world.network.cut(host.name, leader.name)
         outcomes: list[Outcome] = []
-        host.ledger.propose(Up(Owner("x", 1), (), "", "", VERSION), outcomes.append)
+        host.ledger.propose(Up(Incarnation("x", 1), (), "", "", VERSION), outcomes.append)
         world.run(0.1)
         assert not outcomes
         world.network.reset(host.name, leader.name)
@@ -90,7 +90,7 @@ class TestProposals:
 
         host.applied = fails  # type: ignore[method-assign]  # the core is broken here
         host.ticked = fails  # type: ignore[method-assign]
-        host.ledger.propose(Up(Owner("x", 1), (), "", "", VERSION), fails)
+        host.ledger.propose(Up(Incarnation("x", 1), (), "", "", VERSION), fails)
         assert acknowledge(world, host, "a.topic") < 0.1
         world.run(0.5)
         assert host.counters["ledger_failures"] > 3

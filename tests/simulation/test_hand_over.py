@@ -8,7 +8,7 @@ from tests.simulation.scenes import a_cluster, acknowledge
 from tests.simulation.world import REALM, Host, World
 from wampha.ledger.frames import Raft, TimeoutNow, decode
 from wampha.ledger.timing import Timing
-from wampha.state.commands import AddRoute, Outcome, Owner
+from wampha.state.commands import AddRoute, Incarnation, Outcome
 
 TIMING = Timing.of()
 
@@ -192,7 +192,7 @@ def test_a_restarted_node_gets_only_the_outcomes_of_its_own_commands() -> None:
     world.kill("w0")
     host = world.start("w0")
     assert world.run(0.5, lambda: host.engine is not None and host.engine.leader is not None)
-    nobody = Owner("w0", 1)
+    nobody = Incarnation("w0", 1)
     for number in range(20):
         host.ledger.propose(AddRoute(nobody, number, REALM, "exact", f"b.{number}"), outcomes.append)
     assert world.run(2.0, lambda: len(outcomes) == 20)

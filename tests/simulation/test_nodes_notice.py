@@ -47,11 +47,11 @@ def delivers_calls_by_the_caller_s_table(patch: Patch) -> None:
     """Rule 3: a callee that is leaving may still be called."""
 
     def invoke(self: Callees, source: Any, invoke: Any) -> None:
-        for offer in list(self._active.values()):
-            if offer.key.uri == invoke.procedure:
+        for local in list(self._active.values()):
+            if local.key.uri == invoke.procedure:
                 served = IncomingCall(source, invoke.call, invoke.caller)
                 self._calls.add_incoming(served)
-                self.send(offer, served, invoke.details, invoke.payload)
+                self.send(local, served, invoke.details, invoke.payload)
 
     patch.setattr(Callees, "invoke", invoke)
 

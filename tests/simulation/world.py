@@ -22,7 +22,7 @@ from wampha.ledger.raft import RaftLedger
 from wampha.metrics import Counters
 from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey
 from wampha.state.changes import NodeGone
-from wampha.state.commands import Outcome, Owner
+from wampha.state.commands import Incarnation, Outcome
 from wampha.state.machine import Machine
 
 REALM = "realm1"
@@ -316,7 +316,7 @@ class Host:
         pledged = bootstrap is not None and bootstrap.recovering and bootstrap.pledge == cluster
         return pledged or (self.remembers and self.cluster == cluster)
 
-    def gone(self) -> list[Owner]:
+    def gone(self) -> list[Incarnation]:
         return [change.owner for change in self.changes if isinstance(change, NodeGone)]
 
     def knows(self) -> Any:
@@ -461,7 +461,7 @@ class World:
             assert all(want.acknowledged for want in host.wants.values()), f"{host.name} waits for an acknowledgement"
 
 
-def _owners(tables: Any) -> set[Owner]:
+def _owners(tables: Any) -> set[Incarnation]:
     """Return the owners of all routes and registrations."""
     routes = {owner for index in tables.routes.values() for row in index for owner in row.owners}
     return routes | {each.owner for index in tables.registrations.values() for row in index for each in row.callees}

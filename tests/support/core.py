@@ -43,7 +43,19 @@ from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.work import SLICE_S, Work
 from wampha.routing.stores import Stores
-from wampha.state.commands import VERSION, Command, Down, Lead, Outcome, Owner, Report, Ring, Up, decode, encode
+from wampha.state.commands import (
+    VERSION,
+    Command,
+    Down,
+    HistorySpec,
+    Incarnation,
+    Lead,
+    Outcome,
+    Report,
+    Up,
+    decode,
+    encode,
+)
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
@@ -89,7 +101,7 @@ class FakeLocalNode:
     def is_linked(self, name: str) -> bool:
         return bool(name) and name not in self.unlinked
 
-    def has_restarted(self, owner: Owner) -> bool:
+    def has_restarted(self, owner: Incarnation) -> bool:
         return False
 
     def has_hung_up(self, name: str) -> bool:
@@ -200,7 +212,7 @@ class FakeLedger:
     time: ClusterTime  # `Node` sets it. It is the wall clock until a test calls `agree`.
 
     def __init__(
-        self, log: Log, owner: Owner, events: Any, counters: Counters, *, reports_sessions: bool = False
+        self, log: Log, owner: Incarnation, events: Any, counters: Counters, *, reports_sessions: bool = False
     ) -> None:
         self.reports_sessions = reports_sessions
         self.log = log
@@ -305,7 +317,7 @@ class Trusting(ListenerAuth):
     """Accepts every session that any listener has admitted before."""
 
     def matching_digest(self, proved: Proved, realm: str, same: DigestMatcher) -> bytes | None:
-        return proved.standing
+        return proved.credential_digest
 
 
 def auth_for(role: str | None) -> ListenerAuth:
@@ -415,13 +427,13 @@ class RecorderOutbox:
     """Delivers to recording clients. Records messages for other nodes, or passes them to `network`."""
 
     def __init__(self) -> None:
-        self.forwarded: list[tuple[Owner, Any]] = []
+        self.forwarded: list[tuple[Incarnation, Any]] = []
         self.linked = True
-        self.behind: dict[Owner, None] = {}
+        self.behind: dict[Incarnation, None] = {}
         self.reliefs: list[Any] = []
         self.pauses = 0  # active `pause_source` calls
-        self.network: Callable[[Owner, Any], bool] | None = None
-        self._notify: Callable[[Owner, Any], None] | None = None
+        self.network: Callable[[Incarnation, Any], bool] | None = None
+        self._notify: Callable[[Incarnation, Any], None] | None = None
 
     def deliver(self, receivers: Iterable[Any], event: Any) -> None:
         for session in receivers:
@@ -431,10 +443,10 @@ class RecorderOutbox:
         for event in events:
             self.deliver(receivers, event)
 
-    def before_forward(self, notify: Callable[[Owner, Any], None] | None) -> None:
+    def before_forward(self, notify: Callable[[Incarnation, Any], None] | None) -> None:
         self._notify = notify
 
-    def forward(self, owner: Owner, relayed: Any) -> bool:
+    def forward(self, owner: Incarnation, relayed: Any) -> bool:
         if self._notify is not None:
             self._notify(owner, relayed)
         if self.network is not None:
@@ -456,7 +468,7 @@ class RecorderOutbox:
     def _go_on(self) -> None:
         self.pauses -= 1
 
-    def take(self) -> list[tuple[Owner, Any]]:
+    def take(self) -> list[tuple[Incarnation, Any]]:
         forwarded, self.forwarded = self.forwarded, []
         return forwarded
 
@@ -583,7 +595,7 @@ class Node:
         timeout_unit_s: float | None = 0.001,
         undeclared: Undeclared = Undeclared.REFUSED,
         slow_clients: SlowPolicy = SlowPolicy.DISCONNECT,
-        histories: Iterable[Ring] = (),
+        histories: Iterable[HistorySpec] = (),
         history_as_list: bool = False,
         retained_testaments: bool = False,
         resumption: ResumptionRules | None = None,
@@ -606,7 +618,7 @@ class Node:
         self.local_node = FakeLocalNode()
         self.listener_auths: list[ListenerAuth] = [Trusting({})]  # for sessions that migrate here
         self.log = log or Log()
-        self.owner = Owner(name, int.from_bytes(name.encode()[-7:]))
+        self.owner = Incarnation(name, int.from_bytes(name.encode()[-7:]))
         self.ledger = FakeLedger(self.log, self.owner, None, self.counters, reports_sessions=reports_sessions)
         self.ledger.time = ClusterTime(self.clock)
         self.step_clock = StepClock(self.clock)
@@ -695,7 +707,7 @@ class Cluster:
         self.held: set[str] = set()
         self._options = options
         self.nodes = {name: Node(name, log=self.log, **options) for name in names}
-        self.wires: dict[tuple[str, str], deque[tuple[Owner, Owner, Any]]] = {}
+        self.wires: dict[tuple[str, str], deque[tuple[Incarnation, Incarnation, Any]]] = {}
         self.settle()
         for node in self.nodes.values():
             self._connect(node)
@@ -733,8 +745,8 @@ class Cluster:
     def __getitem__(self, name: str) -> Node:
         return self.nodes[name]
 
-    def _wire(self, node: Node) -> Callable[[Owner, Any], bool]:
-        def forward(target: Owner, relayed: Any) -> bool:
+    def _wire(self, node: Node) -> Callable[[Incarnation, Any], bool]:
+        def forward(target: Incarnation, relayed: Any) -> bool:
             assert target != node.ledger.owner, "nothing is forwarded to oneself"
             self.wires.setdefault((node.owner.name, target.name), deque()).append((node.ledger.owner, target, relayed))
             return True

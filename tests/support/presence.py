@@ -14,7 +14,7 @@ from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
 from wampha.messages.model import Event
 from wampha.presence.extension import PresenceExtension
-from wampha.state.commands import VERSION, Down, Owner, Up
+from wampha.state.commands import VERSION, Down, Incarnation, Up
 
 FEED = "wampha.presence."
 FOUR = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
@@ -116,8 +116,8 @@ class World:
         self[name].outbox.network = self._breakable(name, self[name].outbox.network)
         self.reload(name, realm)
 
-    def _breakable(self, name: str, forward: Any) -> Callable[[Owner, Any], bool]:
-        def send(target: Owner, relayed: Any) -> bool:
+    def _breakable(self, name: str, forward: Any) -> Callable[[Incarnation, Any], bool]:
+        def send(target: Incarnation, relayed: Any) -> bool:
             if (name, target.name) in self.broken:
                 self.broken[name, target.name].append((target, relayed))
             elif not self.crashed & {name, target.name}:
@@ -150,7 +150,7 @@ class World:
         """Declare a node dead, and let it rejoin as a new incarnation."""
         node, self._incarnations = self[name], self._incarnations + 1
         self.cluster.log.append(Down(node.owner, 1))
-        node.owner = node.ledger.owner = Owner(name, 10**18 + self._incarnations)
+        node.owner = node.ledger.owner = Incarnation(name, 10**18 + self._incarnations)
         node.router.fenced("declared dead")
         self.extensions[name].on_fenced()
         self.cluster.log.append(Up(node.owner, (), "127.0.0.1:1", "0", VERSION))

@@ -13,7 +13,7 @@ import txaio
 txaio.use_twisted()
 
 from wampha.limits import Limits  # noqa: E402  likewise
-from wampha.messages.model import Uncarried  # noqa: E402  likewise
+from wampha.messages.model import InvalidPayload  # noqa: E402  likewise
 from wampha.messages.payload import Family  # noqa: E402  likewise
 from wampha.messages.serializers import Serializer, serializers  # noqa: E402  likewise
 from wampha.metrics import Counters  # noqa: E402  Autobahn needs the choice above first
@@ -40,9 +40,9 @@ class Wire:
 
     def refusal(self, family: Family, data: bytes) -> str:
         """Return the error text for the sender of a payload that cannot be forwarded. Its session continues."""
-        uncarried = self[family].parse(data)
-        assert isinstance(uncarried, Uncarried)
-        return str(uncarried.error)
+        invalid = self[family].parse(data)
+        assert isinstance(invalid, InvalidPayload)
+        return str(invalid.error)
 
     def parse(self, family: Family, message: Any) -> Any:
         """Return what the node parses when a client of `family` sends `message`."""

@@ -35,7 +35,7 @@ class Anonymous:
         yield  # a generator, like all methods
 
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
-        return (self._proved.standing,)
+        return (self._proved.credential_digest,)
 
 
 class Presented(SourceMethod[Any]):

@@ -1,9 +1,9 @@
 """Digests of principals, which show whether an earlier login would still succeed.
 
 A digest covers the principal's role, realm, and secret or key. A session stores the digest that it logged in with
-(`steps.Proved.standing`), and ends when its principal no longer has that digest. Principals from an authenticator share
-one constant digest, so a change there ends no session. For a cookie or resume token, the cluster stores *evidence*: an
-HMAC of the digest, keyed with the cookie or token, which reveals nothing about the principal.
+(`steps.Proved.credential_digest`), and ends when its principal no longer has that digest. Principals from an
+authenticator share one constant digest, so a change there ends no session. For a cookie or resume token, the cluster
+stores *evidence*: an HMAC of the digest, keyed with the cookie or token, which reveals nothing about the principal.
 
 The evidence of a login that expires ends with that time. Releases that know no expiry therefore reject it (rule 131).
 

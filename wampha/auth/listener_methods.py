@@ -40,7 +40,7 @@ class ListenerAuth:
         self._redirecting = frozenset(sending)
         self._reasons = reasons
         self.bridge_path = bridge_path
-        self.edition = 1  # incremented whenever the methods are replaced
+        self.version = 1  # incremented whenever the methods are replaced
 
     def replace(self, other: ListenerAuth) -> None:
         """Take over the methods of `other` after a reload. Logins in progress are rechecked before WELCOME."""
@@ -48,7 +48,7 @@ class ListenerAuth:
         self.authenticators = other.authenticators
         self._redirecting = other._redirecting
         self._reasons = other._reasons
-        self.edition += 1
+        self.version += 1
 
     @property
     def has_authenticator(self) -> bool:

@@ -99,9 +99,9 @@ class PrincipalLookup(NamedTuple, Generic[P]):
         principal = self.principal
         proved = Proved(method, name, digest, self.expires_ms)
         extra = self.extra if extra is None else extra
-        standing = stable_digest(principal)
+        credential_digest = stable_digest(principal)
         verified = not self.unverified
-        grant = Grant(self.name, principal.role, method, provider, extra, standing, proved, verified)
+        grant = Grant(self.name, principal.role, method, provider, extra, credential_digest, proved, verified)
         return grant.within(principal.realm)
 
 

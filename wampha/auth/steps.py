@@ -104,7 +104,7 @@ class LoginRequest(msgspec.Struct, frozen=True, kw_only=True):
     identity: Identity | None = None  # the user who logged in to this realm with that cookie
     method: str = ""  # the method's label in the metric of failed logins
     account: str = ""  # the name under which failed logins count; empty for static anonymous logins
-    edition: int = 0  # `ListenerAuth.edition` when the login began
+    version: int = 0  # `ListenerAuth.version` when the login began
     wall_ms: Callable[[], int] = int  # returns milliseconds since 1970; only for the expiry of a login
 
     def returned_extra(self) -> Mapping[str, Any]:
@@ -165,7 +165,7 @@ class PortableProved(msgspec.Struct, frozen=True):
 
     method: str  # for a cookie login, the method of the original login
     name: str  # the principal's name for that method
-    standing: bytes  # the principal's digest; see `digests.py`
+    credential_digest: bytes = msgspec.field(name="standing")  # the principal's; see `digests.py`
 
 
 class Proved(PortableProved, frozen=True):
@@ -182,7 +182,8 @@ class PortableGrant(msgspec.Struct, frozen=True):
     authmethod: str
     authprovider: str
     authextra: Mapping[str, Any] = {}
-    standing: bytes = b""  # the digest of the whole principal, if the method supports cookie logins
+    # The digest of the whole principal, if the method supports cookie logins.
+    credential_digest: bytes = msgspec.field(default=b"", name="standing")
     proved: PortableProved | None = None
 
 
@@ -204,7 +205,7 @@ class Grant(PortableGrant, frozen=True):
         return PortableGrant(*(getattr(self, name) for name in PortableGrant.__struct_fields__))
 
     def kept(self) -> Grant:
-        """Return a copy for the session to store. It omits `realm`, and `standing`, which only cookie logins need."""
+        """Return a copy for the session. It omits `realm`, and `credential_digest`, which only cookie logins need."""
         return Grant(
             self.authid,
             self.authrole,

@@ -27,7 +27,7 @@ from wampha.cluster.frames import (
 from wampha.cluster.stream import Loss, Stream
 from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 
 class Carrier(Protocol):
@@ -142,7 +142,7 @@ class DataReceiver(Protocol):
         """
 
     @property
-    def on_data(self) -> Callable[[Owner, Relayed], None]:
+    def on_data(self) -> Callable[[Incarnation, Relayed], None]:
         """The function that handles each received message. A property, so that no extra call is made per message."""
 
 
@@ -150,13 +150,13 @@ class StreamEvents(Protocol):
     def on_chunk_end(self, is_large: bool) -> None:
         """Send the output for clients and other nodes that the messages of one socket read from a peer have caused."""
 
-    def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
+    def on_resumed(self, peer: Incarnation, outgoing: Loss | None, incoming: Loss | None) -> None:
         """Report lost messages and start sending. Called when the peer's `Resume`, a data link's first frame, arrives.
 
         `outgoing` counts the lost messages to the peer, and `incoming` those from it. Each is None if nothing was lost.
         """
 
-    def on_missing(self, peer: Owner, loss: Loss) -> None:
+    def on_missing(self, peer: Incarnation, loss: Loss) -> None:
         """Count and log that messages from `peer` were lost, and notify the rest of this node."""
 
 

@@ -29,7 +29,7 @@ from wampha.cluster.handshake import (
 from wampha.errors import LinkRefused
 from wampha.limits import Limits
 from wampha.metrics import Counters
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.system.logger import Logger
 from wampha.system.twisted_internals import is_direct, read_first, write_direct
 
@@ -148,7 +148,7 @@ class Link(Protocol):
         self.address = "?"
         self.via = ""  # the intermediary, if this link takes a detour
         self.pinned_ticks = 0  # a detour is not replaced by a direct link before this many `open_ticks`
-        self.peer = Owner("", 0)  # set after the handshake
+        self.peer = Incarnation("", 0)  # set after the handshake
         self.life = 0  # the peer's life id, set after the handshake
         self._events: Final = events
         self._limits: Final = limits
@@ -328,7 +328,7 @@ class Link(Protocol):
         self._reader.bytes_max = self._limits.link_frame_bytes_max
         hello = self.handshake.peer
         assert hello is not None, "the handshake is done"
-        self.peer, self.life = Owner(hello.name, hello.incarnation), hello.life
+        self.peer, self.life = Incarnation(hello.name, hello.incarnation), hello.life
         self._events.on_open(self)
 
     def carry(self, carrier: Carrier) -> None:

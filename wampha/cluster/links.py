@@ -41,7 +41,7 @@ from wampha.cluster.tenure import TenureTracker
 from wampha.errors import LinkRefused
 from wampha.limits import Limits
 from wampha.metrics import Counters, Distribution
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.status import LinkStatus
 from wampha.system.clock import PostponedTimer, ReactorClock
 from wampha.system.logger import Logger
@@ -51,7 +51,7 @@ from wampha.system.twisted_internals import read_first
 class LinkOwner(MessageReceiver, Identified, Members, Protocol):
     """The node that owns the links. `Links.send_control` and `Links.forward` never call it synchronously."""
 
-    def is_dead(self, owner: Owner) -> bool:
+    def is_dead(self, owner: Incarnation) -> bool:
         """Return True if the cluster has declared `owner`, one run (incarnation) of a node, dead."""
 
     def on_up(self, name: str, life: int, incarnation: int) -> None:
@@ -165,7 +165,7 @@ class Links:
         self.refusal_by: Final = self._refusals.refusal_by
         self.forward: Final = self._streams.forward  # bound directly, to save a call per message
         # A live view of the slow peers, whose queue has exceeded a quarter of `link_queue_bytes_max`.
-        self.behind: Final[Collection[Owner]] = self._streams.behind
+        self.behind: Final[Collection[Incarnation]] = self._streams.behind
         self.has_restarted: Final = self._streams.has_restarted
         self._flush_due = False
         self._flush_follows: Final = flush_follows
@@ -306,12 +306,12 @@ class Links:
         """Return the round-trip times of each connected peer, sampled twice per second."""
         return self._round_trips
 
-    def owner_up(self, owner: Owner) -> None:
+    def owner_up(self, owner: Incarnation) -> None:
         """Queue messages for a new cluster member from now on. Drop them if its link is not up within `wait_s`."""
         self._streams.set_incarnation(self._identity()[1])
         self._streams.expect(owner)
 
-    def replace_members(self, up: Collection[Owner]) -> None:
+    def replace_members(self, up: Collection[Incarnation]) -> None:
         """Set the other cluster members to `up`, after this node has installed a snapshot of the tables.
 
         Former members that are missing from `up` are treated as dead. Their queued messages are discarded once their
@@ -326,7 +326,7 @@ class Links:
         self._streams.restart_waits()
         self._detours.leader = name
 
-    def owner_dead(self, owner: Owner) -> None:
+    def owner_dead(self, owner: Incarnation) -> None:
         """Discard the messages queued for a peer that the cluster has declared dead.
 
         If its data link is still open, they are discarded only when that link closes.
@@ -344,7 +344,7 @@ class Links:
         """
         hello = link.handshake.peer
         assert hello is not None, "the handshake is complete"
-        peer, is_dead = Owner(hello.name, hello.incarnation), self._node.is_dead
+        peer, is_dead = Incarnation(hello.name, hello.incarnation), self._node.is_dead
         for key in self._links_of_namesakes(peer, hello.life):
             older = self._current[key]
             if is_dead(peer):
@@ -361,7 +361,7 @@ class Links:
         is_other = hello is not None and own is not None and hello.cluster_id not in (None, own)
         return self._node.is_member(link.peer) if is_other else not self._node.is_dead(link.peer)
 
-    def _links_of_namesakes(self, peer: Owner, life: int) -> list[tuple[str, Channel]]:
+    def _links_of_namesakes(self, peer: Incarnation, life: int) -> list[tuple[str, Channel]]:
         """Return (name, channel) for each current link to a node with the name of `peer`, but another identity.
 
         The identity differs if the incarnation or the Raft state id (`life`) does, as after a restart.

@@ -16,13 +16,13 @@ from wampha.cluster.encryption import EncryptedTransport, Encryption
 from wampha.cluster.handshake import Membership
 from wampha.cluster.link import Link
 from wampha.cluster.tenure import Tenure
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _JOIN_MS: Final = 2000  # time for the peers to become members after this node did
 
 
 class Members(Protocol):
-    def is_member(self, owner: Owner) -> bool:
+    def is_member(self, owner: Incarnation) -> bool:
         """Return True if `owner`, one run (incarnation) of a node, is a member of this node's cluster."""
 
 

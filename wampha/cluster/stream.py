@@ -37,7 +37,7 @@ from wampha.cluster.frames import (
     messages_in,
 )
 from wampha.messages.relayed import CancelInvoke, Invoke, Query, QueryReply, Relayed, SessionsReported
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 # The receiver decodes a batch in one step. A few thousand events take a few milliseconds.
 _BATCH_BYTES_MAX: Final = 1 << 18
@@ -75,7 +75,9 @@ class Stream:
     It survives reconnects, but not a restart of either node.
     """
 
-    def __init__(self, *, peer: Owner, new_id: Callable[[], int], frame_bytes_max: int, ring_bytes_max: int) -> None:
+    def __init__(
+        self, *, peer: Incarnation, new_id: Callable[[], int], frame_bytes_max: int, ring_bytes_max: int
+    ) -> None:
         """`new_id` returns a unique positive number. `ring_bytes_max` limits the sent data kept for resending.
 
         Above that limit, the oldest data is dropped, and is lost if the connection breaks before it arrives.

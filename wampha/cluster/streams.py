@@ -29,7 +29,7 @@ from wampha.messages.relayed import Forward, Relayed
 from wampha.metrics import Counters
 from wampha.routing.ports import Clock
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.system.logger import Logger
 
 _OVERDUE_S: Final = 3.0  # the status shows messages that wait this long for their acknowledgement
@@ -67,19 +67,19 @@ class MessageReceiver(DataReceiver, Protocol):
     def on_gap(self, gap: Gap) -> None:
         """Notify this node's router that messages to or from another live node were lost."""
 
-    def on_owner_lost(self, owner: Owner) -> None:
+    def on_owner_lost(self, owner: Incarnation) -> None:
         """Fail the calls and requests that are pending between this node and the peer `owner`.
 
         Called when their messages may never arrive. If messages are known to be lost, `on_gap` is called first.
         """
 
-    def on_link_changed(self, owner: Owner, is_up: bool, unsent_from: int | None = None) -> None:
+    def on_link_changed(self, owner: Incarnation, is_up: bool, unsent_from: int | None = None) -> None:
         """Note that messages to the peer `owner` flow again, or do not flow. This must not forward anything.
 
         The calls from number `unsent_from` on are queued, but have never left this node.
         """
 
-    def on_relieved(self, owner: Owner) -> None:
+    def on_relieved(self, owner: Incarnation) -> None:
         """Resume the senders that were paused because the peer `owner` read too slowly. It has caught up."""
 
 
@@ -140,16 +140,16 @@ class Streams:
         self._high_water_bytes: Final = limits.link_queue_bytes_max // 4
         self._gathering: Final = Gathering(clock, self.flush)
         self._gathered_bytes = 0  # roughly, in all streams since the last `flush`
-        self._streams: Final[dict[Owner, Stream]] = {}
-        self._entries: Final[dict[Owner, _Entry]] = {}  # the same keys
-        self._gone: Final[dict[Owner, None]] = {}  # streams without link or messages, oldest first
+        self._streams: Final[dict[Incarnation, Stream]] = {}
+        self._entries: Final[dict[Incarnation, _Entry]] = {}  # the same keys
+        self._gone: Final[dict[Incarnation, None]] = {}  # streams without link or messages, oldest first
         self._unflushed: Final[dict[Stream, None]] = {}
         # slow peers: added above the high-water mark, removed below half of it
-        self.behind: Final[dict[Owner, None]] = {}
+        self.behind: Final[dict[Incarnation, None]] = {}
 
     # ---- sending
 
-    def forward(self, owner: Owner, relayed: Relayed) -> bool:
+    def forward(self, owner: Incarnation, relayed: Relayed) -> bool:
         """Queue a message for the peer `owner`. Return False if the peer is unreachable or the message cannot be sent.
 
         While the data link is down, the message stays queued for up to `wait_s`, and is then dropped. Events are
@@ -304,14 +304,14 @@ class Streams:
 
     # ---- connections
 
-    def expect(self, peer: Owner) -> None:
+    def expect(self, peer: Incarnation) -> None:
         """Create a stream for the cluster member `peer`. Without a link, it queues messages for up to `wait_s`."""
         entry = self._entry(peer)
         entry.member = True
         if entry.stream.state is not State.FLOWING:
             self._receiver.on_link_changed(peer, False)
 
-    def _entry(self, peer: Owner) -> _Entry:
+    def _entry(self, peer: Incarnation) -> _Entry:
         entry = self._entries.get(peer)
         if entry is None:
             stream = Stream(
@@ -325,7 +325,7 @@ class Streams:
             self._start_timer(entry)
         return entry
 
-    def attach(self, peer: Owner, incarnation: int, link: StreamLink) -> DataCarrier:
+    def attach(self, peer: Incarnation, incarnation: int, link: StreamLink) -> DataCarrier:
         """Connect the stream for `peer` to an authenticated link, and return the object that handles the link's data.
 
         `incarnation` is this node's member id from the handshake.
@@ -354,11 +354,11 @@ class Streams:
         if not self._stopped:
             self._receiver.on_gap(gap)
 
-    def _report_lost(self, owner: Owner) -> None:
+    def _report_lost(self, owner: Incarnation) -> None:
         if not self._stopped:
             self._receiver.on_owner_lost(owner)
 
-    def on_resumed(self, peer: Owner, outgoing: Loss | None, incoming: Loss | None) -> None:
+    def on_resumed(self, peer: Incarnation, outgoing: Loss | None, incoming: Loss | None) -> None:
         """Cancel the reconnect timer, report the loss in each direction, and start sending."""
         entry = self._entries[peer]
         if entry.flowed and outgoing is None and incoming is None:
@@ -417,7 +417,7 @@ class Streams:
                 )
         return found
 
-    def detach(self, peer: Owner) -> None:
+    def detach(self, peer: Incarnation) -> None:
         """Disconnect the stream for `peer` from its closed link, and start the timer that waits for a reconnect.
 
         Do not wait if the stream's messages were already discarded, or if the peer is dead or has restarted.
@@ -454,7 +454,7 @@ class Streams:
         for entry in self._entries.values():
             entry.cancel_timer()
 
-    def _give_up(self, peer: Owner) -> None:
+    def _give_up(self, peer: Incarnation) -> None:
         entry = self._entries[peer]
         entry.timer = None
         loss = entry.stream.give_up()
@@ -481,7 +481,7 @@ class Streams:
             self._report_gap(Gap(self._name, peer.name, loss.frames))
         self._report_lost(peer)
 
-    def on_missing(self, peer: Owner, loss: Loss) -> None:
+    def on_missing(self, peer: Incarnation, loss: Loss) -> None:
         """Count, log and report messages that `peer` discarded before they reached this node."""
         if loss.frames != 0:
             self._counters.add("link_gaps")
@@ -492,7 +492,7 @@ class Streams:
             self._report_gap(Gap(peer.name, self._name, loss.frames))
         self._report_lost(peer)
 
-    def supersede(self, peer: Owner) -> None:
+    def supersede(self, peer: Incarnation) -> None:
         """Discard the messages queued for earlier runs (incarnations) of the node `peer`, which has just connected.
 
         Also call `on_owner_lost` for each of them, so that this node stops waiting for their replies.
@@ -503,10 +503,10 @@ class Streams:
                 self._end_stream(entry)
                 self._report_lost(owner)
 
-    def has_restarted(self, owner: Owner) -> bool:
+    def has_restarted(self, owner: Incarnation) -> bool:
         return owner in self._entries and self._entries[owner].replaced
 
-    def on_dead(self, owner: Owner) -> None:
+    def on_dead(self, owner: Incarnation) -> None:
         """Mark a peer that the ledger declared dead. Discard its queued messages now, or when its link closes."""
         entry = self._entries.get(owner)
         if entry is None:
@@ -515,7 +515,7 @@ class Streams:
         if entry.link is None:
             self._end_stream(entry)
 
-    def replace_members(self, up: Collection[Owner]) -> None:
+    def replace_members(self, up: Collection[Incarnation]) -> None:
         """Set the other cluster members to `up`, after this node has installed a snapshot of the tables.
 
         Former members that are missing from `up` are treated as dead. Their queued messages are discarded once their
@@ -562,7 +562,7 @@ class Streams:
             self._receiver.on_link_changed(owner, False)
             self._clock.call_later(0, self._report_lost, owner)
 
-    def _drop(self, owner: Owner) -> None:
+    def _drop(self, owner: Incarnation) -> None:
         self._entries.pop(owner).cancel_timer()
         self._unflushed.pop(self._streams.pop(owner), None)
         self._gone.pop(owner, None)

@@ -21,7 +21,7 @@ from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.store_settings import EventLimit, QueueRule
-from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 
 _TIMEOUT_UNITS_S: Final[Mapping[str, float | None]] = {"ms": 0.001, "s": 1.0, "library": None}
 _DISCLOSED: Final = (("call", "caller"), ("publish", "publisher"))  # action -> its key under `disclose`
@@ -83,7 +83,7 @@ def realm_rules(realm: schema.Realm) -> RealmRules:
         roles={role.name: role_rules(role, filtered=filtered, any_pattern=any_pattern) for role in realm.roles},
         strict_uris=realm.uri_check == "strict",
         slow_clients=SlowPolicy(realm.slow_clients),
-        histories=tuple(map(_ring, realm.history)),
+        histories=tuple(map(_history_spec, realm.history)),
         event_limits=tuple(
             EventLimit(each.match, each.uri, each.event_bytes_max) for each in realm.history if each.event_bytes_max
         ),
@@ -121,10 +121,10 @@ def permission_of(permission: schema.Permission) -> Permission:
     )
 
 
-def _ring(history: schema.HistorySettings) -> Ring:
+def _history_spec(history: schema.HistorySettings) -> HistorySpec:
     common = (history.match, history.uri, history.limit, history.bytes_max)
     extended = (history.ordered, history.topic_limit or 0, math.ceil((history.age_s or 0) * 1000))
-    return ExtendedRing(*common, *extended) if any(extended) else Ring(*common)
+    return ExtendedHistorySpec(*common, *extended) if any(extended) else HistorySpec(*common)
 
 
 # ---- authenticators, authorizers and codecs; `routing/rules/auth_procedures.py` explains who may register them

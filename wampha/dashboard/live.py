@@ -23,7 +23,7 @@ from wampha.errors import NotAuthorized, ProtocolViolation, Unavailable
 from wampha.extension import Host
 from wampha.limits import KIB
 from wampha.messages.headers import Unwanted
-from wampha.messages.model import Call, Error, Event, Published, Result, Subscribed, Uncarried
+from wampha.messages.model import Call, Error, Event, InvalidPayload, Published, Result, Subscribed
 from wampha.messages.payload import Payload, Transcoder
 from wampha.messages.serializers import JsonSerializer
 from wampha.messages.writing import JsonWriter
@@ -173,7 +173,7 @@ class Live:
             message = self._serializer.parse(msgspec.json.encode([*head, *payload]))  # applies a client's limits
         except (ValueError, RecursionError, ProtocolViolation) as error:
             return text(f"The request is invalid: {error}. The body must be [args] or [args, kwargs].", 400)
-        return text(str(message.error), HTTPStatus.BAD_REQUEST) if isinstance(message, Uncarried) else message
+        return text(str(message.error), HTTPStatus.BAD_REQUEST) if isinstance(message, InvalidPayload) else message
 
     # ---- watching
 

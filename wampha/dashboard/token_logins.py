@@ -19,7 +19,7 @@ class TokenAccount(NamedTuple):
 
     operator: Operator
     issuer: str  # a key of `monitoring.auth.tokens`
-    standing: bytes  # the login's digest
+    credential_digest: bytes  # the login's digest
     expires_ms: int
 
 
@@ -44,7 +44,9 @@ class TokenLogins:
     def is_valid(self, account: TokenAccount) -> bool:
         """Return True if the current configuration would grant this login again."""
         operator = account.operator
-        return account == self._account(operator.name, operator.role or "", account.standing, account.expires_ms)
+        return account == self._account(
+            operator.name, operator.role or "", account.credential_digest, account.expires_ms
+        )
 
     def _advance(self, steps: Steps, done: OnChecked, answer: Any) -> None:
         step = next_step(steps, answer)
@@ -52,17 +54,17 @@ class TokenLogins:
             asked = AuthCall(step, lambda result: self._advance(steps, done, result))
             self._host.router.session_manager.authentication.questions.ask(asked)
         elif isinstance(step, Grant):
-            account = self._account(step.authid, step.authrole, step.standing, step.expires_ms)
+            account = self._account(step.authid, step.authrole, step.credential_digest, step.expires_ms)
             done(account or login_failed(f"monitoring.auth.tokens gives the role {step.authrole!r} no access"))
         else:
             assert isinstance(step, SessionRefused), "a signed ticket needs no other step"
             done(step)
 
-    def _account(self, name: str, role: str, standing: bytes, expires_ms: int) -> TokenAccount | None:
+    def _account(self, name: str, role: str, credential_digest: bytes, expires_ms: int) -> TokenAccount | None:
         checker = self._slot.checker
         for issuer, access in self.access.items():
-            if checker is not None and role in access and standing in checker.roles((issuer,), name, ""):
-                return TokenAccount(Operator(name, access[role] == "act", role), issuer, standing, expires_ms)
+            if checker is not None and role in access and credential_digest in checker.roles((issuer,), name, ""):
+                return TokenAccount(Operator(name, access[role] == "act", role), issuer, credential_digest, expires_ms)
         return None
 
 

@@ -27,7 +27,7 @@ _RUNNING_MAX: Final = 1000
 _JOINS_MAX: Final = 100  # of one run; then the job itself may be what ends its worker's sessions
 
 
-class _Way(NamedTuple):
+class _Route(NamedTuple):
     """The session, registration and time that all calls of an event-loop iteration share."""
 
     session: InternalSession
@@ -81,11 +81,11 @@ class Dispatcher:
             self._note_progress()
         if not (self.backlog.has_due_jobs or self.detached.lost):
             self.served_at = self._host.clock.now()
-        elif (way := self._find_workers()) is not None:
+        elif (route := self._find_workers()) is not None:
             self.served_at = self._host.clock.now()
             if is_reviewed:
-                self._join(way, jobs)
-            self._start(way, jobs)
+                self._join(route, jobs)
+            self._start(route, jobs)
 
     def close(self) -> None:
         """Ignore all further answers. Called when this node has lost the lock, so that another one repeats the jobs."""
@@ -108,7 +108,7 @@ class Dispatcher:
 
     # ---- starting jobs
 
-    def _find_workers(self) -> _Way | None:
+    def _find_workers(self) -> _Route | None:
         realm, ledger = self.queue.id.realm, self._host.ledger
         if realm not in ledger.tables.registrations:  # a session would open the realm here
             return None
@@ -118,55 +118,55 @@ class Dispatcher:
             return None
         if not self._workers.look(session.dealer, row, self.detached.kept_at, self.detached.claimed_by):
             return None
-        return _Way(session, row, ledger.time.now_ms())
+        return _Route(session, row, ledger.time.now_ms())
 
-    def _join(self, way: _Way, jobs: History) -> None:
+    def _join(self, route: _Route, jobs: History) -> None:
         """Call the workers that still run lost jobs."""
         for job, session in self.detached.joinable():
             worker = self._workers.for_join(session)
             if worker is not None and job_at(jobs, *job.order) is not None:
                 del self.detached.lost[job.order]
-                self._call(way, job, worker)
+                self._call(route, job, worker)
 
-    def _start(self, way: _Way, jobs: History) -> None:
+    def _start(self, route: _Route, jobs: History) -> None:
         """Start due jobs while a worker has room. Repetitions and new jobs take turns."""
         for _ in range(_STARTS_MAX):
             worker = self._workers.next_in_turn()
             if worker is None or len(self.running) + len(self.detached.kept) >= _RUNNING_MAX:
                 return
             if not self.backlog.paused:
-                has_started = self._start_new(way, jobs, worker)
+                has_started = self._start_new(route, jobs, worker)
             elif self._prefers_new:
-                has_started = self._start_new(way, jobs, worker) or self._repeat(way, jobs)
+                has_started = self._start_new(route, jobs, worker) or self._repeat(route, jobs)
             else:
-                has_started = self._repeat(way, jobs) or self._start_new(way, jobs, worker)
+                has_started = self._repeat(route, jobs) or self._start_new(route, jobs, worker)
             if not has_started:
                 return
         self.queue.wake()
 
-    def _start_new(self, way: _Way, jobs: History, worker: Worker) -> bool:
+    def _start_new(self, route: _Route, jobs: History, worker: Worker) -> bool:
         job = self.backlog.take_new(jobs)
         if job is None:
             return False
         self._prefers_new = False
-        if EXPIRY_MARK in job.event.details and _has_expired(job, way.now_ms):
+        if EXPIRY_MARK in job.event.details and _has_expired(job, route.now_ms):
             self.queue.count("expired")
             self.queue.audit("job_expired", job)
             self.queue.move(job, JOB_KEYS)
         else:
-            self._call(way, job, worker)
+            self._call(route, job, worker)
         return True
 
-    def _repeat(self, way: _Way, jobs: History) -> bool:
+    def _repeat(self, route: _Route, jobs: History) -> bool:
         for job in self.backlog.repetitions(jobs):
             if (worker := self._workers.for_repetition(job)) is not None:
                 self._prefers_new = True
                 self.backlog.take_paused(job)
-                self._call(way, job, worker)
+                self._call(route, job, worker)
                 return True
         return False
 
-    def _call(self, way: _Way, job: Job, worker: Worker) -> None:
+    def _call(self, route: _Route, job: Job, worker: Worker) -> None:
         queue, parts = self.queue, self.queue.parts
         try:
             payload = payload_of(job.event).preceded_by(job.describe(job.attempts + 1))
@@ -178,15 +178,15 @@ class Dispatcher:
         job.worker = worker.callee.session
         job.run = job.run or f"{parts.rng.getrandbits(RUN_BITS):x}"
         attempt = self.running[job.order] = Attempt(parts.attempts, self, queue.id, job, queue.settings.timeout_s)
-        attempt.session = way.session
-        attempt.started_ms = way.now_ms
+        attempt.session = route.session
+        attempt.started_ms = route.now_ms
         attempt.can_join = job.worker in self._survey.joining
-        mark = mark_of(queue.id.name, job, way.now_ms)
-        attempt.call = way.session.open_job(queue.settings.call, payload, mark, attempt.answered)
+        mark = mark_of(queue.id.name, job, route.now_ms)
+        attempt.call = route.session.open_job(queue.settings.call, payload, mark, attempt.answered)
         self._worker_of[attempt] = worker
         self._workers.begin(worker, job, len(payload.data))
         self.started_at = self.served_at
-        way.session.dealer.send_job(attempt.call, way.row, worker.callee)
+        route.session.dealer.send_job(attempt.call, route.row, worker.callee)
 
     # ---- the end of an attempt
 

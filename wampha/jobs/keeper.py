@@ -14,7 +14,7 @@ from wampha.jobs.queue import JobParts, Queue
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.rpc.job_calls import JOB
 from wampha.routing.sessions.session import IncomingCall
-from wampha.state.commands import JOB_KEYS, JOB_RUNS_SINCE, JOBS, Owner
+from wampha.state.commands import JOB_KEYS, JOB_RUNS_SINCE, JOBS, Incarnation
 
 PURPOSE: Final = "kept jobs"  # of the router's session that follows adopted calls
 
@@ -25,7 +25,7 @@ class AdoptJobs(Question, frozen=True, tag="AdoptJobs"):
     The answer has the numbers of those calls. It follows all answers that the workers have given before.
     """
 
-    owner: Owner
+    owner: Incarnation
 
 
 class Keeper:
@@ -69,7 +69,7 @@ class Keeper:
 
     # ---- at the worker's node
 
-    def adopt(self, source: Owner) -> list[int]:
+    def adopt(self, source: Incarnation) -> list[int]:
         """Take over the jobs that local workers run for node `source`. Return the numbers of their calls."""
         if self._is_closed:
             return []
@@ -103,14 +103,14 @@ class Keeper:
         now_ms = self._host.ledger.time.now_ms()
         return Job(ticket.order, stored.event, now_ms, ticket.attempts, ticket.losses, run=ticket.run)
 
-    def inherit(self, source: Owner) -> None:
+    def inherit(self, source: Incarnation) -> None:
         """Adopt a dead node's running jobs, and write the results that it has got but not written."""
         self.adopt(source)
         for realm, ticket in self._results_for(source):
             if (job := self._job_of(realm, ticket)) is not None:
                 self._parts.outcomes.move(QueueId(realm, ticket.queue), job, JOB_KEYS)
 
-    def _results_for(self, source: Owner) -> Iterator[tuple[str, Ticket]]:
+    def _results_for(self, source: Incarnation) -> Iterator[tuple[str, Ticket]]:
         for owner, realm, mark in self._host.router.internal_sessions.calls.finished_jobs:
             if owner == source and (ticket := ticket_in(mark)) is not None:
                 yield realm, ticket

@@ -19,7 +19,7 @@ from wampha.jobs.outcomes import Outcomes
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.rpc.job_calls import Mark
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import JOB_RUNS_SINCE, Owner
+from wampha.state.commands import JOB_RUNS_SINCE, Incarnation
 from wampha.state.stored_event import Order
 from wampha.state.tables import Callee
 
@@ -91,7 +91,7 @@ class QueueReport:
 
 class _Round(NamedTuple):
     takeover: int
-    nodes: list[Owner]
+    nodes: list[Incarnation]
     procedures: frozenset[Procedure]
     covered: int  # all nodes know the registrations up to this log index
     is_repeated: bool = False
@@ -158,7 +158,7 @@ class Survey:
     """The dispatching node's knowledge of the other nodes. It asks all of them at once, in *rounds*."""
 
     def __init__(self, host: Host, on_round: Callable[[], None]) -> None:
-        self._reports: dict[Owner, NodeReport] = {}
+        self._reports: dict[Incarnation, NodeReport] = {}
         self._queues: dict[QueueId, QueueReport] = {}
         self._followed: dict[QueueId, set[str]] = {}  # the runs that the dispatchers need in the next round
         self.joining: set[int] = set()  # the session ids of the workers that can join running jobs
@@ -174,7 +174,7 @@ class Survey:
         self._waits_until = 0.0
         self._wanted: set[Procedure] = set()  # the procedures for the next round
         self._known: frozenset[Procedure] = frozenset()  # those of the last one
-        self._holder: Owner | None = None  # the last other dispatching node, if its workers can join
+        self._holder: Incarnation | None = None  # the last other dispatching node, if its workers can join
         self._has_seen_holder = False
         self._last_look: _Look | None = None  # that the holder has answered
 
@@ -275,7 +275,7 @@ class Survey:
         tables = self._host.ledger.tables
         return procedure.realm in tables.registrations or procedure.realm in tables.kept.archives
 
-    def _nodes(self) -> list[Owner]:
+    def _nodes(self) -> list[Incarnation]:
         return [owner for owner, node in self._host.ledger.tables.nodes.items() if node.reads >= JOB_RUNS_SINCE]
 
     def _answered(self, asked: _Round, result: QueryResult) -> None:
@@ -299,7 +299,7 @@ class Survey:
         self.round += 1
         self._on_round()
 
-    def _ask_again(self, asked: _Round, nodes: list[Owner]) -> None:
+    def _ask_again(self, asked: _Round, nodes: list[Incarnation]) -> None:
         """Renew the answers of a takeover's first round. The workers of a silent node may have moved meanwhile."""
         question = self._question(asked.procedures)
         answered = partial(self._answered, asked._replace(is_repeated=True))

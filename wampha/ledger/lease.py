@@ -14,7 +14,7 @@ from typing import Final
 
 from wampha.ledger.consensus.voter_recovery import VoterRecoveries
 from wampha.ledger.timing import K, Timing
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Tables
 
 _THROTTLE_S: Final = 3.0  # after a lagging node's last progress; a slow link carries the largest piece in this time
@@ -55,9 +55,9 @@ class LeaseBook:
         self._voters: Final = voters
         self._echoes: Final[dict[str, float]] = {}  # peer -> this leader's latest timestamp that it has echoed
         self._echoed_by_majority = self._majority_of_echoes()
-        self.records: Final[dict[Owner, LeaseRecord]] = {}
+        self.records: Final[dict[Incarnation, LeaseRecord]] = {}
         self.throttled: Final[dict[str, tuple[float, float]]] = {}  # lagging peer -> start and end of its throttling
-        self.dying: Final[set[Owner]] = set()
+        self.dying: Final[set[Incarnation]] = set()
         self.voter_recoveries: Final = VoterRecoveries()
         self.term: Final = term
         self.since: Final = now
@@ -120,7 +120,7 @@ class LeaseBook:
         """Return when the leader's own lease ends (protocol rule 16); minus infinity while it may not grant leases."""
         return self.quorum_time(now) + self._timing.leader_lease_s if self.may_grant(now) else -math.inf
 
-    def record_ping(self, owner: Owner, applied: int, now: float, heard: float = math.inf) -> None:
+    def record_ping(self, owner: Incarnation, applied: int, now: float, heard: float = math.inf) -> None:
         """Record that the node `owner` has pinged this leader and has applied the log up to `applied` (rule 14).
 
         `heard` is the latest of this leader's timestamps that the node had received in this term.
@@ -139,16 +139,16 @@ class LeaseBook:
         start, _ = self.throttled.get(peer, (now, now))
         self.throttled[peer] = (start, min(now + _THROTTLE_S, start + _THROTTLE_MAX_S))
 
-    def has_caught_up(self, owner: Owner, now: float) -> bool:
+    def has_caught_up(self, owner: Incarnation, now: float) -> bool:
         """Return True if the node `owner` has reported a log index that is high enough for a lease (rule 24)."""
         return self.start is not None and self._reported(owner) >= max(self.start, self._required_index(now))
 
-    def has_ample_lease(self, owner: Owner, now: float) -> bool:
+    def has_ample_lease(self, owner: Incarnation, now: float) -> bool:
         """Return True if more than half of a normal lease (the right to serve clients) is left for the node `owner`."""
         record = self.records.get(owner)
         return record is not None and record.end - now > self._timing.granted_s / 2
 
-    def grant(self, owner: Owner, applied: int, tables: Tables, now: float, asked: float) -> float:
+    def grant(self, owner: Incarnation, applied: int, tables: Tables, now: float, asked: float) -> float:
         """Grant a lease and return its length in seconds, or 0 to refuse it (protocol rules 13, 14).
 
         Call `record_ping` first. The lease counts from the node's request, which arrived at `asked`. A node that lags
@@ -175,7 +175,7 @@ class LeaseBook:
 
     # ---- barrier
 
-    def advance(self, own: Owner, applied: int, tables: Tables, now: float) -> bool:
+    def advance(self, own: Incarnation, applied: int, tables: Tables, now: float) -> bool:
         """Raise `claim`, the index that all lease holders applied. Return True if it rose (protocol rules 20, 21)."""
         if not self.may_grant(now):
             return False
@@ -205,11 +205,11 @@ class LeaseBook:
         at, applied = self._applied_history[0] if self._applied_history else (now, 0)
         return applied if at <= now - self._timing.lease_s else 0
 
-    def _reported(self, owner: Owner) -> int:
+    def _reported(self, owner: Incarnation) -> int:
         record = self.records.get(owner)
         return record.applied if record else 0
 
-    def _may_hold(self, owner: Owner, tables: Tables, now: float) -> bool:
+    def _may_hold(self, owner: Incarnation, tables: Tables, now: float) -> bool:
         """Return True if this member of the cluster may still hold a lease from any leader.
 
         Former members hold none: they left, were proven dead, or were declared dead after their lease had
@@ -237,7 +237,9 @@ class LeaseBook:
             for record in self.records.values():
                 record.seen = min(now, record.seen + seconds)
 
-    def mark_dying(self, own: Owner, tables: Tables, now: float, hung_up: Mapping[str, float]) -> list[Owner]:
+    def mark_dying(
+        self, own: Incarnation, tables: Tables, now: float, hung_up: Mapping[str, float]
+    ) -> list[Incarnation]:
         """Return the members to declare dead, and deny them leases for the rest of this term (protocol rule 26).
 
         Those are the members without a lease that have restarted, or have been silent or disconnected for too long.
@@ -257,7 +259,7 @@ class LeaseBook:
         self.dying.update(dead)
         return dead
 
-    def _is_dead(self, owner: Owner, newest: Owner, now: float, hung_up: Mapping[str, float]) -> bool:
+    def _is_dead(self, owner: Incarnation, newest: Incarnation, now: float, hung_up: Mapping[str, float]) -> bool:
         record = self.records.get(owner)
         if record and record.end > now:
             return False
@@ -275,6 +277,6 @@ class LeaseBook:
         return record.out_of_contact or since - record.seen > self._timing.election_min_s
 
 
-def _newest(up: Mapping[Owner, int]) -> dict[str, Owner]:
+def _newest(up: Mapping[Incarnation, int]) -> dict[str, Incarnation]:
     """Map each node name to the incarnation (one run of that node) that joined the cluster last."""
     return {owner.name: owner for owner, _ in sorted(up.items(), key=lambda item: item[1])}

@@ -15,13 +15,13 @@ from wampha.state.commands import (
     AddRegistration,
     AddRoute,
     Command,
-    Keep,
+    Incarnation,
     Leave,
     Outcome,
-    Owner,
     RemoveRegistration,
     RemoveRoute,
     SetTime,
+    StoreBatch,
     Up,
 )
 from wampha.state.machine import Machine
@@ -43,7 +43,7 @@ class LocalLedger:
         self,
         *,
         machine: Machine,
-        owner: Owner,
+        owner: Incarnation,
         clock: Clock,
         events: LedgerEvents,
         version: str = "",
@@ -95,7 +95,7 @@ class LocalLedger:
 
         In a burst of stored events, a command waits for `flush`. The rest of the read then forms one batch.
         """
-        if isinstance(command, Keep) and self._flush_follows():
+        if isinstance(command, StoreBatch) and self._flush_follows():
             self._stores += 1
             if self._stores > _AT_ONCE_MAX:
                 self._deferred = (command, outcome)

@@ -19,7 +19,7 @@ from wampha.ledger.frames import Ping, PreVote, PreVoted, RaftBody, Reply, Timeo
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.older_voters import OlderVoters
 from wampha.metrics import Counters
-from wampha.state.commands import Command, Lead, Outcome, Owner, Up, decode_readable, encode, version_of
+from wampha.state.commands import Command, Incarnation, Lead, Outcome, Up, decode_readable, encode, version_of
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 from wampha.system.logger import Logger
@@ -189,7 +189,7 @@ class RaftMember:
         up, book = next((each for each in decode_readable(commands) if isinstance(each, Up)), None), self.book
         if up is None or book is None or book.has_caught_up(up.owner, self._now()):
             return False
-        book.dying.update(self.tables.up.keys() & (Owner(up.owner.name, each) for each in up.succeeds))
+        book.dying.update(self.tables.up.keys() & (Incarnation(up.owner.name, each) for each in up.succeeds))
         return True
 
     def leaderless_s(self) -> float:
@@ -268,7 +268,7 @@ class RaftMember:
 
     # ---- leases and the barrier
 
-    def supervise(self, own: Owner) -> bool:
+    def supervise(self, own: Incarnation) -> bool:
         """Renew the leader's own lease, or step down if it has no quorum. A follower does nothing (rules 16, 17, 20).
 
         Also update `safe`, the log index that all lease holders have applied. Return True if it rose.
@@ -309,7 +309,7 @@ class RaftMember:
         self.safe = index
         return True
 
-    def ping(self, owner: Owner, life: int, *, leaving: bool, wants_open: bool, quiet: bool = False) -> Ping:
+    def ping(self, owner: Incarnation, life: int, *, leaving: bool, wants_open: bool, quiet: bool = False) -> Ping:
         """Build the ping with which this node asks the leader for a lease (protocol rule 10).
 
         A node that is `leaving` asks for none, but still sends back the leader's timestamp, which the leader needs for
@@ -332,7 +332,7 @@ class RaftMember:
             wall=self._time.own_offset(now) + self._shift[0],
         )
 
-    def on_ping(self, owner: Owner, ping: Ping) -> bool:
+    def on_ping(self, owner: Incarnation, ping: Ping) -> bool:
         """Record a node's ping if this node is the leader (protocol rules 11, 14).
 
         Return True if the reply can be postponed until the leader's next heartbeat, because the sender's lease is long
@@ -352,7 +352,7 @@ class RaftMember:
         book.record_ping(owner, ping.applied, now, echo)
         return not ping.wants_open and echo > -math.inf and book.has_ample_lease(owner, now)
 
-    def answer(self, owner: Owner, ping: Ping, asked: float) -> Reply | None:
+    def answer(self, owner: Incarnation, ping: Ping, asked: float) -> Reply | None:
         """Build the reply to a ping that arrived at `asked` (protocol rule 13), or None unless this node leads."""
         book, now = self.book, self._now()
         if book is None:
@@ -397,7 +397,7 @@ class RaftMember:
         self.engine.restore_vote(leader)
         return True
 
-    def on_reply(self, reply: Reply, owner: Owner) -> bool:
+    def on_reply(self, reply: Reply, owner: Incarnation) -> bool:
         """Extend this node's lease from the leader's reply to a ping (protocol rule 15).
 
         Ignore a reply for another term or member id. Return True if this node must ping again at once. That is the case

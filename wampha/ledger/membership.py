@@ -8,7 +8,7 @@ from typing import Protocol
 import attrs
 
 from wampha.routing.ports import Cancellable, Clock, Time
-from wampha.state.commands import KEYS_SINCE, Command, Down, Leave, Outcome, Owner, SetTime, Up
+from wampha.state.commands import KEYS_SINCE, Command, Down, Incarnation, Leave, Outcome, SetTime, Up
 from wampha.state.tables import Tables
 
 
@@ -21,7 +21,7 @@ class Proposer(Protocol):
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None: ...
 
-    def up_refused(self, owner: Owner) -> None:
+    def up_refused(self, owner: Incarnation) -> None:
         """Rejoin under a new identity, because the cluster has refused to let `owner` join: it is declared dead."""
 
 
@@ -40,9 +40,9 @@ class MembershipProposals:
     _reads: int  # the highest command version that this release can read
     _leave_timer: Cancellable | None = attrs.field(init=False, default=None)
     _on_left: Callable[[], None] | None = attrs.field(init=False, default=None)
-    _in_flight: set[tuple[type[Command], Owner]] = attrs.field(init=False, factory=set)
+    _in_flight: set[tuple[type[Command], Incarnation]] = attrs.field(init=False, factory=set)
 
-    def propose_up(self, owner: Owner, succeeds: Sequence[int], tables: Tables) -> None:
+    def propose_up(self, owner: Incarnation, succeeds: Sequence[int], tables: Tables) -> None:
         """Propose that this node, `owner`, joins the cluster, unless it is a member or that proposal is pending.
 
         `succeeds` lists its earlier member ids, which are dead. A voter joins even before it may vote (rule 25).
@@ -50,12 +50,12 @@ class MembershipProposals:
         if owner not in tables.up:
             self._propose_once(Up(owner, tuple(succeeds), self._address, self._version, self._reads), owner)
 
-    def propose_down(self, owners: Iterable[Owner], term: int) -> None:
+    def propose_down(self, owners: Iterable[Incarnation], term: int) -> None:
         """Propose to declare these cluster members dead. Only the leader of `term` calls this (protocol rule 26)."""
         for owner in owners:
             self._propose_once(Down(owner, term), owner)
 
-    def leave(self, owner: Owner, tables: Tables, done: Callable[[], None]) -> None:
+    def leave(self, owner: Incarnation, tables: Tables, done: Callable[[], None]) -> None:
         """Propose to remove this node, `owner`, from the cluster, and retry while the outcome is unknown (rule 5).
 
         Call `done()` once the outcome is known, or after `leave_s`. If `owner` is not a member, propose nothing, and
@@ -71,7 +71,7 @@ class MembershipProposals:
         if self._leave_timer:
             self._leave_timer.cancel()
 
-    def _propose_leave(self, owner: Owner) -> None:
+    def _propose_leave(self, owner: Incarnation) -> None:
         def on_outcome(outcome: Outcome) -> None:
             if outcome is not Outcome.UNKNOWN:
                 self._finish()
@@ -91,7 +91,7 @@ class MembershipProposals:
         if done:
             done()
 
-    def _propose_once(self, command: Command, owner: Owner) -> None:
+    def _propose_once(self, command: Command, owner: Incarnation) -> None:
         key = (type(command), owner)
         if key in self._in_flight:
             return

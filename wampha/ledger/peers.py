@@ -15,7 +15,7 @@ from wampha.ledger.founding.cluster_identity import ClusterIdentity, IdentityEve
 from wampha.ledger.founding.initial_data import FOUNDING_TERM
 from wampha.ledger.frames import AnyFrame, Claim, Forwarded, Found, Go, Listed, Piece, Ping, Raft, Reply, State, Taken
 from wampha.ledger.member import RaftMember
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _SNAPSHOT_MESSAGES: Final = (Piece, Taken)
 
@@ -116,7 +116,7 @@ class Peers:
         if member is None or ping.life != self.connected[name]:
             return
         self._unanswered[name] = (ping, self._now())
-        if not member.on_ping(Owner(name, ping.incarnation), ping):
+        if not member.on_ping(Incarnation(name, ping.incarnation), ping):
             self._answer(member, name)
 
     def all_await_reply(self, members: int) -> bool:
@@ -132,7 +132,7 @@ class Peers:
 
     def _answer(self, member: RaftMember, name: str) -> None:
         ping, asked = self._unanswered.pop(name)
-        reply = member.answer(Owner(name, ping.incarnation), ping, asked)
+        reply = member.answer(Incarnation(name, ping.incarnation), ping, asked)
         if reply:
             self._send(name, reply)
 

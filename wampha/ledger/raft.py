@@ -48,7 +48,7 @@ from wampha.metrics import Counters
 from wampha.names.workers import nodes_in
 from wampha.problems import Problem
 from wampha.routing.ports import Clock, LedgerEvents
-from wampha.state.commands import Command, Outcome, Owner, decode_readable, oldest_release
+from wampha.state.commands import Command, Incarnation, Outcome, decode_readable, oldest_release
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 from wampha.status import NodeStatus
@@ -160,7 +160,7 @@ class RaftLedger:
     # ---- routing.ports.Ledger
 
     @property
-    def owner(self) -> Owner:
+    def owner(self) -> Incarnation:
         return self._cluster_identity.owner
 
     @property
@@ -401,7 +401,7 @@ class RaftLedger:
         self._log.warn("fenced: {sentence}", sentence=reason)
         self._guarded(self._events.fenced, reason)
 
-    def up_refused(self, owner: Owner) -> None:
+    def up_refused(self, owner: Incarnation) -> None:
         if owner == self.owner:
             self._cluster_identity.fence("the cluster rejected this node's incarnation as dead")
 

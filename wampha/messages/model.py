@@ -182,7 +182,7 @@ class Challenge(Hot, frozen=True):
     extra: Options
 
 
-class Uncarried(Hot, frozen=True):
+class InvalidPayload(Hot, frozen=True):
     """A client's message that the router will refuse: its header without the payload, and the error to report.
 
     The cause is an argument of the wrong type, or a payload that cannot be forwarded.
@@ -193,4 +193,4 @@ class Uncarried(Hot, frozen=True):
     wrong_argument: bool = False
 
 
-Received = Publish | Call | Yield | Error | Subscribe | Unsubscribe | Register | Unregister | Cancel | Uncarried
+Received = Publish | Call | Yield | Error | Subscribe | Unsubscribe | Register | Unregister | Cancel | InvalidPayload

@@ -13,7 +13,7 @@ from wampha.messages.carrying import MalformedPayload, PayloadTooDeep, payload_o
 from wampha.messages.cbor_items import SELF_DESCRIBED
 from wampha.messages.cbor_reading import CborReader
 from wampha.messages.loading import load_untrusted, portable, reason_of
-from wampha.messages.model import Uncarried
+from wampha.messages.model import InvalidPayload
 from wampha.messages.options import TooDeep, is_transparent
 from wampha.messages.parts import Parts, split
 from wampha.messages.reading import JsonReader, MsgpackReader
@@ -38,8 +38,8 @@ class TooManyElements(ProtocolViolation):
 class FallbackReader:
     """Parses the messages that a format's fast reader rejects.
 
-    If only the payload is unacceptable, it returns the header and the error, as `Uncarried`. For any other error it
-    raises ProtocolViolation. If that is a WrongArgument, call `refuse_argument` next.
+    If only the payload is unacceptable, it returns the header and the error, as `InvalidPayload`. For any other error
+    it raises ProtocolViolation. If that is a WrongArgument, call `refuse_argument` next.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class FallbackReader:
         self._opening_bytes_max: Final = opening_bytes_max(limits)
 
     def refuse_elements(self, data: bytes) -> Any:
-        """Return `Uncarried` (header and error) if the payload has too many elements, so that only the request fails.
+        """Return `InvalidPayload` if the payload has too many elements, so that only the request fails.
 
         Raise TooManyElements if the header alone has too many, or no payload can be split off.
         """
@@ -63,10 +63,10 @@ class FallbackReader:
         if parts is None or validation.exceeds(self._family, parts.header, self._elements_max):
             raise TooManyElements(reason)
         self._counters.add("messages_too_many_elements")
-        return Uncarried(self._header(parts), PayloadSizeExceeded(f"The payload cannot be forwarded: {reason}."))
+        return InvalidPayload(self._header(parts), PayloadSizeExceeded(f"The payload cannot be forwarded: {reason}."))
 
-    def refuse_argument(self, data: bytes, wrong: WrongArgument) -> Uncarried:
-        """Return `Uncarried` (header and error) for a message with a wrongly typed argument, to fail only that request.
+    def refuse_argument(self, data: bytes, wrong: WrongArgument) -> InvalidPayload:
+        """Return `InvalidPayload` for a message with a wrongly typed argument, to fail only that request.
 
         Raise ProtocolViolation if the header is unreadable too.
         """
@@ -76,10 +76,10 @@ class FallbackReader:
         header = validation.bare_header(self._decode(data if parts is None else parts.header))
         message = self._reread(header, wrong)
         self._counters.add("payloads_refused")
-        return Uncarried(message, InvalidArgument(f"{wrong}."), wrong_argument=True)
+        return InvalidPayload(message, InvalidArgument(f"{wrong}."), wrong_argument=True)
 
     def read(self, data: bytes, error: Exception) -> Any:
-        """Parse a message for which the fast reader raised `error`. Return `Uncarried` if only its payload is refused.
+        """Parse a message after the fast reader raised `error`. Return `InvalidPayload` if only the payload is refused.
 
         Raise ProtocolViolation for any other invalid message.
         """
@@ -118,16 +118,16 @@ class FallbackReader:
             return self._read_whole(parts.header, error)
 
     def _with_payload(self, message: Any, parts: Parts) -> Any:
-        """Return the message with its parsed payload, or with an error (`Uncarried`). Raises MalformedPayload."""
+        """Return the message with its parsed payload, or with an error (`InvalidPayload`). Raises MalformedPayload."""
         options = getattr(message, "details" if parts.code == _ERROR else "options")
         try:
             payload = payload_of(self._family, parts, sealed=is_transparent(options), depth_max=self._depth_max)
         except PayloadTooDeep as refusal:
             self._counters.add("messages_too_deep")
-            return Uncarried(message, refusal)
+            return InvalidPayload(message, refusal)
         except WampError as refusal:
             self._counters.add("payloads_refused")
-            return Uncarried(message, refusal)
+            return InvalidPayload(message, refusal)
         return msgspec.structs.replace(message, payload=payload)
 
     # ---- the whole message at once

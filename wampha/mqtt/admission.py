@@ -29,7 +29,7 @@ from wampha.names.peer import ClientAddress
 from wampha.names.workers import node_of
 from wampha.routing.cluster_queries import Question
 from wampha.routing.ports import Cancellable
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.system.logger import Logger
 
 _ASSIGNED_BYTES: Final = 16
@@ -127,7 +127,7 @@ class HandOvers:
         run(self._offer(session, done))
         return True
 
-    def _others(self) -> list[Owner]:
+    def _others(self) -> list[Incarnation]:
         own = node_of(self._host.ledger.owner.name)
         return [each for each in self._host.ledger.tables.up if node_of(each.name) != own]
 
@@ -186,7 +186,7 @@ class HandOvers:
         now = self._host.clock.now()
         proved = wamp.grant.proved
         if proved is not None and wamp.grant.authprovider != SIGNED:  # a token's digest covers no secret
-            proved = msgspec.structs.replace(proved, standing=b"")
+            proved = msgspec.structs.replace(proved, credential_digest=b"")
         return Adopt(
             session=wamp.id,
             realm=wamp.realm,
@@ -225,7 +225,7 @@ class HandOvers:
         listeners = self._host.listeners.configured
         services = (service for each in listeners for service in (each.service, *each.path_services.values()))
         for auth in (gateway.listener_auth, *(each.listener_auth for each in services)):
-            digest = auth.matching_digest(proved, adopt.realm, lambda each: proved.standing in (b"", each))
+            digest = auth.matching_digest(proved, adopt.realm, lambda each: proved.credential_digest in (b"", each))
             if digest is not None:
                 return auth, msgspec.structs.replace(grant, proved=Proved(proved.method, proved.name, digest))
         return None

@@ -26,7 +26,7 @@ from wampha.mqtt.wamp_side import WampSide
 from wampha.mqtt.wire.packets import EXACTLY_ONCE, NO_RETAINED, Filter, Reason, Refused
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.ports import Cancellable
-from wampha.routing.runtime.work import Job, in_steps
+from wampha.routing.runtime.work import Task, in_steps
 from wampha.state import inbox_requests as requests
 from wampha.state.commands import KeptEvent
 
@@ -357,8 +357,8 @@ class Durable:
             self.save(lambda: None)
         elif self._timer is None:
             host = self._wamp.host
-            job = Job(in_steps((self,), Durable._save))
-            self._timer = host.clock.call_later(_SAVE_S, host.work.run, Durable, job)
+            task = Task(in_steps((self,), Durable._save))
+            self._timer = host.clock.call_later(_SAVE_S, host.work.run, Durable, task)
 
     def _save(self) -> None:
         if self._timer is not None:

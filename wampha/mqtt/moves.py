@@ -23,7 +23,7 @@ from wampha.mqtt.session import MqttSession, State
 from wampha.mqtt.waiting import Slots, Waiting, run
 from wampha.mqtt.wire.packets import NO_RETAINED, Filter, Reason, Refused
 from wampha.routing.cluster_queries import SLOW_LINK_S, QueryResult, Question
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.session_table import SessionRow
 
 # Each kind of work below has at most this many questions pending; the node needs the rest of `limits.gathers_max`.
@@ -132,7 +132,7 @@ class Moves:
             slots.reset()
         self.guests.reset()
 
-    async def ask(self, owner: Owner, question: Question) -> QueryResult:
+    async def ask(self, owner: Incarnation, question: Question) -> QueryResult:
         """Ask one node, and wait as long as its link works. The result is empty if that node is dead."""
         while owner in self._host.ledger.tables.up:
             try:

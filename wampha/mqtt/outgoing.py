@@ -30,13 +30,13 @@ from wampha.mqtt.wire.writing import ack
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.empty import NO_ITEMS
-from wampha.routing.runtime.work import Job
+from wampha.routing.runtime.work import Task
 from wampha.state.stored_event import StoredEvent
 from wampha.system.memory import NO_DEQUE
 
 WINDOW_MAX: Final = 64  # unacknowledged messages with QoS 2 of a session with an inbox, and their highest identifier
 _LOW_IDS: Final = range(1, WINDOW_MAX + 1)
-_AT_ONCE_BYTES: Final = 32 * KIB  # more waits for its turn among the node's long jobs
+_AT_ONCE_BYTES: Final = 32 * KIB  # more waits for its turn among the node's long tasks
 _PORTION_BYTES: Final = 256 * KIB  # per turn: about 4 ms
 _STEP_BYTES: Final = 1 * KIB  # the least that one queue entry counts towards a portion
 _SHRUNK: Final = 7 / 8  # a full queue shrinks to this share of its limit, so that it is rarely searched
@@ -290,7 +290,7 @@ class Outgoing:
             self._host.clock.call_later(0, self._await_turn)
 
     def _await_turn(self) -> None:
-        self._host.work.run(Outgoing, Job(self._turn(), failed=self.owner.failed))
+        self._host.work.run(Outgoing, Task(self._turn(), failed=self.owner.failed))
 
     def _turn(self) -> Iterator[None]:
         self._is_due = False

@@ -14,7 +14,7 @@ from wampha.errors import ProtocolViolation
 from wampha.limits import KIB, Limits
 from wampha.messages import validation
 from wampha.messages.loading import NUL_ESCAPE, load_untrusted, reason_of
-from wampha.messages.model import NO_OPTIONS, Options, Publish, Uncarried
+from wampha.messages.model import NO_OPTIONS, InvalidPayload, Options, Publish
 from wampha.messages.options import BINARY, RECEIVER_LISTS
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.values import JSON, MSGPACK, Family, Untranscodable, dump
@@ -202,7 +202,7 @@ def _from_object(value: Any, parsers: Parsers) -> Decoded:
         parsed = parsers[MSGPACK](dump(MSGPACK, publish))
     except (ProtocolViolation, Untranscodable) as error:
         raise _invalid(str(error)) from None
-    if isinstance(parsed, Uncarried):
+    if isinstance(parsed, InvalidPayload):
         raise _invalid(str(parsed.error))
     return Decoded(parsed.payload, parsed.options)
 

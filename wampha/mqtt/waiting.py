@@ -12,7 +12,7 @@ from twisted.internet import defer
 
 from wampha.errors import RetryLater
 from wampha.routing.ports import Cancellable, Clock
-from wampha.routing.runtime.work import Job, Steps, Work
+from wampha.routing.runtime.work import Steps, Task, Work
 from wampha.system.logger import Logger
 
 POLL_S: Final = 0.02
@@ -42,8 +42,8 @@ class Waiting:
         return result
 
     def _wake(self, result: defer.Deferred[Any], value: Any = None) -> None:
-        """Continue as a job, because a node's death or one log entry can wake thousands of coroutines."""
-        self._clock.call_soon(partial(self._work.run, self, Job(_continue(result, value), needs_lease=False)))
+        """Continue as a task, because a node's death or one log entry can wake thousands of coroutines."""
+        self._clock.call_soon(partial(self._work.run, self, Task(_continue(result, value), needs_lease=False)))
 
     def sleep(self, delay_s: float = POLL_S) -> defer.Deferred[None]:
         return self.callback(partial(self._clock.call_later, delay_s))

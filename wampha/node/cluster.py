@@ -40,7 +40,7 @@ from wampha.node.lifecycle import Lifecycle
 from wampha.routing.ports import Clock, LedgerEvents
 from wampha.routing.router import Router
 from wampha.state.changes import Change, LeaderChanged, NodeGone, NodeUp
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.machine import Machine
 from wampha.system.logger import Logger
 from wampha.transport.output.delivery import Delivery
@@ -119,7 +119,7 @@ class LedgerEventDispatcher(LedgerEvents):
         if self._parts.router.counters["stored_events_skipped"] > skips:
             _log.warn("subscribers may have missed stored events: this node lagged too far; check its load and links")
 
-    def _others(self) -> list[Owner]:
+    def _others(self) -> list[Incarnation]:
         """Return all other members, including those without a link: messages can be addressed to any of them."""
         return [owner for owner in self._parts.ledger.tables.up if owner.name != self._name]
 
@@ -191,10 +191,10 @@ class LinkMessageDispatcher(LinkOwner):
     def serving_cluster(self) -> int | None:
         return self._raft.cluster_id if self._raft.serving() else None
 
-    def is_member(self, owner: Owner) -> bool:
+    def is_member(self, owner: Incarnation) -> bool:
         return owner in self._parts.ledger.tables.up
 
-    def is_dead(self, owner: Owner) -> bool:
+    def is_dead(self, owner: Incarnation) -> bool:
         return owner.incarnation in self._parts.ledger.tables.dead
 
     def on_up(self, name: str, life: int, incarnation: int) -> None:
@@ -210,7 +210,7 @@ class LinkMessageDispatcher(LinkOwner):
         self._parts.delivery.write_batcher.begin(link)
 
     @property
-    def on_data(self) -> Callable[[Owner, Relayed], None]:
+    def on_data(self) -> Callable[[Incarnation, Relayed], None]:
         return self._parts.router.relayed
 
     def on_chunk_end(self, is_large: bool) -> None:
@@ -233,13 +233,13 @@ class LinkMessageDispatcher(LinkOwner):
         if gap.target == self._name:
             self._parts.router.gaps.report()
 
-    def on_owner_lost(self, owner: Owner) -> None:
+    def on_owner_lost(self, owner: Incarnation) -> None:
         self._parts.router.node_lost(owner)
 
-    def on_link_changed(self, owner: Owner, is_up: bool, unsent_from: int | None = None) -> None:
+    def on_link_changed(self, owner: Incarnation, is_up: bool, unsent_from: int | None = None) -> None:
         self._parts.router.link_changed(owner, is_up, unsent_from)
 
-    def on_relieved(self, owner: Owner) -> None:
+    def on_relieved(self, owner: Incarnation) -> None:
         self._parts.delivery.unblock(owner)
 
 
@@ -389,7 +389,7 @@ class ClusterLayer:
         journal = self._open_journal(machine, None)
         return LocalLedger(
             machine=machine,
-            owner=Owner(self._name, self._rng.getrandbits(63)),
+            owner=Incarnation(self._name, self._rng.getrandbits(63)),
             clock=self._clock,
             events=LedgerEventDispatcher(self._name, self._parts, None),
             version=__version__,

@@ -19,7 +19,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.realms.catalog import RealmCatalog
 from wampha.routing.realms.history_limits import count_deletions
 from wampha.routing.rules.realm_rules import sections_of
-from wampha.routing.runtime.work import Job, Steps, in_steps
+from wampha.routing.runtime.work import Steps, Task, in_steps
 from wampha.routing.sessions.session import Session
 from wampha.routing.store_settings import Section
 from wampha.routing.stores import Stores
@@ -75,7 +75,7 @@ class DryRun:
 
     def count(self, preview: Preview, done: Callable[[Losses], None]) -> None:
         """Count in slices, and pass the result to `done`."""
-        self._ports.work.run(self, Job(self._counting(preview, done), needs_lease=False))
+        self._ports.work.run(self, Task(self._counting(preview, done), needs_lease=False))
 
     def _counting(self, preview: Preview, done: Callable[[Losses], None]) -> Steps:
         losses = Losses()

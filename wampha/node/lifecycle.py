@@ -18,7 +18,7 @@ from wampha.routing.router import Router
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.stages import Event, Stage, after
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.status import NodeStatus
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import LeaseGate
@@ -49,7 +49,7 @@ class Lifecycle:
     _warning_timer: Cancellable | None = attrs.field(default=None, init=False)
     _refusal_timer: StallTolerantTimer | None = attrs.field(default=None, init=False)
     _ports_closed: defer.Deferred[Any] | None = attrs.field(default=None, init=False)  # fires after a drain
-    _joined: Owner | None = attrs.field(default=None, init=False)  # the last incarnation that became a member
+    _joined: Incarnation | None = attrs.field(default=None, init=False)  # the last incarnation that became a member
     _saw_leader: bool = attrs.field(default=False, init=False)
     stage: Stage = attrs.field(default=Stage.JOINING, init=False)
     drained: bool = attrs.field(default=False, init=False)  # an operator keeps clients away; independent of the stage

@@ -62,7 +62,7 @@ from wampha.routing.ports import Clock, Differing, Ports
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import Work
 from wampha.routing.stores import Stores
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.machine import Machine
 from wampha.status import ClusterReport, NodeStatus
 from wampha.system.cgroups import all_memory_limits
@@ -315,7 +315,7 @@ class Node:
     def is_linked(self, name: str) -> bool:
         return self.links is not None and name in self.links.connected()
 
-    def has_restarted(self, owner: Owner) -> bool:
+    def has_restarted(self, owner: Incarnation) -> bool:
         return self.links is not None and self.links.has_restarted(owner)
 
     def has_hung_up(self, name: str) -> bool:

@@ -22,7 +22,7 @@ from wampha.presence.table import Place, Table, User
 from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.runtime.work import Steps
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _UPDATE_USERS_MAX: Final = 1000  # about 2 ms for each side
 _UPDATE_CHARACTERS_MAX: Final = 12_000  # of names and topics; with UTF-8, an update stays below 64 KiB
@@ -42,7 +42,7 @@ class TopicUsers(msgspec.Struct, frozen=True, array_like=True):
 
 
 class PresenceUpdate(Question, frozen=True, tag="PresenceUpdate"):
-    sender: Owner
+    sender: Incarnation
     restarts: bool  # the receiver must forget which users the sender has
     topics: list[TopicUsers]
 
@@ -63,7 +63,7 @@ class _Stage(enum.Enum):
 class _Peer:
     """Another node, with the state of both directions."""
 
-    owner: Owner
+    owner: Incarnation
     users: dict[User, None] | None = None  # those with a session there; None until its first update
     heard_until: float = -math.inf  # this node has all its changes before that time
     stage: _Stage = _Stage.RESTARTING
@@ -107,7 +107,7 @@ class Peers:
     _ledger: Ledger
     _clock: Clock
     _counters: Counters
-    _peers: dict[Owner, _Peer] = attrs.Factory(dict)
+    _peers: dict[Incarnation, _Peer] = attrs.Factory(dict)
     _own: dict[User, None] = attrs.Factory(dict)  # the users with a session on this node
     _changed: dict[User, None] = attrs.Factory(dict)  # not yet in each peer's `unsent`
     _changed_since: float = math.inf

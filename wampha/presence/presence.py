@@ -18,7 +18,7 @@ from wampha.routing.ports import Cancellable
 from wampha.routing.pubsub.subscriptions import Subscription, Subscriptions
 from wampha.routing.reconciler import RowKey
 from wampha.routing.rules.feeds import not_configured, permission_for
-from wampha.routing.runtime.work import Job, Steps
+from wampha.routing.runtime.work import Steps, Task
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.unconnected import Unconnected
 
@@ -101,7 +101,7 @@ class Presence:
     def check(self, subscriptions: Subscriptions) -> None:
         """Give a realm's existing subscriptions the observers that the current settings call for."""
         self._unchecked[subscriptions] = None
-        if not self._is_checking:  # two jobs at once could count a session in an observer that is already replaced
+        if not self._is_checking:  # two tasks at once could count a session in an observer that is already replaced
             self._is_checking = True
             self.start(self._checking())
 
@@ -150,11 +150,11 @@ class Presence:
             self.peers.changed(user)
             self.wake()
 
-    # ---- jobs and the timer
+    # ---- tasks and the timer
 
     def start(self, steps: Steps) -> None:
-        """Start a job after this function has returned. A large list does not delay the small ones."""
-        self._host.work.run_later(self, Job(steps, needs_lease=False, takes_turns=True))
+        """Start a task after this function has returned. A large list does not delay the small ones."""
+        self._host.work.run_later(self, Task(steps, needs_lease=False, takes_turns=True))
 
     def wake(self, delay_s: float = BEAT_S) -> None:
         at = self._clock.now() + delay_s

@@ -25,7 +25,7 @@ from wampha.names.workers import node_of
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.runtime.parts import Part
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 # With any election timeout, a broken link has resumed or lost its messages by then, or its node was declared dead.
 LINK_DECIDED_S: Final = 20.0
@@ -52,10 +52,10 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 class QueryResult(NamedTuple):
     """The result of a request to several nodes: their answers in the order asked, and the nodes that gave none."""
 
-    answers: Mapping[Owner, Any]
+    answers: Mapping[Incarnation, Any]
     missing: tuple[str, ...]  # names of live nodes that gave no answer in time
-    unable: tuple[Owner, ...] = ()  # the missing nodes that replied that they cannot answer
-    unreachable: tuple[Owner, ...] = ()  # the missing nodes whose link is given up, and that have not restarted
+    unable: tuple[Incarnation, ...] = ()  # the missing nodes that replied that they cannot answer
+    unreachable: tuple[Incarnation, ...] = ()  # the missing nodes whose link is given up, and that have not restarted
 
     @property
     def partial(self) -> bool:
@@ -72,13 +72,13 @@ class _Kind(NamedTuple):
 class _PendingQuery:
     number: int
     kind: _Kind
-    asked: tuple[Owner, ...]
+    asked: tuple[Incarnation, ...]
     done: Callable[[QueryResult], None]
-    waiting: dict[Owner, None]
-    answers: dict[Owner, Any] = attrs.Factory(dict)
+    waiting: dict[Incarnation, None]
+    answers: dict[Incarnation, Any] = attrs.Factory(dict)
     missing: dict[str, None] = attrs.Factory(dict)
-    unable: list[Owner] = attrs.Factory(list)
-    unreachable: list[Owner] = attrs.Factory(list)
+    unable: list[Incarnation] = attrs.Factory(list)
+    unreachable: list[Incarnation] = attrs.Factory(list)
     timer: Cancellable | None = None
 
     def result(self) -> QueryResult:
@@ -132,7 +132,7 @@ class ClusterQueries(Part):
     def timeout_s(self) -> float:
         return self._limits.gather_timeout_s
 
-    def members_of(self, node: str | None) -> list[Owner]:
+    def members_of(self, node: str | None) -> list[Incarnation]:
         """Return the cluster members that are processes of `node`, or of any node if it is None.
 
         This process counts even while it is not a member. Its earlier membership, which may still be listed, does not.
@@ -146,7 +146,7 @@ class ClusterQueries(Part):
         question: Question,
         done: Callable[[QueryResult], None],
         *,
-        nodes: Iterable[Owner] | None = None,
+        nodes: Iterable[Incarnation] | None = None,
         extra_s: float = 0.0,
         is_limited: bool = True,
     ) -> None:
@@ -182,7 +182,7 @@ class ClusterQueries(Part):
 
     # ---- events from the router
 
-    def asked(self, source: Owner, query: Query) -> None:
+    def asked(self, source: Incarnation, query: Query) -> None:
         """Run the handler for another node's request and send the answer.
 
         Reply "cannot answer" if the request's type is unknown or the answer is too long. Except for `answer_later`
@@ -200,7 +200,7 @@ class ClusterQueries(Part):
         else:
             kind.handler(question, lambda answer: self._reply(source, query.number, _encode(answer)))
 
-    def answered(self, source: Owner, reply: QueryReply) -> None:
+    def answered(self, source: Incarnation, reply: QueryReply) -> None:
         """Record another node's reply, and finish the query if it was the last one. Drop a late reply."""
         pending = self._pending.get(reply.number)
         if pending is None or source not in pending.waiting:
@@ -218,7 +218,7 @@ class ClusterQueries(Part):
             self._record_answer(pending, source, *answer)
         self._finish(pending)
 
-    def node_lost(self, owner: Owner) -> None:
+    def node_lost(self, owner: Incarnation) -> None:
         """Stop waiting for the answers of node `owner`, which died or whose link lost messages.
 
         The results list the node as `missing` unless the cluster has declared it dead.
@@ -231,7 +231,7 @@ class ClusterQueries(Part):
                     del pending.waiting[owner]
                 self._finish(pending)
 
-    def nodes(self) -> list[Owner]:
+    def nodes(self) -> list[Incarnation]:
         """Return the nodes that still owe an answer to one of this node's queries."""
         return list(dict.fromkeys(owner for pending in self._pending.values() for owner in pending.waiting))
 
@@ -250,11 +250,11 @@ class ClusterQueries(Part):
 
     # ---- one query
 
-    def _record_answer(self, pending: _PendingQuery, owner: Owner, answer: Any) -> None:
+    def _record_answer(self, pending: _PendingQuery, owner: Incarnation, answer: Any) -> None:
         del pending.waiting[owner]
         pending.answers[owner] = answer
 
-    def _record_missing(self, pending: _PendingQuery, owner: Owner) -> None:
+    def _record_missing(self, pending: _PendingQuery, owner: Incarnation) -> None:
         del pending.waiting[owner]
         pending.missing[owner.name] = None
 
@@ -276,13 +276,13 @@ class ClusterQueries(Part):
         pending.done(pending.result())
         return True
 
-    def _answered_here(self, pending: _PendingQuery, owner: Owner, answer: Any) -> None:
+    def _answered_here(self, pending: _PendingQuery, owner: Incarnation, answer: Any) -> None:
         if owner in pending.waiting and pending.number in self._pending:
             self._record_answer(pending, owner, answer)
             if pending.timer is not None:  # otherwise `ask` is still running and will finish the query
                 self._finish(pending)
 
-    def _reply(self, source: Owner, number: int, answer: bytes | None) -> None:
+    def _reply(self, source: Incarnation, number: int, answer: bytes | None) -> None:
         if answer is None or len(answer) > self._limits.gather_answer_bytes_max:
             self._counters.add("gathers_unanswerable")
             answer = None

@@ -22,7 +22,7 @@ from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.config_keys import KeyDigests, differing_keys
 from wampha.routing.ports import Differing, Ports
 from wampha.routing.runtime.parts import Part
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.status import ConfigStatus
 
 DIFFERS_S: Final = 10.0  # nodes may differ this long before it is reported
@@ -36,7 +36,7 @@ _SHOWN_BYTES: Final = 8
 class ConfigurationOf(Question, frozen=True, tag="ConfigurationOf"):
     """Asks a node for the hashes of its configuration (its fingerprint), and carries the sender's own."""
 
-    asker: Owner
+    asker: Incarnation
     mine: dict[str, str]  # empty and never read; other releases require the field
     present: dict[str, str] = msgspec.field(default_factory=dict)  # the fingerprint
     keys: KeyDigests | None = None  # a node that omits them expects only a fingerprint as the answer
@@ -60,9 +60,9 @@ class ConfigurationCheck(Part):
         self._node: Final = ports.node
         self._own: dict[str, str] = {}  # configuration part -> digest; empty until the check starts
         self._keys: KeyDigests | None = None
-        self._others: Final[dict[Owner, Configuration]] = {}
-        self._differing_keys: Final[dict[Owner, list[str]]] = {}  # other member -> the keys in which it differs
-        self._retries: Final[dict[Owner, tuple[float, float]]] = {}  # node to ask -> (when, next delay)
+        self._others: Final[dict[Incarnation, Configuration]] = {}
+        self._differing_keys: Final[dict[Incarnation, list[str]]] = {}  # other member -> the keys in which it differs
+        self._retries: Final[dict[Incarnation, tuple[float, float]]] = {}  # node to ask -> (when, next delay)
         self._check_at = ports.clock.now()
         self._differ_since: float | None = None
         self._reported = False  # the current difference was reported
@@ -77,7 +77,7 @@ class ConfigurationCheck(Part):
         self._retries.clear()
         self._retries.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
 
-    def fingerprint_of(self, owner: Owner) -> Mapping[str, str]:
+    def fingerprint_of(self, owner: Incarnation) -> Mapping[str, str]:
         """Return a node's hash for each part of its configuration, or {} if they are unknown."""
         if owner == self._ledger.owner:
             return self._own
@@ -104,11 +104,11 @@ class ConfigurationCheck(Part):
                 found[node] = sorted({*keys, *found.get(node, ())})
         return found
 
-    def _record(self, owner: Owner, theirs: Configuration) -> None:
+    def _record(self, owner: Incarnation, theirs: Configuration) -> None:
         self._others[owner] = theirs
         self._compare_keys(owner, theirs.keys)
 
-    def _compare_keys(self, owner: Owner, theirs: KeyDigests | None) -> None:
+    def _compare_keys(self, owner: Incarnation, theirs: KeyDigests | None) -> None:
         self._differing_keys[owner] = differing_keys(self._keys, theirs) if self._keys and theirs else []
 
     def _parts_that_differ(self, theirs: Mapping[str, str]) -> list[str]:
@@ -127,7 +127,7 @@ class ConfigurationCheck(Part):
                 self._ask(owner)
         self._report_if_due(now)
 
-    def _other_nodes(self) -> list[Owner]:
+    def _other_nodes(self) -> list[Incarnation]:
         return [owner for owner in self._ledger.tables.up if owner != self._ledger.owner]
 
     def _sync_nodes(self, now: float) -> None:
@@ -140,14 +140,14 @@ class ConfigurationCheck(Part):
             if owner not in self._others:
                 self._retries.setdefault(owner, (now, _AGAIN_S[0]))
 
-    def _ask(self, owner: Owner) -> None:
+    def _ask(self, owner: Incarnation) -> None:
         question = ConfigurationOf(self._ledger.owner, {}, self._own, self._keys)
         try:
             self._cluster_queries.ask(question, partial(self._answered, owner, self._own), nodes=(owner,))
         except Unavailable:
             return  # a later tick retries
 
-    def _answered(self, owner: Owner, mine: dict[str, str], result: QueryResult) -> None:
+    def _answered(self, owner: Incarnation, mine: dict[str, str], result: QueryResult) -> None:
         theirs = result.answers.get(owner)
         if theirs is not None:
             self._record(owner, theirs if isinstance(theirs, Configuration) else Configuration(theirs))

@@ -8,15 +8,15 @@ from typing import Final
 from wampha.routing.cluster_queries import LINK_DECIDED_S
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.parts import Part
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 
 class Gaps(Part):
     """Notifies extensions of lost messages. A link reports them only when it returns, so this also watches outages."""
 
-    def __init__(self, ports: Ports, *, unlinked: Collection[Owner]) -> None:
-        self._since: dict[Owner, float] = {}  # member without a data link -> when this node noticed that
-        self._lasting: set[Owner] = set()  # those that are alive, and drop their messages for this node
+    def __init__(self, ports: Ports, *, unlinked: Collection[Incarnation]) -> None:
+        self._since: dict[Incarnation, float] = {}  # member without a data link -> when this node noticed that
+        self._lasting: set[Incarnation] = set()  # those that are alive, and drop their messages for this node
         self.watchers: Final[list[Callable[[], None]]] = []
         self.unlinked: Final = unlinked
         self._ledger: Final = ports.ledger

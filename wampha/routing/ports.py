@@ -16,7 +16,7 @@ from wampha.names.uri import Ids
 from wampha.routing.failures import RecentFailures
 from wampha.routing.runtime.work import Work
 from wampha.routing.stores import Stores
-from wampha.state.commands import Command, Outcome, Owner
+from wampha.state.commands import Command, Incarnation, Outcome
 from wampha.state.tables import Tables
 
 Differing = Mapping[str, Sequence[str]]  # node name -> parts of its configuration that differ from this node's
@@ -152,13 +152,13 @@ class Outbox(Protocol):
         `awaited` identifies the cause of the wait, such as a rate limiter or a node whose queue was full.
         """
 
-    def forward(self, owner: Owner, relayed: Relayed) -> bool:
+    def forward(self, owner: Incarnation, relayed: Relayed) -> bool:
         """Queue a message for another node. Return False, dropping it, if it is too large or the node unreachable.
 
         True does not promise delivery. An event that is too large returns True and is dropped later.
         """
 
-    def before_forward(self, notify: Callable[[Owner, Relayed], None] | None) -> None:
+    def before_forward(self, notify: Callable[[Incarnation, Relayed], None] | None) -> None:
         """Call `notify` before each `forward` from now on, until this is called with None."""
 
     def pause_source(self) -> Callable[[], None]:
@@ -168,7 +168,7 @@ class Outbox(Protocol):
         """Count work that costs as much as this many receivers of an event. Too much pauses its source for a moment."""
 
     @property
-    def behind(self) -> Collection[Owner]:
+    def behind(self) -> Collection[Incarnation]:
         """The nodes for which this node has queued too much data. Clients that send to them must wait.
 
         The collection is updated in place, so callers may keep it.
@@ -244,7 +244,7 @@ class Ledger(Protocol):
     throttles: bool  # this node leads, and publishers must slow down so that a node can catch up (protocol rule 251)
 
     @property
-    def owner(self) -> Owner:
+    def owner(self) -> Incarnation:
         """This node's name and incarnation. The incarnation changes whenever the node restarts or rejoins."""
 
     @property
@@ -337,7 +337,7 @@ class LocalNode(Protocol):
     def is_linked(self, name: str) -> bool:
         """Return True if this node's cluster connection (link) to the named node is up."""
 
-    def has_restarted(self, owner: Owner) -> bool:
+    def has_restarted(self, owner: Incarnation) -> bool:
         """Return True if a later incarnation of this member has connected. The member is then about to be removed."""
 
     def has_hung_up(self, name: str) -> bool:

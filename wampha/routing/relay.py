@@ -33,7 +33,7 @@ from wampha.routing.rpc.held_calls import not_delivered
 from wampha.routing.rpc.job_calls import JOB, WorkerCutOff
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.call_attempts import NotTaken
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _DELAYED_BYTES_MAX: Final = 1024 * KIB  # per link; above this, the node stops reading from the link
 _DELAYED_OVERHEAD_BYTES: Final = 500  # the memory of a delayed message without its payload
@@ -63,8 +63,8 @@ class Relay(Part):
     def __init__(
         self, ports: Ports, queries: ClusterQueries, order: OrderParts, *, realms: Realms, calls: Calls, meta: MetaApis
     ) -> None:
-        self._delayed: Final[dict[Owner, _Delayed]] = {}  # by sender
-        self._bypasses: Final[dict[Owner, Cancellable]] = {}  # the timers of `link_broke`
+        self._delayed: Final[dict[Incarnation, _Delayed]] = {}  # by sender
+        self._bypasses: Final[dict[Incarnation, Cancellable]] = {}  # the timers of `link_broke`
         self._log_delivery: Final = order.log_delivery
         self._realms: Final = realms.by_name
         self._calls: Final = calls
@@ -75,7 +75,7 @@ class Relay(Part):
         self._counters: Final = ports.counters
         self._meta: Final = meta
         self._node: Final = ports.node
-        self._handlers: Final[Mapping[type, Callable[[Owner, Any], None]]] = {
+        self._handlers: Final[Mapping[type, Callable[[Incarnation, Any], None]]] = {
             Invoke: self._invoked,
             InvokeMore: self._invoked_more,
             Reply: self._replied,
@@ -85,7 +85,7 @@ class Relay(Part):
             SessionsReported: self._reported,
         }
 
-    def relayed(self, source: Owner, relayed: Relayed) -> None:
+    def relayed(self, source: Incarnation, relayed: Relayed) -> None:
         """Pass a message from another node to the broker, dealer or query that it belongs to (protocol rule 29).
 
         Drop the message if the cluster has declared its sender dead.
@@ -104,7 +104,7 @@ class Relay(Part):
             return
         self._handlers[type(relayed)](source, relayed)
 
-    def lost(self, owner: Owner) -> None:
+    def lost(self, owner: Incarnation) -> None:
         """Fail or reroute the calls to node `owner`, cancel the calls from it, and stop awaiting its query answers.
 
         Called when that node has died, or its link has lost messages.
@@ -116,12 +116,12 @@ class Relay(Part):
             self._realms[pending.caller.realm].dealer.declined(pending, reason)
         self._cluster_queries.node_lost(owner)
 
-    def link_broke(self, owner: Owner) -> None:
+    def link_broke(self, owner: Incarnation) -> None:
         """Have other callees take the router's own calls to node `owner`, unless its link resumes soon (rule 121)."""
         if self._calls.outgoing(owner) and owner not in self._bypasses:
             self._bypasses[owner] = self._clock.call_later(_BYPASS_S, self._bypass, owner)
 
-    def _bypass(self, owner: Owner) -> None:
+    def _bypass(self, owner: Incarnation) -> None:
         del self._bypasses[owner]
         for pending in [each for each in self._calls.outgoing(owner) if each.caller.is_internal]:
             dealer = self._realms[pending.caller.realm].dealer
@@ -159,7 +159,7 @@ class Relay(Part):
         row = None if self._ledger.serving() else self._ledger.tables.registered(relayed.realm, relayed.registration)
         return row is not None and len(row.callees) > 1
 
-    def _delay(self, source: Owner, relayed: Relayed) -> None:
+    def _delay(self, source: Incarnation, relayed: Relayed) -> None:
         if self._passes(relayed):
             self._handlers[type(relayed)](source, relayed)
             return
@@ -169,7 +169,7 @@ class Relay(Part):
         if delayed.bytes > _DELAYED_BYTES_MAX:
             delayed.resume.append(self._outbox.pause_source())
 
-    def _release(self, source: Owner) -> None:
+    def _release(self, source: Incarnation) -> None:
         """Handle a node's delayed messages. Those behind a further marker may be delayed again."""
         delayed = self._delayed.pop(source)
         while delayed.messages and source not in self._delayed:
@@ -181,31 +181,31 @@ class Relay(Part):
         if source not in self._delayed or delayed.bytes <= _DELAYED_BYTES_MAX:
             delayed.resume_link()
 
-    def _invoked(self, source: Owner, invoke: Invoke) -> None:
+    def _invoked(self, source: Incarnation, invoke: Invoke) -> None:
         realm = self._realms.get(invoke.realm)
         if realm is None:
             self._outbox.forward(source, not_delivered(invoke.call))
         else:
             realm.dealer.callees.invoke(source, invoke)
 
-    def _invoked_more(self, source: Owner, part: InvokeMore) -> None:
+    def _invoked_more(self, source: Incarnation, part: InvokeMore) -> None:
         served = self._calls.find_incoming(source, part.call)
         if served is not None:
             assert served.callee is not None, "a served call has a callee"
             self._realms[served.callee.realm].dealer.callees.invoke_more(served, part)
 
-    def _replied(self, source: Owner, reply: Reply) -> None:
+    def _replied(self, source: Incarnation, reply: Reply) -> None:
         find = self._calls.find_outgoing if reply.answer is PROGRESS else self._calls.pop_outgoing
         pending = find(source, reply.call)
         if pending is not None:
             self._realms[pending.caller.realm].dealer.replied(pending, reply)
 
-    def _reported(self, source: Owner, mark: SessionsReported) -> None:
+    def _reported(self, source: Incarnation, mark: SessionsReported) -> None:
         self._log_delivery.turns.on_reported(source, mark.number)
         self._log_delivery.advance()
         self._meta.marked(source, mark.number)
 
-    def _asked(self, source: Owner, query: Query) -> None:
+    def _asked(self, source: Incarnation, query: Query) -> None:
         if query.number:
             self._cluster_queries.asked(source, query)
             return

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from wampha.names.patterns import PatternIndex, beginning, overlap
-from wampha.state.commands import ExtendedRing
+from wampha.state.commands import ExtendedHistorySpec
 
 DIGEST_BYTES: Final = 8
 
@@ -43,7 +43,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
 
     name: str
     pattern: Pattern | None  # None unless it is a template
-    histories: tuple[ExtendedRing, ...]
+    histories: tuple[ExtendedHistorySpec, ...]
     queues: tuple[QueueRule, ...]
     event_limits: tuple[EventLimit, ...] = ()
 
@@ -110,7 +110,7 @@ class StoreSettings:
         """The names under which nodes declare each ordered history (protocol rule 111)."""
         names = {}
         for section in self.sections:
-            patterns = [(ring.match, ring.topic) for ring in section.histories if ring.ordered]
+            patterns = [(spec.match, spec.topic) for spec in section.histories if spec.ordered]
             scopes = list(self._scopes(section)) if patterns else []
             for pattern in patterns:
                 names[section, pattern] = frozenset(digest_of(scope, *pattern) for scope in scopes)

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from wampha.limits import Limits, LiveLimits
 from wampha.names.patterns import PatternIndex, overlap
 from wampha.routing.store_settings import Pattern, QueueRule, Section, StoreSettings
-from wampha.state.commands import JOBS, ExtendedRing, Ring
+from wampha.state.commands import JOBS, ExtendedHistorySpec, HistorySpec
 from wampha.state.stored_event import NUMBER_BYTES
 
 _SHARED_LIMITS: Final = ("cookies_max", "kept_event_bytes_max", "retained_bytes_max", "retained_topics_max")
@@ -32,41 +32,41 @@ class RealmStores:
         self.histories_by_file: Final = frozenset(each.histories if each else () for each in sections.values())
         self.histories: Final = _widest_histories(files.values())
         self.queues: Final = _widest_queues(files.values())
-        self.has_extended: Final = ExtendedRing in map(type, self.histories)
+        self.has_extended: Final = ExtendedHistorySpec in map(type, self.histories)
         self.event_limits: Final = _widest_event_limits(files.values())  # by history, if it has one
         self.event_bytes_max: Final = cache(partial(_event_bytes_max, self.event_limits))  # each ordered event asks
         self.examines_events: Final = self.has_extended or bool(self.event_limits)
-        self.ordered: Final[dict[ExtendedRing, frozenset[bytes]]] = {}  # history -> its names in declarations
-        for ring in self.histories:
-            if isinstance(ring, ExtendedRing) and ring.ordered:
-                names = (file.ordered.get((section, (ring.match, ring.topic)), ()) for file, section in files.items())
-                self.ordered[ring] = frozenset[bytes]().union(*names)
+        self.ordered: Final[dict[ExtendedHistorySpec, frozenset[bytes]]] = {}  # history -> its names in declarations
+        for spec in self.histories:
+            if isinstance(spec, ExtendedHistorySpec) and spec.ordered:
+                names = (file.ordered.get((section, (spec.match, spec.topic)), ()) for file, section in files.items())
+                self.ordered[spec] = frozenset[bytes]().union(*names)
 
     @cached_property
-    def history_index(self) -> PatternIndex[Ring]:
-        index: PatternIndex[Ring] = PatternIndex()
-        for ring in self.histories:
-            index.add(ring.match, ring.topic, ring)
+    def history_index(self) -> PatternIndex[HistorySpec]:
+        index: PatternIndex[HistorySpec] = PatternIndex()
+        for spec in self.histories:
+            index.add(spec.match, spec.topic, spec)
         return index
 
-    def replacing(self, pattern: Pattern) -> list[Ring]:
+    def replacing(self, pattern: Pattern) -> list[HistorySpec]:
         """Return the histories that overlap this pattern in the files that lack it."""
-        found: list[Ring] = []
-        for rings in self.histories_by_file:
-            if all((ring.match, ring.topic) != pattern for ring in rings):
-                found += (ring for ring in rings if overlap(ring.match, ring.topic, *pattern))
+        found: list[HistorySpec] = []
+        for specs in self.histories_by_file:
+            if all((spec.match, spec.topic) != pattern for spec in specs):
+                found += (spec for spec in specs if overlap(spec.match, spec.topic, *pattern))
         return found
 
     @cached_property
-    def queue_index(self) -> PatternIndex[tuple[Ring, ...]]:
+    def queue_index(self) -> PatternIndex[tuple[HistorySpec, ...]]:
         """The job queues of each pattern. Only its bytes limit a queue."""
-        by_pattern: dict[Pattern, list[Ring]] = {}
+        by_pattern: dict[Pattern, list[HistorySpec]] = {}
         for queue in self.queues:
-            ring = ExtendedRing(JOBS, queue.name, queue.bytes_max, queue.bytes_max)
-            by_pattern.setdefault((queue.match, queue.uri), []).append(ring)
-        index: PatternIndex[tuple[Ring, ...]] = PatternIndex()
-        for pattern, rings in by_pattern.items():
-            index.add(*pattern, tuple(rings))
+            spec = ExtendedHistorySpec(JOBS, queue.name, queue.bytes_max, queue.bytes_max)
+            by_pattern.setdefault((queue.match, queue.uri), []).append(spec)
+        index: PatternIndex[tuple[HistorySpec, ...]] = PatternIndex()
+        for pattern, specs in by_pattern.items():
+            index.add(*pattern, tuple(specs))
         return index
 
 
@@ -81,7 +81,7 @@ class Stores:
         self.limits: Final = LiveLimits.of(self._own_limits)  # with the highest value for each of `_SHARED_LIMITS`
         self.version = 0  # grows with each change
         self.has_ages = False  # some history has `age_s`
-        self.has_extended = False  # some history has a setting of `ExtendedRing`
+        self.has_extended = False  # some history has a setting of `ExtendedHistorySpec`
         self.ordered = frozenset[bytes]()  # the names of all ordered histories
         self.files = [self.own]  # the different settings
         self._realms: Final[dict[tuple[Section | None, ...], RealmStores]] = {}  # by the section in each file
@@ -127,9 +127,9 @@ class Stores:
             return
         self.files = files
         self._realms.clear()
-        rings = {ring for file in files for section in file.sections for ring in section.histories}
-        self.has_ages = any(ring.age_ms for ring in rings)
-        self.has_extended = any(map(_is_extended, rings))
+        specs = {spec for file in files for section in file.sections for spec in section.histories}
+        self.has_ages = any(spec.age_ms for spec in specs)
+        self.has_extended = any(map(_is_extended, specs))
         self.ordered = frozenset(name for file in files for names in file.ordered.values() for name in names)
         self._combine_limits()
 
@@ -183,7 +183,7 @@ def keys_that_keep_more(other: StoreSettings, own: StoreSettings) -> Iterator[st
         alone = [ours] if ours else []
         path = f"{'realm_templates' if theirs.pattern else 'realms'}[{theirs.name}]"
         histories = set(_widest_histories([*alone, theirs])).difference(_widest_histories(alone))
-        topics = {ring.topic for ring in histories}
+        topics = {spec.topic for spec in histories}
         in_effect = _widest_event_limits([*alone, theirs])
         topics.update(pattern[1] for pattern, _ in _widest_event_limits(alone).items() - in_effect.items())
         yield from sorted(f"{path}.history[{topic}]" for topic in topics)
@@ -191,17 +191,17 @@ def keys_that_keep_more(other: StoreSettings, own: StoreSettings) -> Iterator[st
         yield from sorted({f"{path}.queues[{queue.name}]" for queue in queues})
 
 
-def _widest_histories(sections: Iterable[Section]) -> tuple[Ring, ...]:
-    rings: dict[Pattern, ExtendedRing] = {}
+def _widest_histories(sections: Iterable[Section]) -> tuple[HistorySpec, ...]:
+    specs: dict[Pattern, ExtendedHistorySpec] = {}
     for section in sections:
-        for ring in section.histories:
-            known = rings.get((ring.match, ring.topic))
-            rings[ring.match, ring.topic] = ring if known is None else _wider(known, ring)
-    return tuple(map(_simplest, rings.values()))
+        for spec in section.histories:
+            known = specs.get((spec.match, spec.topic))
+            specs[spec.match, spec.topic] = spec if known is None else _wider(known, spec)
+    return tuple(map(_simplest, specs.values()))
 
 
-def _wider(first: ExtendedRing, second: ExtendedRing) -> ExtendedRing:
-    return ExtendedRing(
+def _wider(first: ExtendedHistorySpec, second: ExtendedHistorySpec) -> ExtendedHistorySpec:
+    return ExtendedHistorySpec(
         first.match,
         first.topic,
         events_max=max(first.events_max, second.events_max),
@@ -217,18 +217,18 @@ def _widest_event_limits(sections: Iterable[Section]) -> dict[Pattern, int]:
     sizes: dict[Pattern, int] = {}
     for section in sections:
         limits = {(each.match, each.topic): each.bytes_max for each in section.event_limits}
-        for ring in section.histories:
-            pattern = (ring.match, ring.topic)
+        for spec in section.histories:
+            pattern = (spec.match, spec.topic)
             size = limits.get(pattern, 0)
             sizes[pattern] = _higher(size, sizes.get(pattern, size))
     return {pattern: size for pattern, size in sizes.items() if size}
 
 
-def _event_bytes_max(event_limits: Mapping[Pattern, int], ring: Ring) -> int:
+def _event_bytes_max(event_limits: Mapping[Pattern, int], spec: HistorySpec) -> int:
     """Return the size of the largest event that a history can take, before it is numbered."""
-    is_ordered = isinstance(ring, ExtendedRing) and ring.ordered
-    room = ring.bytes_max - NUMBER_BYTES if is_ordered else ring.bytes_max
-    return min(room, event_limits.get((ring.match, ring.topic), room))
+    is_ordered = isinstance(spec, ExtendedHistorySpec) and spec.ordered
+    room = spec.bytes_max - NUMBER_BYTES if is_ordered else spec.bytes_max
+    return min(room, event_limits.get((spec.match, spec.topic), room))
 
 
 def _higher(first: int, second: int) -> int:
@@ -236,13 +236,13 @@ def _higher(first: int, second: int) -> int:
     return max(first, second) if first and second else 0
 
 
-def _is_extended(ring: ExtendedRing) -> bool:
-    return bool(ring.ordered or ring.topic_events_max or ring.age_ms)
+def _is_extended(spec: ExtendedHistorySpec) -> bool:
+    return bool(spec.ordered or spec.topic_events_max or spec.age_ms)
 
 
-def _simplest(ring: ExtendedRing) -> Ring:
-    """Return a plain `Ring` if that suffices, since its events are cheaper to store."""
-    return ring if _is_extended(ring) else Ring(ring.match, ring.topic, ring.events_max, ring.bytes_max)
+def _simplest(spec: ExtendedHistorySpec) -> HistorySpec:
+    """Return a plain `HistorySpec` if that suffices, since its events are cheaper to store."""
+    return spec if _is_extended(spec) else HistorySpec(spec.match, spec.topic, spec.events_max, spec.bytes_max)
 
 
 def _widest_queues(sections: Iterable[Section]) -> tuple[QueueRule, ...]:

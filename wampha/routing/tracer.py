@@ -26,7 +26,7 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.slow_policy import ABOUT_SLOW, ON_SLOW
 from wampha.routing.sessions.session import PendingCall, Session
-from wampha.state.commands import JOBS, Entrusted
+from wampha.state.commands import JOBS, StoreEvent
 from wampha.state.tables import Route
 
 _TRACES_MAX: Final = 8  # a further trace ends the oldest one
@@ -181,7 +181,7 @@ class Tracer:
         for trace in self._of(failure.key.realm):
             _add_failure(trace, failure)
 
-    def repeated(self, request: Entrusted, first: int) -> None:
+    def repeated(self, request: StoreEvent, first: int) -> None:
         note = f"Not delivered: its publisher has already used its key, for the publication {first}."
         user = self._authid(request.realm, request.event.publisher)
         for trace in self._of(request.realm):
@@ -256,9 +256,9 @@ class Tracer:
             yield f"Subscribers are on {', '.join(sorted(nodes))}."
         else:
             yield "No client subscribes to it."
-        for ring in self._realms[realm].retention.rings(topic, {}):
-            if ring.match == JOBS:
-                yield f"It is a job in the queue {ring.topic}, unless it is a testament or will."
+        for spec in self._realms[realm].retention.specs(topic, {}):
+            if spec.match == JOBS:
+                yield f"It is a job in the queue {spec.topic}, unless it is a testament or will."
         inboxes = self._ledger.tables.kept.inboxes.get(realm)
         if inboxes and inboxes.index.match(topic):
             yield "Durable sessions or groups match too. They keep only acknowledged events."

@@ -7,7 +7,7 @@ from typing import Any, Final, Protocol
 
 from wampha.metrics import Counters
 from wampha.state.changes import Change
-from wampha.state.commands import Command, Outcome, Owner
+from wampha.state.commands import Command, Incarnation, Outcome
 from wampha.state.snapshot import Encoder
 from wampha.state.tables import Route, Tables
 
@@ -23,7 +23,7 @@ class RowRules(Protocol):
     def handlers(self) -> Mapping[type[Command], Handler]:
         """The function that applies each command type of this table."""
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         """Remove all data of the node `owner`, which died or left, from this table in one step (protocol rule 28)."""
 
 
@@ -40,7 +40,7 @@ class ApplyContext:
         self.local_name: str | None = None  # see `Machine.report_for`
         self.encoders: Final[dict[str, Encoder]] = {}  # purpose -> the latest snapshot for it
 
-    def admit(self, owner: Owner, number: int) -> Outcome:
+    def admit(self, owner: Incarnation, number: int) -> Outcome:
         """Check a command's sender and sequence number, so that no command takes effect twice (protocol rule 30).
 
         Return DEAD if `owner` is not a cluster member, and STALE if `number` is not above its last accepted number.
@@ -61,7 +61,7 @@ class ApplyContext:
         self.counters.add("commands_dead")
         return Outcome.DEAD
 
-    def reports(self, owner: Owner, realm: str) -> bool:
+    def reports(self, owner: Incarnation, realm: str) -> bool:
         """Return True if a change to a subscription or callee of the node `owner` must be added to `changes`.
 
         It must if `owner` is this node, if a client in `realm` subscribes to the meta events for such changes, or if

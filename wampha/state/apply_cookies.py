@@ -12,7 +12,7 @@ from typing import Final
 from wampha.metrics import Cut
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.changes import CookieForgotten
-from wampha.state.commands import Command, EndPeriod, ForgetCookie, Outcome, Owner, RememberCookie
+from wampha.state.commands import Command, EndPeriod, ForgetCookie, Incarnation, Outcome, RememberCookie
 from wampha.state.cookie_table import BINDING, IDENTITY_COOKIES_MAX, Cookie
 
 _ROWS_PER_LOGIN: Final = 2  # a cookie and its binding
@@ -27,7 +27,7 @@ class CookieRules:
             EndPeriod: self._end_period,
         }
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         """Keep all cookies, because they belong to the cluster and not to a node."""
 
     def _remember(self, index: int, command: RememberCookie) -> Outcome:

@@ -9,7 +9,7 @@ from typing import Final
 from wampha.names.uri import EXACT
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.apply_histories import on_emptied
-from wampha.state.commands import BELOW, Command, Delete, Erase, Outcome, Owner
+from wampha.state.commands import BELOW, Command, Delete, Erase, Incarnation, Outcome
 from wampha.state.cookie_table import BINDING
 from wampha.state.event_table import Archive, erasure_mark
 from wampha.state.history import DROPS_MAX, History
@@ -23,7 +23,7 @@ class ErasureRules:
         self._apply_context: Final = context
         self.handlers: Final[Mapping[type[Command], Handler]] = {Erase: self._erase, Delete: self._erase}
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         """Do nothing, because no erasure belongs to a node."""
 
     def _erase(self, index: int, erase: Erase) -> Outcome:

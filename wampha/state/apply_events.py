@@ -1,7 +1,7 @@
 """Applies the commands that store retained events and event history, exactly once and in publishing order.
 
-Each `Keep` command holds a batch of events to store. A node numbers these commands from 1, and proposes the next one
-only after the previous one is applied. So it can safely repeat a command that may have been lost.
+Each `StoreBatch` command holds a batch of events to store. A node numbers these commands from 1, and proposes the next
+one only after the previous one is applied. So it can safely repeat a command that may have been lost.
 """
 
 from __future__ import annotations
@@ -14,148 +14,140 @@ from wampha.state import apply_histories
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.apply_inboxes import REFERENCES_PER_CHANGE, change_inbox
 from wampha.state.apply_jobs import full_queue
+from wampha.state.batch_notes import EarlyEvents
 from wampha.state.changes import EventsStored
 from wampha.state.commands import (
-    IN_TURN,
     Clear,
     Command,
-    Entrusted,
     Expire,
-    ExtendedEntrusted,
-    ExtendedKeep,
-    InboxKeep,
-    Keep,
+    ExtendedStoreBatch,
+    ExtendedStoreEvent,
+    HistorySpec,
+    InboxStoreBatch,
+    Incarnation,
     Outcome,
-    Owner,
     Posted,
-    Ring,
+    StoreBatch,
+    StoreEvent,
 )
 from wampha.state.event_table import EventTable, Handled
 from wampha.state.history import History
 from wampha.state.inbox_requests import InboxRequest
-from wampha.state.inbox_table import News
+from wampha.state.inbox_table import InboxChanges
 from wampha.state.stored_event import StoredEvent
-
-_DIGITS: Final = 4  # of a place in an entry
 
 
 class EventRules:
     def __init__(self, context: ApplyContext) -> None:
         self._apply_context: Final = context
         self.handlers: Final[Mapping[type[Command], Handler]] = dict.fromkeys(
-            (Keep, ExtendedKeep, InboxKeep), self._keep
+            (StoreBatch, ExtendedStoreBatch, InboxStoreBatch), self._store_batch
         )
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         """Forget the sequence number of a dead node's last request to store events. The stored events stay."""
         self._apply_context.tables.kept.handled.pop(owner, None)
 
-    def _keep(self, index: int, keep: Keep) -> Outcome:  # noqa: PLR0912 - helper calls would slow every stored event
+    def _store_batch(self, index: int, batch: StoreBatch) -> Outcome:  # noqa: PLR0912 - helper calls would slow every stored event
         context, kept = self._apply_context, self._apply_context.tables.kept
-        if keep.owner not in context.tables.up:
+        if batch.owner not in context.tables.up:
             return context.dead()
-        if keep.number != kept.handled_of(keep.owner).number + 1:
+        if batch.number != kept.handled_of(batch.owner).number + 1:
             context.counters.add("commands_stale")
             return Outcome.STALE
         refused, repeated, events, run = [], [], [], _Run(kept)
-        news = News() if type(keep) is InboxKeep else None
-        for place, item in enumerate(keep.wishes):
-            if type(item) is Entrusted:
+        inbox_changes = InboxChanges() if type(batch) is InboxStoreBatch else None
+        for place, item in enumerate(batch.requests):
+            if type(item) is StoreEvent:
                 event = StoredEvent(index, place, item.event)
-            elif not isinstance(item, Entrusted):
+            elif not isinstance(item, StoreEvent):
                 run.finish()
-                self._change(item, news)
+                self._change(item, inbox_changes)
                 continue
-            elif news is not None and type(item) is Posted and kept.is_of_former_holder(item):
+            elif inbox_changes is not None and type(item) is Posted and kept.is_of_former_holder(item):
                 refused.append(place)
                 continue
-            elif isinstance(item, ExtendedEntrusted):
+            elif isinstance(item, ExtendedStoreEvent):
                 is_job = apply_histories.is_job(item)
-                if item.key or is_job or item.rings != run.rings:
+                if item.key or is_job or item.specs != run.specs:
                     run.finish()
                 if item.key and (first := apply_histories.first_with_key(kept.in_realm(item.realm), item)):
                     repeated.append((place, first))
                     continue
                 event = apply_histories.stored_event(context, index, place, item)
-                if is_job and full_queue(kept.in_realm(item.realm), item.rings, event.event):
+                if is_job and full_queue(kept.in_realm(item.realm), item.specs, event.event):
                     refused.append(place)
                     continue
-            if item.retain and not kept.in_realm(item.realm).retain(event, keep.topics_max, keep.bytes_max):
+            if item.retain and not kept.in_realm(item.realm).retain(event, batch.topics_max, batch.bytes_max):
                 refused.append(place)
                 continue
-            if news is not None and type(item) is Posted and (table := kept.inboxes.get(item.realm)):
-                table.post(event, news, item)
-            if item.rings != run.rings or item.realm != run.realm:
+            if inbox_changes is not None and type(item) is Posted and (table := kept.inboxes.get(item.realm)):
+                table.post(event, inbox_changes, item)
+            if item.specs != run.specs or item.realm != run.realm:
                 run.begin(item)
             run.events.append(event)
             events.append((item.realm, event))
         run.finish()
-        handled = kept.handled[keep.owner] = Handled(keep.number, index, tuple(refused), tuple(repeated))
+        handled = kept.handled[batch.owner] = Handled(batch.number, index, tuple(refused), tuple(repeated))
         kept.last_index = index
-        context.unreported += news.work // REFERENCES_PER_CHANGE if news else 0
+        context.unreported += inbox_changes.work // REFERENCES_PER_CHANGE if inbox_changes else 0
+        early = EarlyEvents.of(batch).places
         context.changes.append(
-            EventsStored(index, keep.owner, keep.number, events, handled.refused, repeated, _early(keep), 0, news)
+            EventsStored(index, batch.owner, batch.number, events, handled.refused, repeated, early, 0, inbox_changes)
         )
         return Outcome.OK
 
-    def _change(self, request: Clear | Expire | InboxRequest, news: News | None) -> None:
+    def _change(self, request: Clear | Expire | InboxRequest, inbox_changes: InboxChanges | None) -> None:
         context = self._apply_context
         if isinstance(request, InboxRequest):
-            change_inbox(context.tables.kept, request, news or News())
+            change_inbox(context.tables.kept, request, inbox_changes or InboxChanges())
         elif isinstance(request, Expire):
             apply_histories.expire(context, request)
         else:  # the count limits the work per iteration
             context.unreported += context.tables.kept.in_realm(request.realm).clear(request.match, request.topic)
 
 
-def _early(keep: Keep) -> list[int]:
-    last = keep.wishes[-1] if keep.wishes else None
-    if not isinstance(last, Clear) or last.match != IN_TURN:
-        return []
-    return [int(place) for place in last.topic.split() if place.isascii() and place.isdigit() and len(place) <= _DIGITS]
-
-
 class _Run:
     """Consecutive events of one entry for the same histories. Adding them together is several times faster."""
 
-    __slots__ = ("_histories", "_kept", "events", "realm", "rings")
+    __slots__ = ("_histories", "_kept", "events", "realm", "specs")
 
     def __init__(self, kept: EventTable) -> None:
         self._kept: Final = kept
-        self._histories: list[tuple[History, Ring]] = []
+        self._histories: list[tuple[History, HistorySpec]] = []
         self.realm: str | None = None  # None between two runs
-        self.rings: tuple[Ring, ...] = ()
+        self.specs: tuple[HistorySpec, ...] = ()
         self.events: list[StoredEvent] = []
 
-    def begin(self, request: Entrusted) -> None:
+    def begin(self, request: StoreEvent) -> None:
         self.finish()
         in_realm = self._kept.in_realm
-        self._histories = [(in_realm(request.realm).history(ring.match, ring.topic), ring) for ring in request.rings]
-        self.realm, self.rings = request.realm, request.rings
+        self._histories = [(in_realm(request.realm).history(spec.match, spec.topic), spec) for spec in request.specs]
+        self.realm, self.specs = request.realm, request.specs
 
     def finish(self) -> None:
         """Add the collected events to their histories."""
         if self.events:
-            for history, ring in self._histories:
-                if history.events.size > ring.events_max:
-                    self._add_and_cut(history, ring, "limit")
-                elif history.bytes > ring.bytes_max + history.slack_bytes:
-                    self._add_and_cut(history, ring, "bytes_max")
+            for history, spec in self._histories:
+                if history.events.size > spec.events_max:
+                    self._add_and_cut(history, spec, "limit")
+                elif history.bytes > spec.bytes_max + history.slack_bytes:
+                    self._add_and_cut(history, spec, "bytes_max")
                 else:
-                    history.add_all(self.events, ring)
+                    history.add_all(self.events, spec)
                 if history.topic_cuts:
-                    self._note_cut(ring, "topic_limit", history.topic_cuts)
+                    self._note_cut(spec, "topic_limit", history.topic_cuts)
                     history.topic_cuts = 0
             self.realm, self.events = None, []
 
-    def _add_and_cut(self, history: History, ring: Ring, setting: str) -> None:
+    def _add_and_cut(self, history: History, spec: HistorySpec, setting: str) -> None:
         """Add the events to a history that already exceeds a limit, which therefore was lowered."""
         former_size = history.events.size
-        history.add_all(self.events, ring)
+        history.add_all(self.events, spec)
         shrunk = former_size - history.events.size - history.topic_cuts
         if shrunk > 0 or not history.topic_cuts:
-            self._note_cut(ring, setting, max(1, shrunk))  # many small events may have replaced one larger event
+            self._note_cut(spec, setting, max(1, shrunk))  # many small events may have replaced one larger event
 
-    def _note_cut(self, ring: Ring, setting: str, count: int) -> None:
+    def _note_cut(self, spec: HistorySpec, setting: str, count: int) -> None:
         assert self.realm is not None
-        self._kept.cuts[Cut(self.realm, f"history {ring.match} {ring.topic}", setting)] += count
+        self._kept.cuts[Cut(self.realm, f"history {spec.match} {spec.topic}", setting)] += count

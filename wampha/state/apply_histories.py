@@ -16,12 +16,12 @@ from wampha.state.commands import (
     SINCE,
     Command,
     DeclareOrdered,
-    Entrusted,
     Expire,
-    ExtendedEntrusted,
+    ExtendedStoreEvent,
+    Incarnation,
     KeptEvent,
     Outcome,
-    Owner,
+    StoreEvent,
 )
 from wampha.state.event_table import Archive, EventTable
 from wampha.state.history import DROPS_MAX
@@ -41,7 +41,7 @@ class OrderingRules:
         self._apply_context: Final = context
         self.handlers: Final[Mapping[type[Command], Handler]] = {DeclareOrdered: self._declare}
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         self._apply_context.tables.kept.ordering.declared.pop(owner, None)
 
     def _declare(self, index: int, command: DeclareOrdered) -> Outcome:
@@ -64,35 +64,35 @@ class OrderingRules:
         return Outcome.OK
 
 
-def first_with_key(archive: Archive, request: ExtendedEntrusted) -> int:
+def first_with_key(archive: Archive, request: ExtendedStoreEvent) -> int:
     """Return the publication id of the stored event with the request's key, or 0 if there is none."""
     if not request.key:
         return 0
-    for ring in request.rings:
-        if ring.match == JOBS:
+    for spec in request.specs:
+        if spec.match == JOBS:
             matches: tuple[str, ...] = (JOBS, FAILED_JOBS, JOB_KEYS)
-        elif ring.ordered:
-            matches = (ring.match,)
+        elif spec.ordered:
+            matches = (spec.match,)
         else:
             continue
         for match in matches:
-            history = archive.histories.get((match, ring.topic))
+            history = archive.histories.get((match, spec.topic))
             if history is not None and (first := history.keys.get(request.key)):
                 return first
     return 0
 
 
-def stored_event(context: ApplyContext, index: int, place: int, request: ExtendedEntrusted) -> StoredEvent:
+def stored_event(context: ApplyContext, index: int, place: int, request: ExtendedStoreEvent) -> StoredEvent:
     """Return the event to store. If it enters an ordered history, number it, and make that history record losses."""
     kept = context.tables.kept
     is_ordered = False
-    for ring in request.rings:
-        if ring.ordered:
+    for spec in request.specs:
+        if spec.ordered:
             is_ordered = True
-            history = kept.in_realm(request.realm).history(ring.match, ring.topic)
+            history = kept.in_realm(request.realm).history(spec.match, spec.topic)
             if history.losses is None:
-                history.losses = Losses(ring.bytes_max, kept.ordering.floor, kept.ordering.floor)
-            history.losses.bytes_max = ring.bytes_max
+                history.losses = Losses(spec.bytes_max, kept.ordering.floor, kept.ordering.floor)
+            history.losses.bytes_max = spec.bytes_max
     if not is_ordered:
         return StoredEvent(index, place, request.event, request.key if is_job(request) else b"")
     position = position_at(index, place)
@@ -101,9 +101,9 @@ def stored_event(context: ApplyContext, index: int, place: int, request: Extende
     )
 
 
-def is_job(request: Entrusted) -> bool:
+def is_job(request: StoreEvent) -> bool:
     """Return True if the event enters a job queue. The queues come last among its histories."""
-    return bool(request.rings) and request.rings[-1].match == JOBS
+    return bool(request.specs) and request.specs[-1].match == JOBS
 
 
 def with_detail(event: KeptEvent, name: str, value: object, **fields: int) -> KeptEvent:

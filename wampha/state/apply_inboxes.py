@@ -8,10 +8,10 @@ from operator import attrgetter
 from typing import Final
 
 from wampha.state.apply_context import ApplyContext, Handler
-from wampha.state.commands import Command, ExtendInboxes, Outcome, Owner, Posted, UseInboxes, version_of
+from wampha.state.commands import Command, ExtendInboxes, Incarnation, Outcome, Posted, UseInboxes, version_of
 from wampha.state.event_table import EventTable
 from wampha.state.inbox_requests import Close, InboxRequest, Open, Save, Trim
-from wampha.state.inbox_table import DROPPING_COST, FREEING_COST, InboxTable, News
+from wampha.state.inbox_table import DROPPING_COST, FREEING_COST, InboxChanges, InboxTable
 from wampha.state.stored_event import OVERHEAD_BYTES, weight
 
 REFERENCES_PER_CHANGE: Final = 20  # they take about as long as one `Change`
@@ -24,7 +24,7 @@ class InboxRules:
         self._apply_context: Final = context
         self.handlers: Final[Mapping[type[Command], Handler]] = {UseInboxes: self._use, ExtendInboxes: self._use}
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         """Do nothing, because no inbox belongs to a node."""
 
     def _use(self, index: int, command: UseInboxes) -> Outcome:
@@ -35,7 +35,7 @@ class InboxRules:
 
 
 def cost_of(kept: EventTable, request: InboxRequest | Posted) -> int:
-    """Estimate the `News.work` of a request. For an event, add the bytes of the names that it has."""
+    """Estimate the `InboxChanges.work` of a request. For an event, add the bytes of the names that it has."""
     table = kept.inboxes.get(request.realm)
     if isinstance(request, Posted):
         return len(" ".join((request.inbox, *request.names)).encode()) + (_posting_cost(table, request) if table else 0)
@@ -59,11 +59,11 @@ def _posting_cost(table: InboxTable, request: Posted) -> int:
     return cost
 
 
-def change_inbox(kept: EventTable, request: InboxRequest, news: News) -> None:
+def change_inbox(kept: EventTable, request: InboxRequest, changes: InboxChanges) -> None:
     """Apply a request. A realm has a table only while it has inboxes."""
     if isinstance(request, Open) and request.realm not in kept.inboxes:
         kept.inboxes[request.realm] = InboxTable(request.realm, request.limits)
     if (table := kept.inboxes.get(request.realm)) is not None:
-        table.apply(request, news)
+        table.apply(request, changes)
         if not table.inboxes:
             del kept.inboxes[request.realm]

@@ -10,7 +10,18 @@ from typing import Final
 
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.apply_histories import with_detail
-from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, SINCE, Command, KeptEvent, MoveJobs, Outcome, Owner, Ring
+from wampha.state.commands import (
+    FAILED_JOBS,
+    JOB_KEYS,
+    JOBS,
+    SINCE,
+    Command,
+    HistorySpec,
+    Incarnation,
+    KeptEvent,
+    MoveJobs,
+    Outcome,
+)
 from wampha.state.event_table import Archive, EventTable
 from wampha.state.history import History
 from wampha.state.stored_event import LAST, StoredEvent, weight
@@ -24,7 +35,7 @@ class JobRules:
         self._apply_context: Final = context
         self.handlers: Final[Mapping[type[Command], Handler]] = {MoveJobs: self._move}
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         """Do nothing, because no job belongs to a node."""
 
     def _move(self, index: int, move: MoveJobs) -> Outcome:
@@ -74,9 +85,9 @@ def queue_bytes(archive: Archive, queue: str) -> int:
     return (jobs.bytes if jobs else 0) + (failed.bytes if failed else 0)
 
 
-def full_queue(archive: Archive, rings: tuple[Ring, ...], event: KeptEvent) -> Ring | None:
-    """Return the first queue among `rings` that has no room for the event."""
-    for ring in rings:
-        if ring.match == JOBS and queue_bytes(archive, ring.topic) + weight(event) > ring.bytes_max:
-            return ring
+def full_queue(archive: Archive, specs: tuple[HistorySpec, ...], event: KeptEvent) -> HistorySpec | None:
+    """Return the first queue among `specs` that has no room for the event."""
+    for spec in specs:
+        if spec.match == JOBS and queue_bytes(archive, spec.topic) + weight(event) > spec.bytes_max:
+            return spec
     return None

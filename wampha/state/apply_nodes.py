@@ -12,7 +12,7 @@ from wampha.names.workers import node_of
 from wampha.state.apply_context import ApplyContext, Handler, RowRules
 from wampha.state.apply_testaments import store_due
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
-from wampha.state.commands import KEYS_SINCE, Command, Down, Lead, Leave, Outcome, Owner, Up
+from wampha.state.commands import KEYS_SINCE, Command, Down, Incarnation, Lead, Leave, Outcome, Up
 from wampha.state.tables import DEAD_MAX, NodeRow
 
 
@@ -79,7 +79,7 @@ class NodeRules:
     def _leave(self, index: int, leave: Leave) -> Outcome:
         return self._end(index, leave.owner, "left")
 
-    def _end(self, index: int, owner: Owner, reason: str) -> Outcome:
+    def _end(self, index: int, owner: Incarnation, reason: str) -> Outcome:
         if owner not in self._apply_context.tables.up:
             return self._apply_context.dead()
         first = len(self._apply_context.changes)
@@ -87,11 +87,11 @@ class NodeRules:
         self._store_testaments(index, owner, first)
         return Outcome.OK
 
-    def _store_testaments(self, index: int, owner: Owner, first: int) -> None:
+    def _store_testaments(self, index: int, owner: Incarnation, first: int) -> None:
         if self._apply_context.tables.newest >= KEYS_SINCE:
             store_due(self._apply_context, index, owner, first)
 
-    def _remove_node(self, index: int, owner: Owner, reason: str) -> None:
+    def _remove_node(self, index: int, owner: Incarnation, reason: str) -> None:
         """Remove the incarnation from all tables, and mark it as dead so it cannot return (protocol rule 28)."""
         self._apply_context.index = index
         for rows in self._owned:
@@ -101,7 +101,7 @@ class NodeRules:
         self._remember_dead(owner.incarnation)
         self._apply_context.changes.append(NodeGone(owner, reason, self._other_worker_is_up(owner)))
 
-    def _other_worker_is_up(self, owner: Owner) -> bool:
+    def _other_worker_is_up(self, owner: Incarnation) -> bool:
         """Return True if another worker of the same node is up. Other incarnations of this worker do not count."""
         node = node_of(owner.name)
         names = {each.name for each in self._apply_context.tables.up} - {owner.name}

@@ -13,7 +13,7 @@ import msgspec
 from wampha.names.uri import MATCHES
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.changes import RegistrationAdded, RegistrationRemoved
-from wampha.state.commands import AddRegistration, Command, Outcome, Owner, RemoveRegistration
+from wampha.state.commands import AddRegistration, Command, Incarnation, Outcome, RemoveRegistration
 from wampha.state.tables import Callee, Registration
 from wampha.state.vacancies import Loss
 
@@ -42,7 +42,7 @@ class RegistrationRules:
             RemoveRegistration: self._remove,
         }
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         """Remove all callees of the node `owner`, which died or left. Delete the registrations that have no others.
 
         Those are deleted in bulk, because there can be many.
@@ -115,7 +115,7 @@ class RegistrationRules:
             return Outcome.CONFLICT
         return Outcome.FULL if len(existing.callees) >= CALLEES_MAX else None
 
-    def _move(self, index: int, existing: Registration | None, add: AddRegistration, former: Owner) -> Outcome:
+    def _move(self, index: int, existing: Registration | None, add: AddRegistration, former: Incarnation) -> Outcome:
         """Move a callee from the node `former` to the node where its session was resumed. It becomes the last callee.
 
         One log entry both removes and adds the callee, so no node sees the registration without it.

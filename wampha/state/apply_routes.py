@@ -11,7 +11,7 @@ from typing import Final
 from wampha.names.uri import MATCHES
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.changes import RouteAdded, RouteRemoved, RoutesRemoved
-from wampha.state.commands import AddRoute, Command, Outcome, Owner, RemoveRoute
+from wampha.state.commands import AddRoute, Command, Incarnation, Outcome, RemoveRoute
 from wampha.state.tables import Route
 
 _OK: Final = Outcome.OK
@@ -22,7 +22,7 @@ class RouteRules:
         self._apply_context: Final = context
         self.handlers: Final[Mapping[type[Command], Handler]] = {AddRoute: self._on_add, RemoveRoute: self._on_remove}
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         context = self._apply_context
         tables = context.tables
         is_own = context.local_name in (None, owner.name)
@@ -109,7 +109,7 @@ class RouteRules:
             context.tables.remove_route_owner(owner, (route,))
 
 
-def _all_removed(routes: list[Route], owner: Owner, place: int) -> Iterator[RouteRemoved]:
+def _all_removed(routes: list[Route], owner: Incarnation, place: int) -> Iterator[RouteRemoved]:
     """Yield the changes for a dead node's `SoleRoutes`, oldest first. Each route is freed when its turn comes."""
     routes.sort(key=attrgetter("id"), reverse=True)
     while routes:
@@ -117,7 +117,7 @@ def _all_removed(routes: list[Route], owner: Owner, place: int) -> Iterator[Rout
         yield RouteRemoved(owner, route.realm, route.match, route.topic, route.id, 0, True, route.id + place)
 
 
-def _removed(route: Route, owner: Owner, session: int) -> RouteRemoved:
+def _removed(route: Route, owner: Incarnation, session: int) -> RouteRemoved:
     """Build the change that says the node `owner` no longer subscribes to `route`. Call this before removing it.
 
     `session` was that node's last subscriber, or 0 if the node died.

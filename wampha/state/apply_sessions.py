@@ -27,7 +27,7 @@ from wampha.state.changes import (
     SubscriberChanged,
     TestamentsDue,
 )
-from wampha.state.commands import KEYS_SINCE, Command, ExtendedReport, Outcome, Owner, Report, SetTime
+from wampha.state.commands import KEYS_SINCE, Command, ExtendedReport, Incarnation, Outcome, Report, SetTime
 from wampha.state.session_table import NOTHING, LostSession, SessionRow, SessionTable, Terms
 from wampha.state.session_updates import (
     AUTHID,
@@ -87,7 +87,7 @@ class SessionRules:
     def _session_table(self) -> SessionTable:
         return self._apply_context.tables.session_table
 
-    def remove_node(self, owner: Owner) -> None:
+    def remove_node(self, owner: Incarnation) -> None:
         """End all sessions of a dead incarnation (protocol rule 28). Remember the resumable ones for a later resume."""
         table = self._session_table
         rows = table.owned(owner)

@@ -16,8 +16,8 @@ from wampha.names.uri import EXACT
 from wampha.state.apply_context import ApplyContext
 from wampha.state.apply_inboxes import REFERENCES_PER_CHANGE
 from wampha.state.changes import Change, EventsStored, SessionLeft, TestamentsDue
-from wampha.state.commands import Clear, Entrusted, KeptEvent, Owner, Posted
-from wampha.state.inbox_table import InboxTable, News
+from wampha.state.commands import Clear, Incarnation, KeptEvent, Posted, StoreEvent
+from wampha.state.inbox_table import InboxChanges, InboxTable
 from wampha.state.session_table import Terms
 from wampha.state.session_updates import CLEAR, EVERYBODY, Testament
 from wampha.state.stored_event import StoredEvent
@@ -28,7 +28,7 @@ _DUE: Final = (SessionLeft, TestamentsDue)
 _pack: Final = msgspec.msgpack.Encoder().encode
 
 
-def store_due(context: ApplyContext, index: int, owner: Owner, first: int) -> None:
+def store_due(context: ApplyContext, index: int, owner: Incarnation, first: int) -> None:
     """Store the testaments that the log entry `index` of the node `owner` has made due.
 
     The entry's changes start at position `first` of `context.changes`. The stored events go in front of them, so that
@@ -37,10 +37,10 @@ def store_due(context: ApplyContext, index: int, owner: Owner, first: int) -> No
     changes = context.changes
     tables = context.tables
     events: list[tuple[str, StoredEvent]] = []
-    effects: list[Entrusted | Clear] = []
+    effects: list[StoreEvent | Clear] = []
     refused = []
     report = 0
-    news = News()
+    inbox_changes = InboxChanges()
     for position in range(first, len(changes)):
         change = changes[position]
         if not isinstance(change, _DUE) or not _takes_log(change):
@@ -58,12 +58,14 @@ def store_due(context: ApplyContext, index: int, owner: Owner, first: int) -> No
                     refused.append(stored.place)
             inboxes = tables.kept.inboxes.get(realm)
             if inboxes and testament.details.get("_acknowledge") is True:
-                _post(inboxes, stored, news, effects)
+                _post(inboxes, stored, inbox_changes, effects)
     if events:
         tables.kept.last_index = index
         tables.kept.by_testaments = tuple(effects)
-        changes.insert(first, EventsStored(index, owner, 0, events, tuple(refused), report=report, news=news))
-        context.unreported += news.work // REFERENCES_PER_CHANGE
+        changes.insert(
+            first, EventsStored(index, owner, 0, events, tuple(refused), report=report, inbox_changes=inbox_changes)
+        )
+        context.unreported += inbox_changes.work // REFERENCES_PER_CHANGE
 
 
 def is_silent(change: SessionLeft | TestamentsDue) -> bool:
@@ -86,22 +88,24 @@ def _takes_log(change: SessionLeft | TestamentsDue) -> bool:
     return bool(change.member.key) or any(each.is_retained for each in change.testaments)
 
 
-def _post(table: InboxTable, stored: StoredEvent, news: News, effects: list[Entrusted | Clear]) -> None:
+def _post(
+    table: InboxTable, stored: StoredEvent, inbox_changes: InboxChanges, effects: list[StoreEvent | Clear]
+) -> None:
     """Append a testament to the matching inboxes, and add that change to `effects` (protocol rule 225)."""
     matches = table.index.match(stored.event.topic)
     if not matches:
         return
-    if news.references < REFERENCES_MAX:
-        table.post(stored, news)
+    if inbox_changes.references < REFERENCES_MAX:
+        table.post(stored, inbox_changes)
         effects.append(Posted(table.realm, stored.event, False, ()))
     else:
         first_inbox = next(iter(matches[0]))
         count = sum(len(inboxes) for inboxes in matches)
-        news.dropped.append((table.realm, first_inbox, count, "too_many_wills"))
+        inbox_changes.dropped.append((table.realm, first_inbox, count, "too_many_wills"))
 
 
 def _retain(
-    tables: Tables, realm: str, stored: StoredEvent, testament: Testament, effects: list[Entrusted | Clear]
+    tables: Tables, realm: str, stored: StoredEvent, testament: Testament, effects: list[StoreEvent | Clear]
 ) -> bool:
     """Change the topic's retained events, and add that change to `effects`. Return False if the realm has no room.
 
@@ -121,7 +125,7 @@ def _retain(
         return True
     bytes_max = terms.bytes_max + archive.large_bytes  # a standalone node's large events have a budget of their own
     if archive.retain(stored, terms.topics_max, bytes_max):
-        effects.append(Entrusted(realm, event, True, ()))
+        effects.append(StoreEvent(realm, event, True, ()))
         return True
     if not event.lists:  # an event for all receivers would have replaced the others
         clear_topic()

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from wampha.state.commands import Owner
-from wampha.state.inbox_table import News
+from wampha.state.commands import Incarnation
+from wampha.state.inbox_table import InboxChanges
 from wampha.state.session_table import LostSession, SessionRow
 from wampha.state.session_updates import Kill, Testament
 from wampha.state.stored_event import StoredEvent
@@ -24,14 +24,14 @@ class LeaderChanged(Change, frozen=True, gc=False):
 
 
 class NodeUp(Change, frozen=True, gc=False):
-    owner: Owner
+    owner: Incarnation
     other_worker_up: bool = False  # another worker of the same node was already up
 
 
 class NodeGone(Change, frozen=True, gc=False):
     """A node left the cluster or died. The changes that remove its sessions, routes and registrations come first."""
 
-    owner: Owner
+    owner: Incarnation
     reason: str  # "down", "left" or "succeeded"
     other_worker_up: bool = False  # another worker of the same node is still up
 
@@ -39,7 +39,7 @@ class NodeGone(Change, frozen=True, gc=False):
 class RouteAdded(Change, frozen=True, gc=False):
     """A node got its first subscriber for a topic."""
 
-    owner: Owner
+    owner: Incarnation
     realm: str
     match: str
     topic: str
@@ -51,7 +51,7 @@ class RouteAdded(Change, frozen=True, gc=False):
 class RouteRemoved(Change, frozen=True, gc=False):
     """A node lost its last subscriber for a topic, or died."""
 
-    owner: Owner
+    owner: Incarnation
     realm: str
     match: str
     topic: str
@@ -64,13 +64,13 @@ class RouteRemoved(Change, frozen=True, gc=False):
 class RoutesRemoved(Change, frozen=True, gc=False):
     """Another node died with routes in this realm. There may be very many, so its one reader creates their changes."""
 
-    owner: Owner
+    owner: Incarnation
     realm: str
     changes: Iterator[RouteRemoved]  # oldest route first
 
 
 class RegistrationAdded(Change, frozen=True, gc=False):
-    owner: Owner
+    owner: Incarnation
     realm: str
     match: str
     procedure: str
@@ -83,7 +83,7 @@ class RegistrationAdded(Change, frozen=True, gc=False):
 
 
 class RegistrationRemoved(Change, frozen=True, gc=False):
-    owner: Owner
+    owner: Incarnation
     realm: str
     match: str
     procedure: str
@@ -117,7 +117,7 @@ class SessionsLeft(Change, frozen=True, gc=False):
 class SessionIdTaken(Change, frozen=True, gc=False):
     """A new session's id is already in use. The node `owner`, where the new session has joined, must end it."""
 
-    owner: Owner
+    owner: Incarnation
     session: int
 
 
@@ -136,7 +136,7 @@ class SessionsMatched(Change, frozen=True, gc=False):
     `place` is the request's position in its batch of session updates (`Report`).
     """
 
-    owner: Owner
+    owner: Incarnation
     report: int
     place: int
     sessions: tuple[int, ...]
@@ -151,14 +151,14 @@ class EventsStored(Change, frozen=True, gc=False):
     """
 
     index: int  # of the log entry
-    owner: Owner
+    owner: Incarnation
     number: int
     events: Sequence[tuple[str, StoredEvent]]  # (realm, event as stored); EVENT and PUBLISHED take its publication id
     refused: tuple[int, ...] = ()  # the places of events that exceeded the realm's limits
     repeated: Sequence[tuple[int, int]] = ()  # (place, publication id) of events that were already stored with that id
     early: Sequence[int] = ()  # the places of events that must wait for their turn (protocol rule 109)
     report: int = 0  # the number of the report in which the node `owner` has ended the testaments' sessions
-    news: News | None = None  # if the entry may have changed inboxes
+    inbox_changes: InboxChanges | None = None  # if the entry may have changed inboxes
 
 
 class CookieForgotten(Change, frozen=True, gc=False):
@@ -174,7 +174,7 @@ class OrderingChanged(Change, frozen=True, gc=False):
 class SubscriberChanged(Change, frozen=True, gc=False):
     """A session joined or left an existing subscription. Reported only while a client wants those meta events."""
 
-    owner: Owner
+    owner: Incarnation
     realm: str
     session: int
     subscription: int

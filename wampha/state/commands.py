@@ -17,7 +17,7 @@ from wampha.state.inbox_requests import AnyInboxRequest
 from wampha.state.session_updates import AnyFact, Claim
 
 
-class Owner(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
+class Incarnation(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
     """A run (incarnation) of a node: its name, and a random id that changes when it restarts or rejoins.
 
     In the replicated tables, it owns the sessions, subscriptions and registrations of that node's clients.
@@ -41,7 +41,7 @@ class Lead(Command, frozen=True, gc=False, tag=1):
 class Up(Command, frozen=True, gc=False, tag=2):
     """Adds a node to the cluster, and declares its earlier runs (incarnations) in `succeeds` dead (rule 25)."""
 
-    owner: Owner
+    owner: Incarnation
     succeeds: tuple[int, ...]
     address: str  # host:port of its peer listener
     version: str
@@ -51,20 +51,20 @@ class Up(Command, frozen=True, gc=False, tag=2):
 class Down(Command, frozen=True, gc=False, tag=3):
     """The leader's command that declares the node `owner` dead. It is valid only in `term` (protocol rule 26)."""
 
-    owner: Owner
+    owner: Incarnation
     term: int
 
 
 class Leave(Command, frozen=True, gc=False, tag=4):
     """Removes a node that is shutting down cleanly from the cluster (protocol rule 5)."""
 
-    owner: Owner
+    owner: Incarnation
 
 
 class AddRoute(Command, frozen=True, gc=False, tag=5):
     """Records that the node `owner` has at least one subscriber for (realm, match, topic)."""
 
-    owner: Owner
+    owner: Incarnation
     number: int
     realm: str
     match: str
@@ -76,7 +76,7 @@ class AddRoute(Command, frozen=True, gc=False, tag=5):
 class RemoveRoute(Command, frozen=True, gc=False, tag=6):
     """Records that the node `owner` has lost its last subscriber for (realm, match, topic)."""
 
-    owner: Owner
+    owner: Incarnation
     number: int
     realm: str
     match: str
@@ -91,7 +91,7 @@ class AddRegistration(Command, frozen=True, gc=False, tag=7):
     it only checks that the session is still a callee of the registration with that id.
     """
 
-    owner: Owner
+    owner: Incarnation
     number: int
     realm: str
     match: str
@@ -103,13 +103,13 @@ class AddRegistration(Command, frozen=True, gc=False, tag=7):
     repeatable: bool = False  # a call may be retried at another callee if this one is lost
     force: bool = False  # remove all other callees
     renews: int = 0  # the id of an acknowledged registration; the command then only confirms it (rule 37)
-    takes: Owner | None = None  # the session's previous node, whose callee row moves here and keeps its id
+    takes: Incarnation | None = None  # the session's previous node, whose callee row moves here and keeps its id
 
 
 class RemoveRegistration(Command, frozen=True, gc=False, tag=8):
     """Removes a session of the node `owner` from the callees of (realm, match, procedure)."""
 
-    owner: Owner
+    owner: Incarnation
     number: int
     realm: str
     match: str
@@ -120,7 +120,7 @@ class RemoveRegistration(Command, frozen=True, gc=False, tag=8):
 class Report(Command, frozen=True, gc=False, tag=9):
     """A batch of one node's session updates, such as joins and leaves. Each run of a node starts with batch 1."""
 
-    owner: Owner
+    owner: Incarnation
     number: int
     facts: tuple[AnyFact, ...]
 
@@ -133,7 +133,7 @@ class ExtendedReport(Report, frozen=True, gc=False, tag=18):
 
     facts: tuple[AnyFact | Claim, ...]  # type: ignore[assignment]  # read by one handler
     time_ms: int  # the cluster's time at the proposer (protocol rule 280)
-    topics_max: int  # as in `Keep`
+    topics_max: int  # as in `StoreBatch`
     bytes_max: int
 
 
@@ -158,7 +158,7 @@ class KeptEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
     data: bytes
 
 
-class Ring(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class HistorySpec(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Identifies an event history by its configured topic pattern, and gives its limits in events and bytes."""
 
     match: str
@@ -167,7 +167,7 @@ class Ring(msgspec.Struct, frozen=True, array_like=True, gc=False):
     bytes_max: int
 
 
-class ExtendedRing(Ring, frozen=True, gc=False):
+class ExtendedHistorySpec(HistorySpec, frozen=True, gc=False):
     """An event history with the settings that need version 3 of the commands."""
 
     ordered: bool = False  # its events are numbered by their position in the log (protocol rule 110)
@@ -175,31 +175,31 @@ class ExtendedRing(Ring, frozen=True, gc=False):
     age_ms: int = 0  # 0 for no limit; `Expire` enforces it
 
     @staticmethod
-    def of(ring: Ring) -> ExtendedRing:
-        return ring if type(ring) is ExtendedRing else ExtendedRing(*msgspec.structs.astuple(ring))
+    def of(spec: HistorySpec) -> ExtendedHistorySpec:
+        return spec if type(spec) is ExtendedHistorySpec else ExtendedHistorySpec(*msgspec.structs.astuple(spec))
 
 
-class Entrusted(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """A request to store an event: as its topic's retained event if `retain` is set, and in the histories `rings`."""
+class StoreEvent(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
+    """A request to store an event: as its topic's retained event if `retain` is set, and in the histories `specs`."""
 
     realm: str
     event: KeptEvent
     retain: bool
-    rings: tuple[Ring, ...]
+    specs: tuple[HistorySpec, ...]
 
 
-class ExtendedEntrusted(Entrusted, frozen=True, gc=False, tag=4):
-    """A request to store an event in histories of which at least one has the settings of `ExtendedRing`.
+class ExtendedStoreEvent(StoreEvent, frozen=True, gc=False, tag=4):
+    """A request to store an event in histories of which at least one has the settings of `ExtendedHistorySpec`.
 
     `key` is a digest of the publisher's identity, the topic and the publisher's key, or empty. If an ordered history or
-    a job queue in `rings` has an event with this key, the request has no effect (protocol rules 115, 321).
+    a job queue in `specs` has an event with this key, the request has no effect (protocol rules 115, 321).
     """
 
-    rings: tuple[ExtendedRing, ...]
+    specs: tuple[ExtendedHistorySpec, ...]
     key: bytes = b""
 
 
-class Posted(ExtendedEntrusted, frozen=True, gc=False, tag=6):
+class Posted(ExtendedStoreEvent, frozen=True, gc=False, tag=6):
     """A request that also appends its event to the matching inboxes (protocol rule 222).
 
     With a `receipt`, it is refused if another session than the publisher holds `inbox`. Otherwise that inbox gets it.
@@ -221,18 +221,10 @@ class Expire(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=5):
     events_max: int
 
 
-OLDEST_LARGE: Final = "oldest large "
-IN_TURN: Final = "in turn"
-
-
 class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
     """A request to delete the retained events of all topics that match a pattern.
 
-    If `match` starts with `OLDEST_LARGE`, delete only the oldest large event of the history with that pattern instead.
-    Only a standalone node requests that. An earlier release that reads its journal ignores the request.
-
-    If `match` is `IN_TURN`, delete nothing, as all releases do. `topic` then lists, with spaces, the places of the
-    batch's events that started before their turn (protocol rule 109).
+    All releases ignore it if they don't know the match policy. The requests of `batch_notes.py` are encoded that way.
     """
 
     realm: str
@@ -240,34 +232,34 @@ class Clear(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
     topic: str
 
 
-class Keep(Command, frozen=True, gc=False, tag=10):
-    """A batch of one node's requests (`wishes`) to store or delete events.
+class StoreBatch(Command, frozen=True, gc=False, tag=10):
+    """A batch of one node's requests to store or delete events.
 
     Each run of a node numbers its batches from 1. `topics_max` and `bytes_max` limit the retained events per realm; an
     event that would exceed them is not stored. The command carries them so that all nodes apply the same limits.
     """
 
-    owner: Owner
+    owner: Incarnation
     number: int
     topics_max: int
     bytes_max: int
-    wishes: tuple[Entrusted | Clear, ...]
+    requests: tuple[StoreEvent | Clear, ...]
 
 
-class ExtendedKeep(Keep, frozen=True, gc=False, tag=16):
-    """A `Keep` with requests that need version 3. It shares the numbers of `Keep`."""
+class ExtendedStoreBatch(StoreBatch, frozen=True, gc=False, tag=16):
+    """A `StoreBatch` with requests that need version 3. It shares the numbers of `StoreBatch`."""
 
-    wishes: tuple[Entrusted | Clear | ExtendedEntrusted | Expire, ...]  # type: ignore[assignment]  # read by one handler
+    requests: tuple[StoreEvent | Clear | ExtendedStoreEvent | Expire, ...]  # type: ignore[assignment]  # read by one handler
 
 
-class InboxKeep(Keep, frozen=True, gc=False, tag=20):
-    """A `Keep` with requests for inboxes. It shares the numbers of `Keep`."""
+class InboxStoreBatch(StoreBatch, frozen=True, gc=False, tag=20):
+    """A `StoreBatch` with requests for inboxes. It shares the numbers of `StoreBatch`."""
 
-    wishes: tuple[Entrusted | Clear | ExtendedEntrusted | Expire | Posted | AnyInboxRequest, ...]  # type: ignore[assignment]  # as above
+    requests: tuple[StoreEvent | Clear | ExtendedStoreEvent | Expire | Posted | AnyInboxRequest, ...]  # type: ignore[assignment]  # as above
 
 
 class UseInboxes(Command, frozen=True, gc=False, tag=21):
-    """Precedes a log's first `InboxKeep`, so that no node of an older release can join before that is applied."""
+    """Precedes a log's first `InboxStoreBatch`, so that no node of an older release can join before that is applied."""
 
     epoch: int  # a random number; the first one in a log counts
 
@@ -282,7 +274,7 @@ class DeclareOrdered(Command, frozen=True, gc=False, tag=17):
     A node's declaration with the highest `number` counts. The first declaration in a log also sets the epoch.
     """
 
-    owner: Owner
+    owner: Incarnation
     number: int
     histories: tuple[bytes, ...]  # digests of their realms and patterns
     epoch: str
@@ -296,7 +288,7 @@ class Erase(Command, frozen=True, gc=False, tag=14):
     deletes only a limited number of cookies, or of a topic's events.
     """
 
-    owner: Owner
+    owner: Incarnation
     realm: str
     match: str
     topic: str
@@ -323,7 +315,7 @@ JobRow = tuple[int, int, int, str]  # a job's log index, place and publication i
 class MoveJobs(Command, frozen=True, gc=False, tag=23):
     """Moves jobs between two histories of a queue, or without a `target` deletes them. It skips those that are gone."""
 
-    owner: Owner
+    owner: Incarnation
     realm: str
     queue: str
     source: str
@@ -346,7 +338,7 @@ class RememberCookie(Command, frozen=True, gc=False, tag=11):
     Above `cookies_max` cookies in all, or 32 for one identity, the oldest is dropped.
     """
 
-    owner: Owner
+    owner: Incarnation
     digest: bytes
     identity: Identity
     periods: int  # the cookie's lifetime, in units of `cookie_table.PERIOD_S`
@@ -356,7 +348,7 @@ class RememberCookie(Command, frozen=True, gc=False, tag=11):
 class ForgetCookie(Command, frozen=True, gc=False, tag=12):
     """Invalidates a cookie at logout, even if its `RememberCookie` has not been applied yet."""
 
-    owner: Owner
+    owner: Incarnation
     digest: bytes
     identity: Identity
     periods: int
@@ -370,7 +362,7 @@ class EndPeriod(Command, frozen=True, gc=False, tag=13):
     command has no effect.
     """
 
-    owner: Owner
+    owner: Incarnation
     period: int
 
 
@@ -403,12 +395,12 @@ SINCE: Final[dict[type[Command], int]] = {
     RememberCookie: 2,
     ForgetCookie: 2,
     EndPeriod: 2,
-    ExtendedKeep: 3,
+    ExtendedStoreBatch: 3,
     DeclareOrdered: 3,
     Erase: 3,
     ExtendedReport: KEYS_SINCE,
     SetTime: KEYS_SINCE,
-    InboxKeep: INBOXES_SINCE,
+    InboxStoreBatch: INBOXES_SINCE,
     UseInboxes: INBOXES_SINCE,
     ExtendInboxes: EXTENDED_INBOXES_SINCE,
     Delete: 6,
@@ -426,16 +418,16 @@ _DECODER: Final[msgspec.msgpack.Decoder[Any]] = msgspec.msgpack.Decoder(
     | AddRegistration
     | RemoveRegistration
     | Report
-    | Keep
+    | StoreBatch
     | RememberCookie
     | ForgetCookie
     | EndPeriod
-    | ExtendedKeep
+    | ExtendedStoreBatch
     | DeclareOrdered
     | Erase
     | ExtendedReport
     | SetTime
-    | InboxKeep
+    | InboxStoreBatch
     | UseInboxes
     | ExtendInboxes
     | Delete

@@ -15,16 +15,16 @@ import msgspec
 
 from wampha.metrics import Cut
 from wampha.names.uri import MATCHES
+from wampha.state.batch_notes import DropOldestLarge
 from wampha.state.commands import (
     EXTENDED_INBOXES_SINCE,
     INBOXES_SINCE,
-    OLDEST_LARGE,
     Clear,
-    Entrusted,
+    HistorySpec,
+    Incarnation,
     KeptEvent,
-    Owner,
     Posted,
-    Ring,
+    StoreEvent,
 )
 from wampha.state.history import History
 from wampha.state.inbox_table import InboxTable
@@ -42,7 +42,7 @@ _EPOCHS_MAX: Final = 100
 
 
 class Handled(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A node's last applied batch of events to store (`Keep`): its number, its log index, and the refused events."""
+    """A node's last applied `StoreBatch`: its number, its log index, and the refused events."""
 
     number: int
     index: int
@@ -104,11 +104,11 @@ class Archive:
     def clear(self, match: str, pattern: str) -> int:
         """Delete the retained events of all matching topics. An unknown match policy matches nothing.
 
-        With `OLDEST_LARGE` in front of the match policy, delete one event of a history instead. Return the number of
-        topics that this had to handle one by one.
+        If the arguments encode a `DropOldestLarge`, delete one event of a history instead. Return the number of topics
+        that this had to handle one by one.
         """
-        if match.startswith(OLDEST_LARGE):
-            if history := self.histories.get((match.removeprefix(OLDEST_LARGE), pattern)):
+        if drop := DropOldestLarge.of(match, pattern):
+            if history := self.histories.get((drop.match, drop.topic)):
                 history.drop_oldest_large()
             return 0
         return self.retained.clear(match, pattern) if match in MATCHES else 0
@@ -117,10 +117,10 @@ class Archive:
         """Append a retained event from a snapshot, without checking the limits."""
         self.retained.restore(stored)
 
-    def has_large_events(self, rings: tuple[Ring, ...]) -> bool:
+    def has_large_events(self, specs: tuple[HistorySpec, ...]) -> bool:
         """Return True if one of these histories has an event above `LARGE_BYTES`."""
-        for ring in rings:  # noqa: SIM110 - faster than any()
-            if (history := self.histories.get((ring.match, ring.topic))) and history.large_bytes:
+        for spec in specs:  # noqa: SIM110 - faster than any()
+            if (history := self.histories.get((spec.match, spec.topic))) and history.large_bytes:
                 return True
         return False
 
@@ -137,12 +137,12 @@ class EventTable:
         self.archives: Final[dict[str, Archive]] = {}
         self.erasures = Archive()  # of the pseudo-realm `ERASURES`
         self.spared: dict[int, int] = {}  # index of a mark that needs no rewrite -> `erased` before; snapshots omit it
-        self.handled: Final[dict[Owner, Handled]] = {}
+        self.handled: Final[dict[Incarnation, Handled]] = {}
         self.ordering: Final = Ordering()
         self.inboxes: Final[dict[str, InboxTable]] = {}  # by realm; a realm without inboxes has no entry
         self.inbox_epoch = 0  # of `UseInboxes`; a restart of all nodes forgets it
         self.last_index = 0  # of the last batch that was applied to these tables; snapshots omit it
-        self.by_testaments: tuple[Entrusted | Clear, ...] = ()  # the last changes by testaments, for the journal
+        self.by_testaments: tuple[StoreEvent | Clear, ...] = ()  # the last changes by testaments, for the journal
         self.cuts = Counter[Cut]()  # the items that lowered limits have deleted since `take_cuts`; snapshots omit it
 
     def take_cuts(self) -> Counter[Cut]:
@@ -169,9 +169,9 @@ class EventTable:
             event = KeptEvent(0, _EPOCHS, 0, 0, False, b"", b"", 0, 0, listed)
             self.erasures.retained.put(_EPOCHS, (StoredEvent(0, 0, event),))
 
-    def losses_of(self, realm: str, ring: Ring) -> Losses:
+    def losses_of(self, realm: str, spec: HistorySpec) -> Losses:
         """Return the losses of an ordered history, also of one that has no records."""
-        history = self.archives[realm].histories.get((ring.match, ring.topic)) if realm in self.archives else None
+        history = self.archives[realm].histories.get((spec.match, spec.topic)) if realm in self.archives else None
         return history.losses if history and history.losses else Losses(0, self.ordering.floor, self.ordering.floor)
 
     @property
@@ -198,7 +198,7 @@ class EventTable:
     def realms(self) -> Iterator[str]:
         return (realm for realm, archive in self.archives.items() if archive.has_events())
 
-    def handled_of(self, owner: Owner) -> Handled:
+    def handled_of(self, owner: Incarnation) -> Handled:
         """Return the result of the last applied batch of events to store from the node `owner`.
 
         If there was none, the result has the sequence number 0.

@@ -12,7 +12,7 @@ from typing import Final
 from wampha.names.patterns import beginning, matcher
 from wampha.names.sorted_uris import SortedUris
 from wampha.names.uri import EXACT
-from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.disposal import DISPOSAL, Disposal
 from wampha.state.losses import Losses
 from wampha.state.sorted_events import SortedEvents
@@ -88,38 +88,38 @@ class History:
 
     # ---- changing
 
-    def add(self, stored: StoredEvent, ring: Ring) -> None:
-        """Append an event, then drop the oldest events until the history fits the limits in `ring`."""
-        if type(ring) is ExtendedRing:
-            self._add_extended(stored, ring)
+    def add(self, stored: StoredEvent, spec: HistorySpec) -> None:
+        """Append an event, then drop the oldest events until the history fits the limits in `spec`."""
+        if type(spec) is ExtendedHistorySpec:
+            self._add_extended(stored, spec)
             return
         self.restore(stored)
         events = self.events
-        while (events.size > ring.events_max or self.bytes > ring.bytes_max) and events.size:
+        while (events.size > spec.events_max or self.bytes > spec.bytes_max) and events.size:
             self.dropped += 1
             self.drop(events.parts[0][0])
 
-    def add_all(self, events: list[StoredEvent], ring: Ring) -> None:
+    def add_all(self, events: list[StoredEvent], spec: HistorySpec) -> None:
         """Call `add` for each event, or get the same result faster. No event may have a key, except the first."""
-        if len(events) < _BATCH_MIN or not self._append_all(events, ring):
+        if len(events) < _BATCH_MIN or not self._append_all(events, spec):
             for stored in events:
-                self.add(stored, ring)
+                self.add(stored, spec)
             return
-        oldest = list(islice(self.events, max(0, self.events.size - ring.events_max)))
+        oldest = list(islice(self.events, max(0, self.events.size - spec.events_max)))
         self.bytes -= sum(weights(oldest))
         for stored in islice(self.events, len(oldest), None):
-            if self.bytes <= ring.bytes_max:
+            if self.bytes <= spec.bytes_max:
                 break
             self.bytes -= weight(stored.event)
             oldest.append(stored)
         self.dropped += len(oldest)
         self._remove_oldest(oldest)
 
-    def _append_all(self, events: list[StoredEvent], ring: Ring) -> bool:
+    def _append_all(self, events: list[StoredEvent], spec: HistorySpec) -> bool:
         """Append the events like `restore`. Return False, and change nothing, if they need more than `add_all` does."""
         sizes = weights(events)
-        fits = self.events.size <= ring.events_max and self.bytes <= ring.bytes_max
-        limits_topics = type(ring) is ExtendedRing and ring.topic_events_max
+        fits = self.events.size <= spec.events_max and self.bytes <= spec.bytes_max
+        limits_topics = type(spec) is ExtendedHistorySpec and spec.topic_events_max
         if not fits or limits_topics or events[0].key or max(sizes) > LARGE_BYTES:
             return False
         self.events.extend(events)
@@ -147,8 +147,8 @@ class History:
             for stored in oldest:
                 self._unlist(stored)
 
-    def _add_extended(self, stored: StoredEvent, ring: ExtendedRing) -> None:
-        """Append an event, then drop the oldest events of its topic and of the history to fit the limits in `ring`.
+    def _add_extended(self, stored: StoredEvent, spec: ExtendedHistorySpec) -> None:
+        """Append an event, then drop the oldest events of its topic and of the history to fit the limits in `spec`.
 
         A limit that was lowered by thousands of events takes effect over several log entries.
         """
@@ -157,13 +157,13 @@ class History:
         if not events.size or events.parts[-1][-1].index != stored.index:
             drops_left += DROPS_MAX
         self.restore(stored)
-        while drops_left and 0 < ring.topic_events_max < len(own := self.topics[stored.event.topic]):
+        while drops_left and 0 < spec.topic_events_max < len(own := self.topics[stored.event.topic]):
             drops_left -= 1
             self.dropped += 1
-            if len(own) > ring.topic_events_max + 1:
+            if len(own) > spec.topic_events_max + 1:
                 self.topic_cuts += 1
             self.drop(own[0])
-        while drops_left and events.size and (events.size > ring.events_max or self.bytes > ring.bytes_max):
+        while drops_left and events.size and (events.size > spec.events_max or self.bytes > spec.bytes_max):
             drops_left -= 1
             self.dropped += 1
             self.drop(events.parts[0][0])

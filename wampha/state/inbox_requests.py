@@ -1,4 +1,4 @@
-"""Defines the requests that change an inbox. They travel in the batches of stored events (`InboxKeep`).
+"""Defines the requests that change an inbox. They travel in the batches of stored events (`InboxStoreBatch`).
 
 Release 0.9 ignores the fields that are marked as *extended*. They keep their defaults while it may share the log
 (protocol rule 237).

@@ -90,7 +90,7 @@ class Inbox(msgspec.Struct, array_like=True, gc=False):
         return 0 < self.closed_ms <= now_ms - 1000 * self.expiry_s
 
 
-class News(msgspec.Struct):
+class InboxChanges(msgspec.Struct):
     """The effects of one log entry on the inboxes of all realms."""
 
     queued: list[tuple[str, int, Collection[str], int]] = []  # (realm, publication id, its inboxes and groups, serial)
@@ -133,7 +133,7 @@ class InboxTable:
         self.record_bytes = 0
         self.queue_bytes = 0  # of the events and their references
         self.dropped = 0  # events that the limits have pushed out; snapshots omit it
-        self._was_queue_lowered = False  # only for `News.cuts`, so snapshots omit it
+        self._was_queue_lowered = False  # only for `InboxChanges.cuts`, so snapshots omit it
         self._exceeds_lowered_room = False  # the same; it lasts until an event finds room
 
     def __del__(self, disposal: Disposal = DISPOSAL) -> None:  # at exit, the default outlives the module's names
@@ -160,79 +160,79 @@ class InboxTable:
         copies = min(self._copies[inbox.queue[inbox.head]], self._copies[inbox.queue[-1]])
         return REFERENCE_BYTES * inbox.count + inbox.event_bytes / copies
 
-    def apply(self, request: InboxRequest, news: News) -> None:
+    def apply(self, request: InboxRequest, changes: InboxChanges) -> None:
         inbox = self.held(request.name, request.holder)
         if isinstance(request, Open):
-            self._open(request, inbox, news)
+            self._open(request, inbox, changes)
         elif isinstance(request, Trim):
             if (inbox := self.inboxes.get(request.name)) is not None and request.serials:
-                self._remove(inbox, request, news)
+                self._remove(inbox, request, changes)
             elif inbox is not None:
-                count = self._drop(inbox, request.bytes_max, news, "realm_full")
+                count = self._drop(inbox, request.bytes_max, changes, "realm_full")
                 if count and self._exceeds_lowered_room:
-                    news.cuts.append((self.realm, "mqtt.queues_bytes_max", count))
+                    changes.cuts.append((self.realm, "mqtt.queues_bytes_max", count))
         elif inbox is not None:
-            _HANDLERS[type(request)](self, request, inbox, news)
+            _HANDLERS[type(request)](self, request, inbox, changes)
 
     # ---- events
 
-    def targets(self, topic: str, news: News) -> dict[str, Inbox]:
+    def targets(self, topic: str, changes: InboxChanges) -> dict[str, Inbox]:
         """Return a new dictionary of the inboxes and groups with a matching filter."""
         targets: dict[str, Inbox] = {}
         for members in self.index.match(topic):
             targets |= members
-            news.references += len(members)
+            changes.references += len(members)
         return targets
 
-    def post(self, stored: StoredEvent, news: News, request: Posted | None = None) -> None:
+    def post(self, stored: StoredEvent, changes: InboxChanges, request: Posted | None = None) -> None:
         """Append an event to each inbox and group with a matching filter. Add a receipt to the publisher's inbox."""
         if request is not None and request.receipt:
             own = self.inboxes[request.inbox]
             kept = RECEIPTS_MAX if self._has_room(own, _RECEIPT_BYTES) else max(_FEW_RECEIPTS, len(own.receipts))
             self._set_state(own, own.state, (*own.receipts, request.receipt)[-kept:])
-        targets = self.targets(stored.event.topic, news)
+        targets = self.targets(stored.event.topic, changes)
         size = weight(stored.event)
         size_max = self.limits.queue_bytes_max
         if targets and size <= size_max:  # also for a forbidden event, as in release 0.9
             self.serial += 1
         if request is not None and (request.names or request.is_only):
-            targets = self._permitted(targets, request, news)
+            targets = self._permitted(targets, request, changes)
         if size > size_max:  # it would push out all other events
-            self.skip(targets.values(), news)
+            self.skip(targets.values(), changes)
         elif targets:
             serial = self.serial
             self.add_event(serial, stored, len(targets))
             if self.queue_bytes > self.queue_bytes_max:
-                news.is_full = True
+                changes.is_full = True
             else:
                 self._exceeds_lowered_room = False
-            news.queued.append((self.realm, stored.event.publication, targets, serial))
+            changes.queued.append((self.realm, stored.event.publication, targets, serial))
             for inbox in targets.values():
                 inbox.queue.append(serial)
                 inbox.event_bytes += size
                 if inbox.seats and inbox.count == 1:  # with older events in the group, all seats are full
-                    self._deal(inbox, inbox.seats, news)
+                    self._deal(inbox, inbox.seats, changes)
                 if inbox.event_bytes > size_max:
                     is_cut = self._was_queue_lowered and inbox.event_bytes - size > size_max
-                    count = self._drop(inbox, size_max, news, "queue_full")
+                    count = self._drop(inbox, size_max, changes, "queue_full")
                     if is_cut:
-                        news.cuts.append((self.realm, "limits.client_queue_bytes_max", count))
+                        changes.cuts.append((self.realm, "limits.client_queue_bytes_max", count))
 
-    def _permitted(self, targets: dict[str, Inbox], request: Posted, news: News) -> dict[str, Inbox]:
+    def _permitted(self, targets: dict[str, Inbox], request: Posted, changes: InboxChanges) -> dict[str, Inbox]:
         listed = {name: targets.pop(name) for name in request.names if name in targets}
         permitted, withheld = (listed, targets) if request.is_only else (targets, listed)
-        self._report(next(iter(withheld), ""), len(withheld), "forbidden", news)
+        self._report(next(iter(withheld), ""), len(withheld), "forbidden", changes)
         return permitted
 
-    def _report(self, name: str, count: int, cause: str, news: News) -> None:
+    def _report(self, name: str, count: int, cause: str, changes: InboxChanges) -> None:
         if count and cause:
-            news.dropped.append((self.realm, name, count, cause))
+            changes.dropped.append((self.realm, name, count, cause))
 
-    def skip(self, targets: Iterable[Inbox], news: News) -> None:
+    def skip(self, targets: Iterable[Inbox], changes: InboxChanges) -> None:
         """Report the loss of an event that is too large for these inboxes. Connected holders get it without them."""
-        news.dropped += ((self.realm, each.name, 1, "too_large") for each in targets if each.is_away)
+        changes.dropped += ((self.realm, each.name, 1, "too_large") for each in targets if each.is_away)
 
-    def _deal(self, group: Inbox, seats: Sequence[str], news: News) -> None:
+    def _deal(self, group: Inbox, seats: Sequence[str], changes: InboxChanges) -> None:
         """Move a group's events to those of these seats that have room, in turn."""
         full = 0
         while group.count and full < len(seats):
@@ -245,9 +245,9 @@ class InboxTable:
                 seat.queue.append(serial)
                 seat.event_bytes += self._sizes[serial]
                 _advance(group, 1, self._sizes[serial])
-                news.woken.append((self.realm, seat.name.rpartition(SEPARATOR)[2]))
+                changes.woken.append((self.realm, seat.name.rpartition(SEPARATOR)[2]))
 
-    def _drop(self, inbox: Inbox, bytes_max: int, news: News, cause: str) -> int:
+    def _drop(self, inbox: Inbox, bytes_max: int, changes: InboxChanges, cause: str) -> int:
         """Drop the oldest events of a queue that exceeds `bytes_max`, and return their number."""
         end = inbox.head
         size = inbox.event_bytes
@@ -256,32 +256,32 @@ class InboxTable:
             size -= self._sizes[queue[end]]
             end += 1
         if count := end - inbox.head:
-            _advance(inbox, count, self._free(queue[inbox.head : end], news))
+            _advance(inbox, count, self._free(queue[inbox.head : end], changes))
             inbox.dropped += count
             self.dropped += count
-            news.dropped.append((self.realm, inbox.name, count, cause))
+            changes.dropped.append((self.realm, inbox.name, count, cause))
             if inbox.size and inbox.holder:
-                self._refill(inbox, news)
+                self._refill(inbox, changes)
         return count
 
-    def _remove(self, inbox: Inbox, request: Trim, news: News) -> None:
+    def _remove(self, inbox: Inbox, request: Trim, changes: InboxChanges) -> None:
         """Remove the request's events from any place in a queue. Only a session's own queue is sorted."""
         queue = inbox.queue
         end = len(queue) if SEPARATOR in inbox.name else bisect_right(queue, max(request.serials), inbox.head)
         front = queue[inbox.head : end]
-        news.references += len(front) // 4
+        changes.references += len(front) // 4
         if found := set(request.serials).intersection(front):
             inbox.queue = array("q", filterfalse(found.__contains__, front)) + queue[end:]
             inbox.head = 0
-            inbox.event_bytes -= self._free(found, news)
-            self._report(inbox.name, len(found), request.cause, news)
+            inbox.event_bytes -= self._free(found, changes)
+            self._report(inbox.name, len(found), request.cause, changes)
             if inbox.size and inbox.holder:
-                self._refill(inbox, news)
+                self._refill(inbox, changes)
 
-    def _refill(self, seat: Inbox, news: News) -> None:
-        self._deal(self.inboxes[seat.name.rpartition(SEPARATOR)[0]], (seat.name,), news)
+    def _refill(self, seat: Inbox, changes: InboxChanges) -> None:
+        self._deal(self.inboxes[seat.name.rpartition(SEPARATOR)[0]], (seat.name,), changes)
 
-    def _free(self, serials: Collection[int], news: News) -> int:
+    def _free(self, serials: Collection[int], changes: InboxChanges) -> int:
         """Remove one reference to each of these events, and return the sum of their sizes."""
         copies = self._copies
         total = sum(map(self._sizes.__getitem__, serials))
@@ -291,18 +291,18 @@ class InboxTable:
                 del self.events[serial], copies[serial]
                 self.queue_bytes -= self._sizes.pop(serial)
         self.queue_bytes -= REFERENCE_BYTES * len(serials)
-        news.references += FREEING_COST * len(serials)
+        changes.references += FREEING_COST * len(serials)
         return total
 
     # ---- requests
 
-    def _open(self, request: Open, inbox: Inbox | None, news: News) -> None:
+    def _open(self, request: Open, inbox: Inbox | None, changes: InboxChanges) -> None:
         if inbox is None and (request.holder or request.name in self.inboxes or SEPARATOR in request.name):
             return
         self._set_limits(request.limits)
         existed = inbox is not None
         if inbox is not None:
-            self._close(Close(self.realm, inbox.name, inbox.holder, 0, 0 if request.clean else 1), inbox, news)
+            self._close(Close(self.realm, inbox.name, inbox.holder, 0, 0 if request.clean else 1), inbox, changes)
         if inbox is None or request.clean:
             inbox = Inbox(request.name, request.user)
             size = _INBOX_BYTES + len(inbox.name) + len(request.user[0]) + len(request.user[1])
@@ -325,12 +325,12 @@ class InboxTable:
         if limits.bytes_max < former.bytes_max:
             self._exceeds_lowered_room = self.queue_bytes > self.queue_bytes_max
 
-    def _listen(self, request: Listen, inbox: Inbox, news: News) -> None:
+    def _listen(self, request: Listen, inbox: Inbox, changes: InboxChanges) -> None:
         filters = {(each.pattern, each.group): each for each in inbox.filters}
-        news.references += len(filters)
+        changes.references += len(filters)
         for each in request.removed:
             if (former := filters.pop((each.pattern, each.group), None)) is not None:
-                self._remove_filter(inbox, former, news, "unsubscribed")
+                self._remove_filter(inbox, former, changes, "unsubscribed")
         for each in request.added:
             former = filters.get((each.pattern, each.group))
             growth = _filter_weight(each) - (0 if former is None else _filter_weight(former))
@@ -339,77 +339,77 @@ class InboxTable:
             filters[each.pattern, each.group] = each
             self._charge(inbox, growth)
             if each.group:
-                self._join(inbox, each, former is None, request.seat_size, news)
+                self._join(inbox, each, former is None, request.seat_size, changes)
             elif each.queues:
                 self.index.add(each.pattern, inbox.name, inbox)
             else:
                 self.index.discard(each.pattern, inbox.name)
         inbox.filters = tuple(filters.values())
 
-    def _save(self, request: Save, inbox: Inbox, news: News) -> None:
+    def _save(self, request: Save, inbox: Inbox, changes: InboxChanges) -> None:
         done = inbox.queue[inbox.head : bisect_right(inbox.queue, request.cursor, inbox.head)]
-        _advance(inbox, len(done), self._free(done, news))
+        _advance(inbox, len(done), self._free(done, changes))
         receipts = _without(inbox.receipts, request.released) if request.released else inbox.receipts
         self._set_state(inbox, request.state, receipts)
 
-    def _finish(self, request: Finish, inbox: Inbox, news: News) -> None:
+    def _finish(self, request: Finish, inbox: Inbox, changes: InboxChanges) -> None:
         if (seat := self.inboxes.get(seat_name(request.shared, inbox.name))) is not None:
             queue = seat.queue[seat.head :]
-            seat.event_bytes -= self._free(set(queue).intersection(request.serials), news)
+            seat.event_bytes -= self._free(set(queue).intersection(request.serials), changes)
             seat.queue = array("q", _without(queue, request.serials))
             seat.head = 0
-            self._refill(seat, news)
+            self._refill(seat, changes)
 
-    def _close(self, request: Close, inbox: Inbox, news: News) -> None:
+    def _close(self, request: Close, inbox: Inbox, changes: InboxChanges) -> None:
         cause = "session_expired" if inbox.has_expired(request.time_ms) else "session_ended"
         inbox.closed_ms = inbox.closed_ms or request.time_ms
         inbox.expiry_s = inbox.expiry_s if request.expiry_s is None else request.expiry_s
-        news.woken.append((self.realm, inbox.name))
-        news.references += FREEING_COST * len(inbox.filters)
+        changes.woken.append((self.realm, inbox.name))
+        changes.references += FREEING_COST * len(inbox.filters)
         for each in inbox.filters:
             if inbox.expiry_s <= 0:
-                self._remove_filter(inbox, each, news, cause)
+                self._remove_filter(inbox, each, changes, cause)
             elif each.group:
-                self._leave_seat(inbox, each, news)
+                self._leave_seat(inbox, each, changes)
         if inbox.expiry_s <= 0:
             self._charge(inbox, -inbox.record_bytes)
-            self._free(self.inboxes.pop(inbox.name).queue[inbox.head :], news)
-            self._report(inbox.name, inbox.count, cause, news)
+            self._free(self.inboxes.pop(inbox.name).queue[inbox.head :], changes)
+            self._report(inbox.name, inbox.count, cause, changes)
             self.sessions -= 1
 
     # ---- filters and groups
 
-    def _join(self, inbox: Inbox, shared: Filter, is_new: bool, seat_size: int, news: News) -> None:
+    def _join(self, inbox: Inbox, shared: Filter, is_new: bool, seat_size: int, changes: InboxChanges) -> None:
         if (group := self.inboxes.get(group_name(shared))) is None:
             self.add(group := Inbox(group_name(shared), inbox.user, filters=(Filter(shared.pattern),)))
         group.size += is_new
         if (name := seat_name(shared, inbox.name)) not in self.inboxes and seat_size > 0 and not inbox.closed_ms:
             self.add(Inbox(name, inbox.user, inbox.holder, size=seat_size))
             group.seats += (name,)
-            self._deal(group, (name,), news)
+            self._deal(group, (name,), changes)
 
-    def _leave_seat(self, inbox: Inbox, shared: Filter, news: News) -> None:
+    def _leave_seat(self, inbox: Inbox, shared: Filter, changes: InboxChanges) -> None:
         if (seat := self.inboxes.pop(seat_name(shared, inbox.name), None)) is not None:
             group = self.inboxes[group_name(shared)]
             group.seats = _without(group.seats, (seat.name,))
             group.queue = seat.queue[seat.head :] + group.queue[group.head :]
             group.head = 0
             group.event_bytes += seat.event_bytes
-            news.references += FREEING_COST * len(group.seats) + group.count // 100
-            self._deal(group, group.seats, news)
+            changes.references += FREEING_COST * len(group.seats) + group.count // 100
+            self._deal(group, group.seats, changes)
 
-    def _remove_filter(self, inbox: Inbox, former: Filter, news: News, cause: str) -> None:
+    def _remove_filter(self, inbox: Inbox, former: Filter, changes: InboxChanges, cause: str) -> None:
         self._charge(inbox, -_filter_weight(former))
         if not former.group:
             self.index.discard(former.pattern, inbox.name)
             return
-        self._leave_seat(inbox, former, news)
+        self._leave_seat(inbox, former, changes)
         group = self.inboxes[group_name(former)]
         group.size -= 1
         if not group.size:
             self.index.discard(former.pattern, group.name)
-            self._free(self.inboxes.pop(group.name).queue[group.head :], news)
-            self._report(group.name, group.count, cause, news)
+            self._free(self.inboxes.pop(group.name).queue[group.head :], changes)
+            self._report(group.name, group.count, cause, changes)
 
     # ---- accounting
 

@@ -11,7 +11,7 @@ from collections.abc import Collection
 import attrs
 import msgspec
 
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 
 class Declaration(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -24,11 +24,13 @@ class Declaration(msgspec.Struct, frozen=True, array_like=True, gc=False):
 @attrs.define(eq=False, repr=False)
 class Ordering:
     epoch: str = ""  # the log that positions refer to; empty until the first declaration
-    declared: dict[Owner, Declaration] = attrs.Factory(dict)  # only live nodes
+    declared: dict[Incarnation, Declaration] = attrs.Factory(dict)  # only live nodes
     since: dict[bytes, int] = attrs.Factory(dict)  # history -> the log index after which it got all its topics' events
     floor: int = 0  # a history without `Losses` may have lost events up to this position
 
-    def declare(self, index: int, owner: Owner, declaration: Declaration, members: Collection[Owner]) -> None:
+    def declare(
+        self, index: int, owner: Incarnation, declaration: Declaration, members: Collection[Incarnation]
+    ) -> None:
         """Record a node's ordered histories. End the others, and begin those that all `members` have now declared."""
         self.declared[owner] = declaration
         agreed = self.agreed(members)
@@ -38,7 +40,7 @@ class Ordering:
             if history in self.since or history in agreed
         }
 
-    def agreed(self, members: Collection[Owner]) -> frozenset[bytes]:
+    def agreed(self, members: Collection[Incarnation]) -> frozenset[bytes]:
         """Return the histories that all `members` have declared."""
         if not members or any(owner not in self.declared for owner in members):
             return frozenset()

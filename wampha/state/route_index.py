@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from wampha.names.patterns import PatternIndex
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _STEP_ROUTES: Final = 300  # removed per step, in about 0.5 ms
 WHOLE_MAX: Final = 600_000  # routes in one dictionary; Python takes about 40 ms to resize it
@@ -31,14 +31,14 @@ class Route(msgspec.Struct, eq=False, gc=False):
     match: str
     topic: str
     created: int  # ms since 1970 by the proposer's wall clock
-    owners: dict[Owner, int]  # owner -> the log index that added it, minus `id`; see `SoleRoutes`
+    owners: dict[Incarnation, int]  # owner -> the log index that added it, minus `id`; see `SoleRoutes`
 
 
 class SoleRoutes(msgspec.Struct, eq=False, gc=False):
     """The routes in one realm that only their creator has ever had. They share one realm name and one `owners`."""
 
     realm: str
-    owners: dict[Owner, int]
+    owners: dict[Incarnation, int]
     routes: dict[int, Route]  # by id
 
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.session_updates import DESTROYED, DETACHED, Evidence, Join, Lock, Testament, Transport
 
 _EMPTY: Final[Mapping[int, Any]] = MappingProxyType({})
@@ -33,7 +33,7 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
 
     id: int
     realm: str
-    owner: Owner
+    owner: Incarnation
     authid: str
     authrole: str
     authmethod: str
@@ -43,7 +43,7 @@ class SessionRow(msgspec.Struct, frozen=True, gc=False):
     key: str = ""  # no other session of the realm has it; empty if the session has taken none
 
     @staticmethod
-    def of(join: Join, owner: Owner, more: dict[str, Any] | None = None) -> SessionRow:
+    def of(join: Join, owner: Incarnation, more: dict[str, Any] | None = None) -> SessionRow:
         """Build the replicated details of a session that has joined at the node `owner`."""
         auth = (join.authid, _shared(join.authrole), _shared(join.authmethod), _shared(join.authprovider))
         transport = Transport(_shared(join.transport.type), _shared(join.transport.protocol), join.transport.peer)
@@ -138,11 +138,11 @@ class SessionTable:
     def __init__(self) -> None:
         self._rows: Final[dict[int, SessionRow]] = {}  # session id -> row
         self._realms: Final[dict[str, dict[int, SessionRow]]] = {}  # the same rows by realm
-        self._owned: Final[dict[Owner, dict[int, SessionRow]]] = {}  # the same rows by home node
-        self._killed: Final[dict[Owner, dict[int, None]]] = {}  # killed ids, until the home node reports the end
+        self._owned: Final[dict[Incarnation, dict[int, SessionRow]]] = {}  # the same rows by home node
+        self._killed: Final[dict[Incarnation, dict[int, None]]] = {}  # killed ids, until the home node reports the end
         self._testaments: Final[dict[int, Testaments]] = {}  # by session id; never empty
         self._loads: Final[dict[str, Load]] = {}  # the totals for each realm
-        self._reported: Final[dict[Owner, LastReport]] = {}
+        self._reported: Final[dict[Incarnation, LastReport]] = {}
         self._keys: Final[dict[tuple[str, str], int]] = {}  # (realm, session key) -> session id
         self.locks: Final = Locks()
         self.terms = Terms()
@@ -168,7 +168,7 @@ class SessionTable:
     def realms(self) -> Iterable[str]:
         return self._realms
 
-    def owned(self, owner: Owner) -> Mapping[int, SessionRow]:
+    def owned(self, owner: Incarnation) -> Mapping[int, SessionRow]:
         """Return the sessions on the node `owner` by id, in log order."""
         return self._owned.get(owner, _EMPTY)
 
@@ -183,7 +183,7 @@ class SessionTable:
         """Return True if the session was killed through the meta API, and its node has not reported its end yet."""
         return any(session in ids for ids in self._killed.values())
 
-    def killed(self, owner: Owner) -> Collection[int]:
+    def killed(self, owner: Incarnation) -> Collection[int]:
         """Return the ids of the node's killed sessions whose end it has not reported yet."""
         return self._killed.get(owner, _EMPTY)
 
@@ -193,13 +193,13 @@ class SessionTable:
     def load(self, realm: str) -> Load:
         return self._loads.get(realm, _NO_LOAD)
 
-    def reported(self, owner: Owner) -> LastReport:
+    def reported(self, owner: Incarnation) -> LastReport:
         return self._reported.get(owner, _NO_REPORT)
 
     def copy(self) -> dict[int, SessionRow]:
         return self._rows.copy()
 
-    def reports(self) -> Mapping[Owner, LastReport]:
+    def reports(self) -> Mapping[Incarnation, LastReport]:
         """Return the number and log index of each incarnation's last applied batch of session updates."""
         return self._reported
 
@@ -268,18 +268,18 @@ class SessionTable:
         for owner in [owner for owner, ids in self._killed.items() if session in ids]:
             _drop(self._killed, owner, session)
 
-    def kill(self, owner: Owner, session: int) -> None:
+    def kill(self, owner: Incarnation, session: int) -> None:
         """Reserve the id of a killed session until its node, `owner`, reports that the session has ended."""
         self._killed.setdefault(owner, {})[session] = None
 
-    def release_id(self, owner: Owner, session: int) -> None:
+    def release_id(self, owner: Incarnation, session: int) -> None:
         """Free a killed session's id for reuse. Call this when its node, `owner`, reports the session's end."""
         _drop(self._killed, owner, session)
 
-    def report(self, owner: Owner, number: int, index: int) -> None:
+    def report(self, owner: Incarnation, number: int, index: int) -> None:
         self._reported[owner] = LastReport(number, index)
 
-    def remove_node(self, owner: Owner) -> dict[int, tuple[Testament, ...]]:
+    def remove_node(self, owner: Incarnation) -> dict[int, tuple[Testament, ...]]:
         """Remove a dead node's sessions, killed ids and last batch number. Return the testaments by session id.
 
         The caller must unlock the sessions first. This runs no Python code for a session without key and testaments.
@@ -322,7 +322,7 @@ class LostSession(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     id: int
     realm: str
-    owner: Owner
+    owner: Incarnation
     authid: str
     authrole: str
     authmethod: str

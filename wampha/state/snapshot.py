@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wampha.state.commands import Owner, UnreadableError, UnsupportedError
+from wampha.state.commands import Incarnation, UnreadableError, UnsupportedError
 from wampha.state.snapshot_sections import ORIGINAL_SECTIONS, SECTIONS, HistorySection, Piece, Section, share_events
 from wampha.state.tables import NodeRow, Route, Tables
 
@@ -24,7 +24,7 @@ _ROWS_MAX: Final = 400  # per piece: under 2 ms to encode, 3 ms to decode, and 2
 
 
 class _Member(msgspec.Struct, frozen=True, array_like=True):
-    owner: Owner
+    owner: Incarnation
     index: int
     number: int
     node: NodeRow
@@ -57,7 +57,7 @@ class Encoder:
     def __init__(self, tables: Tables) -> None:
         self.position: Final = {owner: place for place, owner in enumerate(tables.up)}
         self._former: Final[dict[Route, list[tuple[int, int]]]] = {}  # changed route -> its original owners
-        self._cleared: Final[dict[int, tuple[object, dict[Owner, int]]]] = {}  # id of `owners` -> it, and a copy
+        self._cleared: Final[dict[int, tuple[object, dict[Incarnation, int]]]] = {}  # id of `owners` -> it, and a copy
         rows = [section.rows(tables) for section in SECTIONS]
         counts = [sum(len(group) for _, group in by_realm) for by_realm in rows]
         while len(counts) > ORIGINAL_SECTIONS + 1 and not counts[-1]:  # earlier releases refuse unknown sections
@@ -81,7 +81,7 @@ class Encoder:
         if not self._stopped and route not in self._former:
             self._former[route] = self._owners(route)
 
-    def before_clearing(self, owners: dict[Owner, int]) -> None:
+    def before_clearing(self, owners: dict[Incarnation, int]) -> None:
         """Do the work of `before_change` for all routes that share these `owners`."""
         if not self._stopped:
             self._cleared[id(owners)] = (owners, dict(owners))
@@ -131,7 +131,7 @@ class Decoder:
         self._added = 0  # rows
         self._reads: Final = reads
         self._tables: Final = Tables()
-        self._owners: list[Owner] | None = None  # by position
+        self._owners: list[Incarnation] | None = None  # by position
         self._missing: list[int] = []  # rows still expected, by section
 
     def add(self, piece: bytes) -> int:

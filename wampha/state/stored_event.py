@@ -29,7 +29,7 @@ class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
     index: int  # of the log entry
     place: int  # position within that entry
     event: KeptEvent
-    key: bytes = b""  # see `ExtendedEntrusted`
+    key: bytes = b""  # see `ExtendedStoreEvent`
 
     @property
     def order(self) -> tuple[int, int]:

@@ -17,7 +17,7 @@ import msgspec
 
 from wampha.names.patterns import PatternIndex, overlap
 from wampha.names.uri import PREFIX
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.cookie_table import Cookies
 from wampha.state.disposal import DISPOSAL
 from wampha.state.event_table import EventTable
@@ -28,7 +28,7 @@ from wampha.state.vacancies import Vacancies
 
 _META_PREFIXES: Final = ("wamp.subscription.", "wamp.registration.")
 META_INITIALS: Final = ("w", ".", "")  # only a topic or pattern with such a first character can match those
-_NO_OWNERS: Final[dict[Owner, int]] = {}
+_NO_OWNERS: Final[dict[Incarnation, int]] = {}
 DEAD_MAX: Final = 200  # dead incarnations to remember; a late `Up` from an older one looks like a new node
 
 
@@ -43,7 +43,7 @@ class NodeRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Callee(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A session that has registered a procedure, with its registration options."""
 
-    owner: Owner
+    owner: Incarnation
     session: int
     index: int  # the log index that added this callee; unique
     concurrency: int = 0  # the limit on concurrent calls; 0 for no limit
@@ -58,7 +58,7 @@ class Registration(msgspec.Struct, frozen=True, array_like=True, gc=False):
     callees: tuple[Callee, ...]  # at least one, in log order
     created: int = 0  # ms since 1970 by the proposer's wall clock
 
-    def callee(self, owner: Owner, session: int) -> Callee | None:
+    def callee(self, owner: Incarnation, session: int) -> Callee | None:
         for callee in self.callees:
             if callee.session == session and callee.owner == owner:
                 return callee
@@ -71,9 +71,9 @@ class Tables:
     leader: str = ""
     previous_leader: str = ""
     newest: int = 1  # the newest command version applied; a node must be able to read it to join
-    up: dict[Owner, int] = attrs.Factory(dict)  # live incarnation -> the log index of its `Up`
-    nodes: dict[Owner, NodeRow] = attrs.Factory(dict)  # the same keys as `up`
-    number: dict[Owner, int] = attrs.Factory(dict)  # incarnation -> its last route or callee command (rule 30)
+    up: dict[Incarnation, int] = attrs.Factory(dict)  # live incarnation -> the log index of its `Up`
+    nodes: dict[Incarnation, NodeRow] = attrs.Factory(dict)  # the same keys as `up`
+    number: dict[Incarnation, int] = attrs.Factory(dict)  # incarnation -> its last route or callee command (rule 30)
     dead: dict[int, None] = attrs.Factory(dict)  # the last DEAD_MAX dead incarnations, oldest first
     session_table: SessionTable = attrs.Factory(SessionTable)
     routes: dict[str, RouteIndex] = attrs.Factory(dict)  # by realm; a realm without routes has no entry
@@ -86,9 +86,10 @@ class Tables:
     watched: dict[str, set[int]] = attrs.Factory(dict)
     _places: dict[int, tuple[str, str, str]] = attrs.Factory(dict)  # registration id -> (realm, match, procedure)
     # Indexes by incarnation, so that removing a dead node's rows does not scan the rows of all nodes.
-    _sole_routes: dict[Owner, dict[str, SoleRoutes]] = attrs.Factory(lambda: defaultdict(dict))  # by realm
-    _owned_routes: dict[Owner, dict[int, Route]] = attrs.Factory(lambda: defaultdict(dict))  # all others, by id
-    _owned_callees: dict[Owner, dict[int, int]] = attrs.Factory(lambda: defaultdict(dict))  # log index -> registration
+    _sole_routes: dict[Incarnation, dict[str, SoleRoutes]] = attrs.Factory(lambda: defaultdict(dict))  # by realm
+    _owned_routes: dict[Incarnation, dict[int, Route]] = attrs.Factory(lambda: defaultdict(dict))  # all others, by id
+    # log index -> registration
+    _owned_callees: dict[Incarnation, dict[int, int]] = attrs.Factory(lambda: defaultdict(dict))
 
     def readable(self) -> int:
         """Return the newest log format version that a feature may use. It leaves an absent voter able to return."""
@@ -98,7 +99,7 @@ class Tables:
         """Return the newest log format version that all live nodes can read. Newer commands are refused."""
         return min((node.reads for node in self.nodes.values()), default=self.newest)
 
-    def is_dead(self, owner: Owner) -> bool:
+    def is_dead(self, owner: Incarnation) -> bool:
         """Return True if the log has ended this incarnation. One that is only missing in `up` may be new (rule 29)."""
         return owner.incarnation in self.dead
 
@@ -134,15 +135,15 @@ class Tables:
         key = self._places.get(registration)
         return self.registration(*key) if key is not None and key[0] == realm else None
 
-    def routes_of(self, owner: Owner) -> list[Route]:
+    def routes_of(self, owner: Incarnation) -> list[Route]:
         """Return the routes that have subscribers on the node `owner`, oldest first."""
         sole = (route for each in self.sole_routes_of(owner) for route in each.routes.values())
         return sorted((*sole, *self._owned_routes.get(owner, {}).values()), key=attrgetter("id"))
 
-    def sole_routes_of(self, owner: Owner) -> list[SoleRoutes]:
+    def sole_routes_of(self, owner: Incarnation) -> list[SoleRoutes]:
         return list(self._sole_routes.get(owner, {}).values())
 
-    def registrations_of(self, owner: Owner) -> Iterator[tuple[str, Registration]]:
+    def registrations_of(self, owner: Incarnation) -> Iterator[tuple[str, Registration]]:
         """Yield (realm, registration) for the registrations that have a callee on the node `owner`, oldest first."""
         for registration_id in sorted(set(self._owned_callees.get(owner, {}).values())):
             realm, match, procedure = self._places[registration_id]
@@ -152,7 +153,7 @@ class Tables:
 
     # ---- changing routes
 
-    def add_route(self, route: Route, owner: Owner, index: int) -> None:
+    def add_route(self, route: Route, owner: Incarnation, index: int) -> None:
         """Add a route with the node that the log entry `index` gave it. Its id and pattern must be unused."""
         realms = self._sole_routes[owner]
         place = index - route.id
@@ -180,7 +181,7 @@ class Tables:
         if route.topic[:1] in META_INITIALS and _is_meta_route(route):
             self.watched.setdefault(route.realm, set()).add(route.id)
 
-    def add_route_owner(self, route: Route, owner: Owner, index: int) -> None:
+    def add_route_owner(self, route: Route, owner: Incarnation, index: int) -> None:
         """Record that the log entry at `index` added the node `owner` to the route."""
         if len(route.owners) == 1:
             self._separate(route)
@@ -197,14 +198,14 @@ class Tables:
             route.owners = dict(route.owners)
             owned[route.id] = route
 
-    def _remove_sole(self, owner: Owner, route: Route) -> None:
+    def _remove_sole(self, owner: Incarnation, route: Route) -> None:
         realms = self._sole_routes[owner]
         routes = realms[route.realm].routes
         del routes[route.id]
         if not routes:
             del realms[route.realm]
 
-    def remove_route_owner(self, owner: Owner, routes: Sequence[Route]) -> None:
+    def remove_route_owner(self, owner: Incarnation, routes: Sequence[Route]) -> None:
         """Remove the node `owner` from these routes, and delete the routes that no other node has."""
         owned = self._owned_routes[owner]
         for route in routes:
@@ -221,7 +222,7 @@ class Tables:
                 if route.realm in self.watched:
                     self._unwatch(route)
 
-    def abandon_routes(self, owner: Owner, realm: str) -> None:
+    def abandon_routes(self, owner: Incarnation, realm: str) -> None:
         """Delete a dead node's `SoleRoutes` without visiting them."""
         index = self.routes[realm]
         sole = self._sole_routes[owner].pop(realm)
@@ -231,7 +232,7 @@ class Tables:
         if not index.size:
             del self.routes[realm]
 
-    def forget_routes(self, owner: Owner) -> None:
+    def forget_routes(self, owner: Incarnation) -> None:
         """Drop the indexes of a dead node that has no routes left."""
         self._owned_routes.pop(owner, None)
         self._sole_routes.pop(owner, None)

@@ -12,7 +12,7 @@ import attrs
 import msgspec
 
 from wampha.names.patterns import PatternIndex
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _LOST_PROCEDURES_MAX: Final = 50_000  # for one realm and dead node, the oldest first; about 50 ms of work
 
@@ -24,7 +24,7 @@ class Loss:
     realm: str
     procedures: list[tuple[str, str]]  # (match, URI)
     index: int  # callees with a higher log index have registered since
-    owner: Owner | None = None  # the node that died, if known
+    owner: Incarnation | None = None  # the node that died, if known
     since: float | None = None  # the start of the wait; routing sets it, because applying uses no clock
     sessions: set[int] = attrs.Factory(set)  # the callees, if a drain has removed them
 

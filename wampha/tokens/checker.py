@@ -102,7 +102,9 @@ class TokenChecker:
         digest = issuer.digest(token, audience)
         self._warn_of_short_secret(name, token.algorithm)
         proved = Proved(TICKET, authid, digest, expires_ms)
-        return Grant(authid, issuer.roles[digest], TICKET, PROVIDER, standing=digest, proved=proved, verified=True)
+        return Grant(
+            authid, issuer.roles[digest], TICKET, PROVIDER, credential_digest=digest, proved=proved, verified=True
+        )
 
     def realms(self, issuers: Sequence[str], ticket: str) -> Sequence[str]:
         try:

@@ -26,7 +26,7 @@ from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import LINK_DECIDED_S, QueryResult, Question
 from wampha.routing.ports import Ledger, Outbox
 from wampha.routing.router import Router
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.transport.backpressure import Reactor
 from wampha.transport.longpoll import Fetch, Sent
 
@@ -64,7 +64,7 @@ class LongPollRequest(Question, frozen=True, tag="LongPollRequest"):
     That node answers True if the session exists.
     """
 
-    asker: Owner
+    asker: Incarnation
     number: int  # unique for the asking node
     path: str  # the configured path
     session: str
@@ -132,7 +132,7 @@ class LongPollSessions:
 
     # ---- to other nodes
 
-    def can_send_to(self, owner: Owner) -> bool:
+    def can_send_to(self, owner: Incarnation) -> bool:
         return owner not in self._unlinked and owner not in self._outbox.behind
 
     def forward(self, request: _ForwardedRequest) -> None:
@@ -182,7 +182,11 @@ class LongPollSessions:
         self._schedule_check()
 
     def query(
-        self, owner: Owner, question: Question, on_answer: Callable[[bool | None], None], tries: int = _QUERY_TRIES
+        self,
+        owner: Incarnation,
+        question: Question,
+        on_answer: Callable[[bool | None], None],
+        tries: int = _QUERY_TRIES,
     ) -> None:
         """Send `question` to the node `owner`, and pass the outcome to `on_answer`.
 
@@ -209,7 +213,7 @@ class LongPollSessions:
         else:
             on_answer(None)
 
-    def reply(self, asker: Owner, reply: LongPollReply, tries: int = _REPLY_TRIES) -> None:
+    def reply(self, asker: Incarnation, reply: LongPollReply, tries: int = _REPLY_TRIES) -> None:
         """Send a reply that has no WAMP messages to `asker`, the node that forwarded the client's request.
 
         If that node does not answer, try up to five times, because the client's request would otherwise hang.
@@ -270,7 +274,7 @@ class _ForwardedRequest:
     body: bytes
     on_reply: _OnReply
     number: int = 0
-    asker: Owner = attrs.field(init=False)  # this node's incarnation when it sent the request
+    asker: Incarnation = attrs.field(init=False)  # this node's incarnation when it sent the request
 
 
 @attrs.define(eq=False, repr=False)
@@ -278,7 +282,7 @@ class _RemoteSession:
     """A `LongPollSession` that forwards to another node. Each HTTP request gets a new instance."""
 
     _sessions: LongPollSessions
-    owner: Owner
+    owner: Incarnation
     path: str
     session_id: str
     _pending_fetch: int = 0  # its number; the request itself would form a reference cycle

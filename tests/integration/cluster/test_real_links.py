@@ -27,7 +27,7 @@ from wampha.config.tls import ClusterTls
 from wampha.errors import StartError
 from wampha.limits import Limits
 from wampha.metrics import Counters
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 pytestmark = pytest.mark.integration
 
@@ -42,7 +42,7 @@ class RealPeer:
         self.name = name
         self.told: list[tuple[Any, ...]] = []
         self.counters = Counters()
-        self.owner = Owner(name, sum(name.encode()))
+        self.owner = Incarnation(name, sum(name.encode()))
         settings: dict[str, Any] = {
             "reactor": reactor,
             "name": name,

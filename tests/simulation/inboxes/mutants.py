@@ -20,7 +20,7 @@ from wampha.routing.inboxes import sweep
 from wampha.routing.inboxes.inboxes import Inboxes
 from wampha.routing.pubsub import event_store_writer
 from wampha.state import apply_testaments
-from wampha.state.commands import InboxKeep
+from wampha.state.commands import InboxStoreBatch
 from wampha.state.event_table import EventTable
 from wampha.state.inbox_requests import Close, Open, Save, Trim
 from wampha.state.inbox_table import Inbox, InboxTable, seat_name
@@ -35,31 +35,31 @@ def _returns(owner: object, name: str, result: object) -> Callable[[], Any]:
     return partial(patch.object, owner, name, lambda *_: result)
 
 
-def _saves_for_any_holder(table: InboxTable, apply: Any, request: Any, news: Any) -> None:
+def _saves_for_any_holder(table: InboxTable, apply: Any, request: Any, changes: Any) -> None:
     if isinstance(request, Save) and request.name in table.inboxes:
         request = replace(request, holder=table.inboxes[request.name].holder)
-    apply(table, request, news)
+    apply(table, request, changes)
 
 
-def _ignores_clean(table: InboxTable, apply: Any, request: Any, news: Any) -> None:
-    apply(table, replace(request, clean=False) if isinstance(request, Open) else request, news)
+def _ignores_clean(table: InboxTable, apply: Any, request: Any, changes: Any) -> None:
+    apply(table, replace(request, clean=False) if isinstance(request, Open) else request, changes)
 
 
-def _empties_seat(table: InboxTable, leave: Any, inbox: Inbox, shared: Any, news: Any) -> None:
+def _empties_seat(table: InboxTable, leave: Any, inbox: Inbox, shared: Any, changes: Any) -> None:
     if (seat := table.inboxes.get(seat_name(shared, inbox.name))) is not None:
-        table._free(seat.queue[seat.head :], news)
+        table._free(seat.queue[seat.head :], changes)
         seat.head, seat.event_bytes = len(seat.queue), 0
-    leave(table, inbox, shared, news)
+    leave(table, inbox, shared, changes)
 
 
-def _closes_not_for_open(table: InboxTable, close: Any, request: Close, inbox: Inbox, news: Any) -> None:
+def _closes_not_for_open(table: InboxTable, close: Any, request: Close, inbox: Inbox, changes: Any) -> None:
     if request.time_ms or not request.expiry_s:
-        close(table, request, inbox, news)
+        close(table, request, inbox, changes)
 
 
 def _omits_close(journal: Journal, add: Any, index: int, command: Any) -> None:
-    if isinstance(command, InboxKeep):
-        command = replace(command, wishes=tuple(each for each in command.wishes if not isinstance(each, Close)))
+    if isinstance(command, InboxStoreBatch):
+        command = replace(command, requests=tuple(each for each in command.requests if not isinstance(each, Close)))
     add(journal, index, command)
 
 

@@ -23,7 +23,18 @@ from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.names.filters import matches
 from wampha.routing.rules.inbox_limits import EXTENDED
-from wampha.state.commands import VERSION, Command, Down, ExtendInboxes, InboxKeep, Lead, Outcome, Posted, Up, decode
+from wampha.state.commands import (
+    VERSION,
+    Command,
+    Down,
+    ExtendInboxes,
+    InboxStoreBatch,
+    Lead,
+    Outcome,
+    Posted,
+    Up,
+    decode,
+)
 from wampha.state.inbox_requests import Filter, InboxLimits
 from wampha.state.inbox_table import SEPARATOR, Inbox
 from wampha.state.machine import Machine
@@ -117,7 +128,7 @@ class World(Cluster):
         if self.machine.apply(index, self.log.entries[-1]) is Outcome.OK:
             self._journal.add(index, command)
         self.machine.take_changes()
-        self.counts["entries"] += isinstance(command, InboxKeep)
+        self.counts["entries"] += isinstance(command, InboxStoreBatch)
         return index
 
     def _advance_log(self) -> None:
@@ -191,7 +202,7 @@ class World(Cluster):
         last = len(self.log.entries) - entries
         while frames and frames[-1].kind == COMMAND and int.from_bytes(frames[-2].content) >= last:
             command: Any = decode(frames[-1].content)
-            self._cut.update(Message.of(each.event) for each in command.wishes if isinstance(each, Posted))
+            self._cut.update(Message.of(each.event) for each in command.requests if isinstance(each, Posted))
             del frames[-2:]
         path.write_bytes(HEADS[1] + b"".join(map(pack, frames)))
 

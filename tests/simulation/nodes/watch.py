@@ -14,7 +14,7 @@ from wampha.messages.values import Family
 from wampha.metrics import Counters
 from wampha.routing.pubsub.retention import payload_of
 from wampha.state.changes import EventsStored, NodeGone
-from wampha.state.commands import Entrusted, Keep, Outcome, Owner, decode
+from wampha.state.commands import Incarnation, Outcome, StoreBatch, StoreEvent, decode
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
@@ -66,9 +66,9 @@ class Watch:
         self._world = world
         self.log: dict[tuple[int | None, int], bytes] = {}  # (cluster, index) -> command
         self._digests: dict[tuple[int | None, int], bytes] = {}
-        self._ends: dict[tuple[int | None, Owner], int] = {}  # incarnation -> index of its end
-        self._ended_here: dict[tuple[int, Owner], int] = {}
-        self.buried: dict[Owner, None] = {}
+        self._ends: dict[tuple[int | None, Incarnation], int] = {}  # incarnation -> index of its end
+        self._ended_here: dict[tuple[int, Incarnation], int] = {}
+        self.buried: dict[Incarnation, None] = {}
         self._leaders: dict[tuple[int, int], str] = {}  # (cluster, term) -> name
         self._claims: dict[int, int] = {}  # cluster -> highest claim
         self._status: dict[str, dict[str, Any]] = {}
@@ -97,7 +97,7 @@ class Watch:
         if self._digests.setdefault(place, digest) != digest:
             self._world.violated("P9", f"{host.name}: other tables at {place[1]} than elsewhere")
 
-    def check_end(self, host: Host, place: tuple[int | None, int], owner: Owner) -> None:
+    def check_end(self, host: Host, place: tuple[int | None, int], owner: Incarnation) -> None:
         """P8: an incarnation ends once, by the same entry everywhere."""
         cluster, index = place
         if self._ends.setdefault((cluster, owner), index) != index:
@@ -209,8 +209,8 @@ class Watch:
         ledger, now = self._world.hosts[name].node.ledger, self._world.timeline.time
         cluster, indexes = ledger.status()["cluster"], range(self.before_snapshot[name] + 1, ledger.applied + 1)
         commands = (decode(self.log[cluster, index]) for index in indexes if (cluster, index) in self.log)
-        requests = (each for command in commands if isinstance(command, Keep) for each in command.wishes)
-        events = [payload_of(each.event).args()[:2] for each in requests if isinstance(each, Entrusted)]
+        requests = (each for command in commands if isinstance(command, StoreBatch) for each in command.requests)
+        events = [payload_of(each.event).args()[:2] for each in requests if isinstance(each, StoreEvent)]
         self._world.history.add(h.Gap(name, name, now, now, events))
 
     def _gap(self, source: str, target: str) -> h.Gap:
@@ -242,14 +242,14 @@ class Watch:
     def retained(self) -> list[list[StoredEvent]]:
         """Return the retained events in log order, for each cluster of the run."""
         logs: dict[int | None, list[StoredEvent]] = {}
-        handled: dict[tuple[int | None, Owner], int] = {}
+        handled: dict[tuple[int | None, Incarnation], int] = {}
         for (cluster, _), data in sorted(self.log.items(), key=lambda entry: entry[0][1]):
             command = decode(data)
-            if not isinstance(command, Keep) or command.number != handled.get((cluster, command.owner), 0) + 1:
+            if not isinstance(command, StoreBatch) or command.number != handled.get((cluster, command.owner), 0) + 1:
                 continue
             handled[cluster, command.owner] = command.number
-            for entrusted in (each for each in command.wishes if isinstance(each, Entrusted)):
-                event = entrusted.event
+            for store_event in (each for each in command.requests if isinstance(each, StoreEvent)):
+                event = store_event.event
                 args = Payload(Family(event.family), event.count, event.data).args()
                 logs.setdefault(cluster, []).append(StoredEvent(event.topic, args[0], args[1]))
         return list(logs.values())

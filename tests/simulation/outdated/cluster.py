@@ -11,7 +11,7 @@ from tests.simulation.nodes.network import Network
 from tests.simulation.nodes.world import Host, World
 from tests.simulation.outdated.files import File
 from wampha.config.schema import Settings
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 
 @dataclass(eq=False)
@@ -23,9 +23,9 @@ class Tenure:
 
     file: File
     is_loaded: bool = True  # False during the reload
-    owner: Owner | None = None  # the incarnation that stored the first event
+    owner: Incarnation | None = None  # the incarnation that stored the first event
     index: int = 0  # of that event's log entry
-    awaited: set[Owner] = field(default_factory=set)  # members that may still have writes from before that entry
+    awaited: set[Incarnation] = field(default_factory=set)  # members that may still have writes from before that entry
     has_bound: bool = False  # perhaps before the cluster was founded again
 
     @property

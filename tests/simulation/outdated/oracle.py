@@ -25,7 +25,7 @@ from tests.simulation.outdated.stores import (
 )
 from wampha.routing.pubsub.retention import payload_of
 from wampha.state.changes import EventsStored
-from wampha.state.commands import Keep, Owner, decode
+from wampha.state.commands import Incarnation, StoreBatch, decode
 from wampha.state.stored_event import StoredEvent, position_at
 from wampha.state.tables import Tables
 
@@ -151,7 +151,7 @@ class Oracle:
         for tenure in self._world.tenures.values():
             tenure.owner = None
 
-    def _advance_tenures(self, sent: Sent, owner: Owner, index: int, tables: Tables) -> None:
+    def _advance_tenures(self, sent: Sent, owner: Incarnation, index: int, tables: Tables) -> None:
         if sent.tenure is not None and sent.tenure.owner is None:
             sent.tenure.owner = owner
             sent.tenure.index = index
@@ -184,9 +184,9 @@ class Oracle:
             for store in dict.fromkeys(wanted):
                 before.events[store].append(stored)
 
-    def _check_refusals(self, before: Contents, batch: EventsStored, command: Keep) -> None:
+    def _check_refusals(self, before: Contents, batch: EventsStored, command: StoreBatch) -> None:
         for place in batch.refused:
-            refused = StoredEvent(batch.index, place, command.wishes[place].event)
+            refused = StoredEvent(batch.index, place, command.requests[place].event)
             sent = self.sent_of(refused)
             self.counts["refused"] += 1
             for name, file in self._binding_since(sent).items():

@@ -46,8 +46,8 @@ def _wrap(owner: object, name: str, wrapper: Callable[..., Any]) -> Callable[[Pa
     return _set(owner, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
 
 
-def _retain_skips_history(prepare: Any, self: Retention, publication: Any, rings: Any) -> Any:
-    return prepare(self, publication, () if publication.retained else rings)
+def _retain_skips_history(prepare: Any, self: Retention, publication: Any, specs: Any) -> Any:
+    return prepare(self, publication, () if publication.retained else specs)
 
 
 def _position_ignores_backlog(init: Any, self: ResumeApi, *args: Any, **kwargs: Any) -> None:
@@ -77,8 +77,8 @@ def _keeps_random_id(kept: Any, index: int, _: int, delivered: bool) -> Any:
     return kept(index, 0, delivered)
 
 
-def _ignores_lists(rings: Any, self: Retention, topic: str, options: Any) -> Any:
-    return () if "exclude" in options else rings(self, topic, options)
+def _ignores_lists(specs: Any, self: Retention, topic: str, options: Any) -> Any:
+    return () if "exclude" in options else specs(self, topic, options)
 
 
 _ANY = ("lost", "order")
@@ -91,7 +91,7 @@ MUTANTS = {
     "large-event-is-delivered": Mutant(
         _set(Retention, "_check_storable", lambda *_, **__: None), CALM, ("unstored", "acknowledged")
     ),
-    "session-ids-are-accepted": Mutant(_wrap(Retention, "rings", _ignores_lists), CALM, ("unstored", "acknowledged")),
+    "session-ids-are-accepted": Mutant(_wrap(Retention, "specs", _ignores_lists), CALM, ("unstored", "acknowledged")),
     "testament-is-not-sealed": Mutant(
         _set(Retention, "is_ordered", lambda *_: False), TESTAMENTS, ("unstored", "order")
     ),

@@ -42,12 +42,12 @@ STATIC = [("ticket", TICKET), ("wampcra", USER), ("scram", VERIFIER), ("cryptosi
 
 def proved(by: ListenerAuth, method: str) -> Proved:
     """Return joe's `Proved` record with his digest at this listener."""
-    (standing,) = by._methods[method].current_digests("joe", "realm1")
-    return Proved(method, "joe", standing)
+    (credential_digest,) = by._methods[method].current_digests("joe", "realm1")
+    return Proved(method, "joe", credential_digest)
 
 
 def stands(proof: Proved, by: ListenerAuth, realm: str = "realm1") -> bool:
-    return by.matching_digest(proof, realm, matches_digest(proof.standing)) == proof.standing
+    return by.matching_digest(proof, realm, matches_digest(proof.credential_digest)) == proof.credential_digest
 
 
 @pytest.mark.parametrize(("method", "joe"), STATIC)
@@ -104,7 +104,7 @@ def test_dynamic_logins_stay_valid_while_the_method_has_an_authenticator(method:
     with pytest.raises(StopIteration) as end:
         steps.send(ProcedureResult("user"))
     before = end.value.value.proved
-    assert before.standing == DYNAMIC_DIGEST
+    assert before.credential_digest == DYNAMIC_DIGEST
     assert stands(before, listener(method, type="dynamic", authenticator="com.another"))
     static = listener("anonymous", role="user") if method == "anonymous" else listener(method, dict(STATIC)[method])
     assert not stands(before, static)

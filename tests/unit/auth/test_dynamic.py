@@ -46,8 +46,8 @@ class Talk:
         with pytest.raises(StopIteration) as end:
             self.steps.send(value)
         granted: Grant = end.value.value
-        assert granted.proved is not None and granted.proved.standing == DYNAMIC_DIGEST
-        return msgspec.structs.replace(granted, standing=b"", proved=None)
+        assert granted.proved is not None and granted.proved.credential_digest == DYNAMIC_DIGEST
+        return msgspec.structs.replace(granted, credential_digest=b"", proved=None)
 
     def denied(self, value: Any) -> tuple[str, str, str]:
         """Return the client's error URI and message, and the cause for the log."""

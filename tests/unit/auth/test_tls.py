@@ -26,7 +26,7 @@ def granted(by: Tls, client: LoginRequest) -> Grant:
         next(by.steps(client, chance()))
     grant: Grant = end.value.value
     assert grant.proved is not None
-    assert grant.proved.standing in by.current_digests(grant.proved.name, client.realm)
+    assert grant.proved.credential_digest in by.current_digests(grant.proved.name, client.realm)
     return msgspec.structs.replace(grant, proved=None)
 
 

@@ -30,7 +30,7 @@ from wampha.limits import Limits
 from wampha.messages.payload import Family, Payload
 from wampha.messages.relayed import Forward, Originator
 from wampha.metrics import Counters
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 VOTERS = {"n1": "one:1", "n2": "two:1", "n3": "three:1"}
 WAIT_S = 2.75  # for a disconnected peer
@@ -252,8 +252,8 @@ class Peer:
         self.address = settings["advertise"]
 
     @property
-    def owner(self) -> Owner:
-        return Owner(self.name, self.identity[1])
+    def owner(self) -> Incarnation:
+        return Incarnation(self.name, self.identity[1])
 
     def start(self) -> Peer:
         self.links.listen(self.address)

@@ -15,7 +15,7 @@ from wampha.cluster.dialer import Contacts
 from wampha.cluster.handshake import Channel, Membership
 from wampha.cluster.last_addresses import ADDRESSES_MAX, SHORT_WAIT_S, LastAddresses
 from wampha.cluster.refusal_log import RefusalLog
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.system.clock import ReactorClock
 
 
@@ -83,7 +83,7 @@ def test_observers_missing_from_a_new_member_table_are_no_longer_dialled(network
     second.links.set_address("a", "a:1")
     second.links.set_address("c", "c:1")
     settle(network.clock, 1)
-    second.links.replace_members([Owner("c", 1)])
+    second.links.replace_members([Incarnation("c", 1)])
     network.dials.clear()
     settle(network.clock, 3)
     assert set(network.dials) == {*VOTERS.values(), "c:1"}

@@ -24,7 +24,7 @@ from wampha.cluster.streams import GONE_MAX
 from wampha.limits import Limits
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.relayed import CallEnd, Reply
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 MIB = 1024 * 1024
 
@@ -37,7 +37,7 @@ def _pair(network: Network, **changes) -> tuple[Peer, Peer]:
     return one, two
 
 
-def _data_frame(owner: Owner, sequence: int, relayed=None) -> bytes:
+def _data_frame(owner: Incarnation, sequence: int, relayed=None) -> bytes:
     return encode_batch(owner.incarnation, sequence, [relayed or forward(sequence)])
 
 
@@ -232,17 +232,17 @@ def test_a_message_of_16_mib_does_not_block_control_frames(network):
 
 def test_sending_to_an_unknown_peer_fails(network):
     one, _two = _pair(network)
-    assert not one.links.forward(Owner("n2", 4711), forward())
-    assert not one.links.forward(Owner("n3", 1), forward())
+    assert not one.links.forward(Incarnation("n2", 4711), forward())
+    assert not one.links.forward(Incarnation("n3", 1), forward())
     assert not one.links.send_control("n3", b"x")
     assert one.counters["forwards_unsendable"] == 2
 
 
 def test_nothing_is_queued_for_a_node_that_died_before_it_connected(network, clock):
     one, _two = _pair(network)
-    one.links.owner_up(Owner("n3", 1))
-    one.links.owner_dead(Owner("n3", 1))
-    assert not one.links.forward(Owner("n3", 1), forward())
+    one.links.owner_up(Incarnation("n3", 1))
+    one.links.owner_dead(Incarnation("n3", 1))
+    assert not one.links.forward(Incarnation("n3", 1), forward())
     settle(clock, 5)
     assert one.of_kind("gap", "lost") == []
 
@@ -263,7 +263,7 @@ def test_frames_for_another_incarnation_are_dropped_and_counted(network):
     one = Peer(network, "n1").start()
     Puppet(member()).connect(network)
     data = data_puppet(network)
-    data.transport.write(_data_frame(Owner("n1", 4711), 1) + _data_frame(one.owner, 2))
+    data.transport.write(_data_frame(Incarnation("n1", 4711), 1) + _data_frame(one.owner, 2))
     settle(network.clock)
     assert [events[2] for events in one.of_kind("data")] == [forward(2)]
     assert one.counters["forwards_misaddressed"] == 1
@@ -282,7 +282,7 @@ def test_a_malformed_frame_only_resets_the_link(network, logged, frame):
     data = data_puppet(network, "n3")
     data.transport.write(_data_frame(one.owner, 1) + frame + _data_frame(one.owner, 2))
     settle(network.clock)
-    assert one.of_kind("data", "lost") == [("data", Owner("n3", 2), forward(1))]
+    assert one.of_kind("data", "lost") == [("data", Incarnation("n3", 2), forward(1))]
     assert data.closed
     assert one.counters["link_frames_refused"] == 1
     assert one.links.connected() == ["n2", "n3"]
@@ -559,7 +559,7 @@ def test_a_dead_incarnation_that_reconnects_delivers_no_duplicates(network, cloc
 
 def test_a_death_learned_from_a_snapshot_is_no_gap(network, clock):
     one, two = _pair(network)
-    three = Owner("n3", 7)
+    three = Incarnation("n3", 7)
     one.links.owner_up(two.owner)
     one.links.owner_up(three)
     network.down.add("one:1")
@@ -588,8 +588,8 @@ def test_a_connected_peer_that_has_not_joined_yet_survives_a_snapshot(network, c
 
 def _lose_many(peer: Peer, count: int) -> None:
     for number in range(count):
-        peer.links.owner_up(Owner(f"pod-{number}", number))
-        peer.links.owner_dead(Owner(f"pod-{number}", number))
+        peer.links.owner_up(Incarnation(f"pod-{number}", number))
+        peer.links.owner_dead(Incarnation(f"pod-{number}", number))
 
 
 @pytest.mark.limit("GONE_MAX")  # a forgotten peer cannot resume, so its unacknowledged frames are a gap
@@ -607,7 +607,7 @@ def test_the_number_of_remembered_streams_is_limited(network, clock):
     assert len(streams._entries) == len(streams._streams) == len(streams._gone) == GONE_MAX
     assert two.owner in streams._entries  # the ledger may still count on it
     for number in range(GONE_MAX):
-        one.links.owner_up(Owner(f"cut-off-{number}", number))
+        one.links.owner_up(Incarnation(f"cut-off-{number}", number))
     settle(clock, 4)
     assert len(streams._entries) == len(streams._gone) == GONE_MAX
     assert two.owner not in streams._entries
@@ -702,7 +702,7 @@ def test_another_incarnation_ends_the_older_one_on_both_channels(network, channe
     one.take()
     Puppet(member(identity=(1, 3), channel=channel)).connect(network)
     events = one.take()
-    assert sorted(events[:2]) == [("down", "n2"), ("lost", Owner("n2", 2))]
+    assert sorted(events[:2]) == [("down", "n2"), ("lost", Incarnation("n2", 2))]
     assert events[2:] == []
     other = Channel.DATA if channel is Channel.CONTROL else Channel.CONTROL
     Puppet(member(identity=(1, 3), channel=other)).connect(network)
@@ -763,7 +763,7 @@ def test_a_changed_identity_repeats_the_handshake_and_ends_the_old_one_at_peers(
     events = one.take()
     assert set(events[:2]) == {("hung up", "n2"), ("lost", old)}
     assert events[2:] == [("up", "n2", 7, 8)]
-    assert one.links.forward(Owner("n2", 8), forward())
+    assert one.links.forward(Incarnation("n2", 8), forward())
 
 
 @pytest.mark.limit("_SILENT_TICKS_MAX")  # the link is reset
@@ -1160,6 +1160,6 @@ def test_a_stopped_node_starts_no_timer_for_a_new_member(network, clock):
     one = Peer(network, "a").start()
     settle(clock, 1)
     one.links.stop()
-    one.links.owner_up(Owner("c", 77))
+    one.links.owner_up(Incarnation("c", 77))
     settle(clock, 0.1)
     assert not clock.getDelayedCalls()

@@ -12,7 +12,7 @@ from wampha.cluster.frames import framed
 from wampha.cluster.handshake import Channel, Refusal, configuration_hash
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.limits import Limits
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 WRONG = [
     ({"secrets": [b"guessed"]}, Refusal.PROOF),
@@ -82,7 +82,7 @@ def test_a_dead_incarnation_may_connect_alone_but_gets_no_messages_for_the_live_
     two = Peer(network, "n2")
     one.links.owner_up(two.owner)
     assert one.links.forward(two.owner, forward(1))
-    stale_owner = Owner("n2", 7)
+    stale_owner = Incarnation("n2", 7)
     stale = Puppet(member("n2", identity=(160, 7))).connect(network)
     Puppet(member("n2", identity=(160, 7), channel=Channel.DATA)).connect(network)
     assert not stale.closed

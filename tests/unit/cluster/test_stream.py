@@ -16,7 +16,7 @@ from wampha.cluster.stream import ACK_BYTES, Loss, State, Stream
 from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import THE_ROUTER, Invoke, Relayed
 from wampha.metrics import Counters
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 MIB = 1024 * 1024
 
@@ -24,7 +24,7 @@ MIB = 1024 * 1024
 def new(ring_bytes_max: int = MIB) -> Stream:
     names = count(7)
     return Stream(
-        peer=Owner("n2", 2), new_id=lambda: next(names), frame_bytes_max=2 * MIB, ring_bytes_max=ring_bytes_max
+        peer=Incarnation("n2", 2), new_id=lambda: next(names), frame_bytes_max=2 * MIB, ring_bytes_max=ring_bytes_max
     )
 
 

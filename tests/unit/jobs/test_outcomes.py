@@ -13,7 +13,7 @@ from wampha.jobs.extension import JobsExtension
 from wampha.jobs.job import QueueId
 from wampha.jobs.outcomes import OutcomeKey, Outcomes
 from wampha.metrics import Counters
-from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, MoveJobs, Outcome, Owner
+from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, Incarnation, MoveJobs, Outcome
 
 MAIL = QueueId("app", "mail")
 SMS = QueueId("app", "sms")
@@ -26,7 +26,7 @@ class Log:
         self.clock = FakeClock()
         self.counters = Counters()
         self.counters.define(JobsExtension.COUNTERS)
-        self.owner = Owner("a", 1)
+        self.owner = Incarnation("a", 1)
         self.time = SimpleNamespace(now_ms=self.clock.wall_ms)
         self.has_lease = True
         self.written: list[int] = []

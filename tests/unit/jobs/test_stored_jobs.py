@@ -15,21 +15,21 @@ from wampha.state.commands import (
     JOBS,
     AddRoute,
     Erase,
-    ExtendedEntrusted,
-    ExtendedKeep,
-    ExtendedRing,
+    ExtendedHistorySpec,
+    ExtendedStoreBatch,
+    ExtendedStoreEvent,
     MoveJobs,
 )
 
 SAMPLE = Path(__file__).parents[1] / "ledger" / "journal-jobs"
-QUEUE = (ExtendedRing(JOBS, "mail", 10_000, 10_000),)
+QUEUE = (ExtendedHistorySpec(JOBS, "mail", 10_000, 10_000),)
 
 
 def publish(process: Process, *numbers: int) -> None:
     process.execute(AddRoute(process.owner, process.index, "realm1", "exact", "x"))  # the journal omits this entry
-    jobs = tuple(ExtendedEntrusted("realm1", event(each, "jobs.mail"), False, QUEUE, b"%d" % each) for each in numbers)
+    jobs = tuple(ExtendedStoreEvent("realm1", event(each, "jobs.mail"), False, QUEUE, b"%d" % each) for each in numbers)
     number = process.machine.tables.kept.handled_of(process.owner).number + 1
-    process.execute(ExtendedKeep(process.owner, number, 9, 9999, jobs))
+    process.execute(ExtendedStoreBatch(process.owner, number, 9, 9999, jobs))
 
 
 def move(process: Process, number: int, source: str, target: str, error: str = "") -> None:

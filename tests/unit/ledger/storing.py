@@ -17,22 +17,22 @@ from wampha.metrics import Counters
 from wampha.state.commands import (
     Clear,
     Command,
-    Entrusted,
     ForgetCookie,
+    HistorySpec,
     Identity,
-    Keep,
+    Incarnation,
     KeptEvent,
     Leave,
     Outcome,
-    Owner,
     RememberCookie,
-    Ring,
+    StoreBatch,
+    StoreEvent,
     Up,
 )
 from wampha.state.machine import Machine
 
 JOE = Identity("realm1", "joe", "ticket", b"proof")
-RING = Ring("prefix", "com.h.", 5, 10_000)
+SPEC = HistorySpec("prefix", "com.h.", 5, 10_000)
 NOW_MS = 1_700_000_000_000
 GENERATION = 1_700_000_000
 
@@ -49,7 +49,7 @@ class Process:
         self.machine = Machine(Counters())
         self.journal = Journal(DataDirectory(directory), self.machine, wall_ms)
         self.index = self.journal.index
-        self.owner = Owner("node", self.index + 1)
+        self.owner = Incarnation("node", self.index + 1)
         self.execute(Up(self.owner, (), "", "", self.machine.reads))
 
     def execute(self, command: Command) -> Outcome:
@@ -59,9 +59,9 @@ class Process:
             self.journal.add(self.index, command)
         return outcome
 
-    def keep(self, *requests: Entrusted | Clear) -> None:
+    def keep(self, *requests: StoreEvent | Clear) -> None:
         number = self.machine.tables.kept.handled_of(self.owner).number + 1
-        assert self.execute(Keep(self.owner, number, 50, 100_000, requests)) is Outcome.OK
+        assert self.execute(StoreBatch(self.owner, number, 50, 100_000, requests)) is Outcome.OK
 
     def remember(self, cookie: bytes, periods: int = 100) -> None:
         self.execute(RememberCookie(self.owner, cookie, JOE, periods, 100))
@@ -89,8 +89,8 @@ def event(publication: int, topic: str, *, lists: bytes = b"", data: bytes = b"x
     return KeptEvent(publication, topic, NOW_MS, 1, False, lists, b"", 1, 1, data)
 
 
-def retained(publication: int, topic: str = "com.h.a", **more: Any) -> Entrusted:
-    return Entrusted("realm1", event(publication, topic, **more), True, (RING,))
+def retained(publication: int, topic: str = "com.h.a", **more: Any) -> StoreEvent:
+    return StoreEvent("realm1", event(publication, topic, **more), True, (SPEC,))
 
 
 def content(machine: Machine) -> Any:
@@ -125,7 +125,7 @@ class Voter(Process):
         self.machine = Machine(Counters())
         self.journal = Journal(DataDirectory(directory), self.machine, lambda: NOW_MS, VoterRecord(cluster, node))
         self.storage = Storage(self.journal)
-        self.owner = Owner(node, 1)
+        self.owner = Incarnation(node, 1)
         self.index = 0
 
     def found(self, generation: int = GENERATION, now_ms: int = NOW_MS) -> None:

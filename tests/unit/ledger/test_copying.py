@@ -30,7 +30,7 @@ from wampha.ledger.lease import LeaseBook
 from wampha.ledger.timing import Timing
 from wampha.metrics import Counters
 from wampha.state import snapshot
-from wampha.state.commands import VERSION, KeptEvent, Owner
+from wampha.state.commands import VERSION, Incarnation, KeptEvent
 from wampha.state.machine import Machine
 from wampha.state.snapshot import Decoder, Encoder, encode
 from wampha.state.stored_event import StoredEvent
@@ -191,10 +191,10 @@ def test_a_lagging_peer_gets_the_log_only_as_fast_as_it_answers() -> None:
 def test_only_a_node_that_advances_throttles_and_only_for_five_minutes() -> None:
     book = LeaseBook(timing=Timing.of(), name="a", voters="a", term=1, now=0, grants_from=0)
     book.start = 1
-    book.advance(Owner("a", 1), 1000, Tables(), 0)
+    book.advance(Incarnation("a", 1), 1000, Tables(), 0)
 
     def throttles(now: float, applied: int, incarnation: int = 1) -> bool:
-        book.record_ping(Owner("b", incarnation), applied, now)
+        book.record_ping(Incarnation("b", incarnation), applied, now)
         return any(now < end for _, end in book.throttled.values())
 
     assert [throttles(10, 1), throttles(11, 2), throttles(15, 2)] == [False, True, False]

@@ -26,11 +26,11 @@ from wampha.messages.payload import Family, Payload
 from wampha.state.commands import (
     Clear,
     EndPeriod,
-    Entrusted,
     ExtendedReport,
-    Keep,
+    HistorySpec,
     Outcome,
-    Ring,
+    StoreBatch,
+    StoreEvent,
     encode,
 )
 from wampha.state.cookie_table import PERIOD_S
@@ -113,7 +113,7 @@ def test_a_restart_knows_the_time_of_the_stop_and_reports_no_earlier_cut(tmp_pat
     times = [NOW_MS]
     node = Process(tmp_path, lambda: times[-1])
     node.keep(*map(retained, range(5)))
-    node.keep(Entrusted("realm1", event(5, "com.h.a"), False, (Ring("prefix", "com.h.", 2, 10_000),)))
+    node.keep(StoreEvent("realm1", event(5, "com.h.a"), False, (HistorySpec("prefix", "com.h.", 2, 10_000),)))
     assert node.machine.tables.kept.cuts.total() == 3
     times.append(NOW_MS + 60_000)
     node.end()
@@ -249,7 +249,7 @@ def test_damage_is_not_taken_for_a_torn_write(tmp_path: Path, harm: str) -> None
 
 def test_a_frame_inside_the_payload_of_a_torn_write_is_not_read(tmp_path: Path) -> None:
     node = Process(tmp_path)
-    inner = pack(Frame(COMMAND, NOW_MS, encode(Keep(node.owner, 1, 50, 100_000, (retained(7),)))))
+    inner = pack(Frame(COMMAND, NOW_MS, encode(StoreBatch(node.owner, 1, 50, 100_000, (retained(7),)))))
     node.keep(retained(1, data=inner + b"x" * 100))
     node.end()
     (tmp_path / "journal").write_bytes((tmp_path / "journal").read_bytes()[:-50])
@@ -410,7 +410,7 @@ def test_closing_writes_the_data_that_a_full_disk_missed(tmp_path: Path) -> None
 
 def test_an_abandoned_rewrite_leaves_nothing_in_the_next_file(tmp_path: Path) -> None:
     node = Process(tmp_path)
-    node.keep(Entrusted("realm1", event(1, "com.a", data=b"x" * 3000), True, ()))
+    node.keep(StoreEvent("realm1", event(1, "com.a", data=b"x" * 3000), True, ()))
     node.journal._begin_rewrite()
     for _ in range(2):  # the snapshot's first piece, then the event
         node.journal.ticked(0.0)

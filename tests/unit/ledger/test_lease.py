@@ -8,17 +8,17 @@ import pytest
 
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.timing import K, Timing
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Tables
 
 TIMING = Timing.of()
 F, LS, D, G = TIMING.lease_s, TIMING.leader_lease_s, TIMING.silence_s, TIMING.granted_s
-ME, B, C, W = Owner("a", 1), Owner("b", 2), Owner("c", 3), Owner("w", 4)
+ME, B, C, W = Incarnation("a", 1), Incarnation("b", 2), Incarnation("c", 3), Incarnation("w", 4)
 VOTERS = ("a", "b", "c")
 START = 10  # index of the leader's first command
 
 
-def tables(*up: Owner, previous: str = "") -> Tables:
+def tables(*up: Incarnation, previous: str = "") -> Tables:
     result = Tables()
     result.up = {owner: index for index, owner in enumerate(up, start=2)}
     result.previous_leader = previous
@@ -73,7 +73,7 @@ class TestQuorum:
 
 
 class TestGrants:
-    def grant(self, book: LeaseBook, owner: Owner, applied: int, table: Tables, now: float) -> float:
+    def grant(self, book: LeaseBook, owner: Incarnation, applied: int, table: Tables, now: float) -> float:
         book.record_ping(owner, applied, now)
         return book.grant(owner, applied, table, now, now)
 
@@ -231,7 +231,7 @@ class TestDeath:
     def test_h5_no_node_is_declared_dead_while_its_lease_may_run(self) -> None:
         book = an_old_book(5.0)
         book.record_echo("b", 5.0, 5.0)
-        table = tables(ME, B, Owner("b", 9))
+        table = tables(ME, B, Incarnation("b", 9))
         book.record_ping(B, 20, 5.0)
         book.grant(B, 20, table, 5.0, 5.0)
         assert B not in book.mark_dying(ME, table, 5.0 + G, {})
@@ -288,14 +288,14 @@ class TestDeath:
 
     def test_a_newer_incarnation_makes_the_older_one_dead_immediately(self) -> None:
         book = an_old_book(5.0)
-        younger = Owner("b", 9)
+        younger = Incarnation("b", 9)
         book.record_ping(younger, 20, 5.0)
         assert book.mark_dying(ME, tables(ME, B, younger), 5.0, {}) == [B]
 
     def test_a_new_leader_declares_no_node_dead(self) -> None:
         book = a_book(now=0.0)
-        assert book.mark_dying(ME, tables(ME, B, Owner("b", 9)), K * F, {}) == []
-        assert book.mark_dying(ME, tables(ME, B, Owner("b", 9)), K * F + 0.01, {}) == [B]
+        assert book.mark_dying(ME, tables(ME, B, Incarnation("b", 9)), K * F, {}) == []
+        assert book.mark_dying(ME, tables(ME, B, Incarnation("b", 9)), K * F + 0.01, {}) == [B]
 
     def test_no_node_is_declared_dead_before_the_leaders_first_command_is_applied(self) -> None:
         book = a_book(now=0.0, start=None)

@@ -10,10 +10,10 @@ import pytest
 from tests.simulation.clock import VirtualClock
 from wampha.ledger.local import LocalLedger
 from wampha.metrics import Counters
-from wampha.state.commands import AddRegistration, AddRoute, Outcome, Owner, Up
+from wampha.state.commands import AddRegistration, AddRoute, Incarnation, Outcome, Up
 from wampha.state.machine import Machine
 
-ME, OTHER = Owner("a", 1), Owner("b", 2)
+ME, OTHER = Incarnation("a", 1), Incarnation("b", 2)
 
 
 class Events:

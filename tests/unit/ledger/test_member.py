@@ -11,10 +11,10 @@ from tests.simulation.clock import VirtualClock
 from wampha.ledger.member import Proposals
 from wampha.ledger.membership import MembershipProposals
 from wampha.metrics import Counters
-from wampha.state.commands import KEYS_SINCE, Command, Down, Leave, Outcome, Owner, SetTime, Up
+from wampha.state.commands import KEYS_SINCE, Command, Down, Incarnation, Leave, Outcome, SetTime, Up
 from wampha.state.tables import Tables
 
-ME = Owner("a", 1)
+ME = Incarnation("a", 1)
 
 
 class TestProposals:
@@ -85,7 +85,7 @@ class TestProposals:
 class TestMembership:
     def setup_method(self) -> None:
         self.proposed: list[tuple[Command, Callable[[Outcome], None]]] = []
-        self.refused: list[Owner] = []
+        self.refused: list[Incarnation] = []
         self.clock = VirtualClock()
         self.tables = Tables()
         self.membership = MembershipProposals(
@@ -119,7 +119,7 @@ class TestMembership:
         assert self.refused == [ME]
 
     def test_down_is_proposed_once_in_its_term(self) -> None:
-        other = Owner("b", 2)
+        other = Incarnation("b", 2)
         for _ in range(3):
             self.membership.propose_down([other], 4)
         [(command, outcome)] = self.proposed

@@ -21,24 +21,26 @@ from wampha.state import event_table
 from wampha.state.commands import (
     DeclareOrdered,
     Erase,
-    ExtendedEntrusted,
-    ExtendedKeep,
-    ExtendedRing,
+    ExtendedHistorySpec,
+    ExtendedStoreBatch,
+    ExtendedStoreEvent,
+    Incarnation,
     KeptEvent,
     Leave,
-    Owner,
     encode,
 )
 from wampha.state.machine import Machine
 from wampha.state.stored_event import position_at
 from wampha.state.tables import Tables
 
-OWNER, RING = Owner("a", 1), ExtendedRing("prefix", "", 9, 10**6, ordered=True, topic_events_max=1)
+OWNER, SPEC = Incarnation("a", 1), ExtendedHistorySpec("prefix", "", 9, 10**6, ordered=True, topic_events_max=1)
 
 
-def keep(*topics: str) -> ExtendedKeep:
+def keep(*topics: str) -> ExtendedStoreBatch:
     events = (KeptEvent(0, topic, 1, 1, False, b"", b"", 0, 0, b"") for topic in topics)
-    return ExtendedKeep(OWNER, 1, 9, 9, tuple(ExtendedEntrusted("realm", each, False, (RING,)) for each in events))
+    return ExtendedStoreBatch(
+        OWNER, 1, 9, 9, tuple(ExtendedStoreEvent("realm", each, False, (SPEC,)) for each in events)
+    )
 
 
 @contextmanager
@@ -64,7 +66,7 @@ def test_positions_and_losses_outlast_a_limited_number_of_clean_stops(tmp_path: 
         with running(tmp_path) as ledger:
             kept = ledger.tables.kept
         assert ("0-first" in kept.epochs()[1:]) is is_valid and ledger.applied > first.applied
-        losses = kept.losses_of("realm", RING)
+        losses = kept.losses_of("realm", SPEC)
         assert [losses.any_after(position_at(2), "exact", each) for each in ("busy", "quiet")] == [True, False]
 
 
@@ -86,7 +88,7 @@ def test_a_seal_has_the_loss_but_not_the_name_of_erased_data(tmp_path: Path, mat
         ledger.propose(Erase(OWNER, "realm", match, "secret", 1), Mock())
     assert name not in (tmp_path / "journal.new").read_bytes()
     with running(tmp_path) as ledger:
-        assert ledger.tables.kept.losses_of("realm", RING).any_after(position_at(2), "exact", "secret")
+        assert ledger.tables.kept.losses_of("realm", SPEC).any_after(position_at(2), "exact", "secret")
 
 
 def test_a_seal_of_format_1_stays_readable(tmp_path: Path) -> None:
@@ -95,7 +97,7 @@ def test_a_seal_of_format_1_stays_readable(tmp_path: Path) -> None:
     (tmp_path / "journal.new").write_bytes(Path(__file__).with_name("seal-1").read_bytes())
     seal, tables = take_seal(DataDirectory(tmp_path)), Tables()
     assert seal.continue_in(tables, [seal.end], 7) == 3
-    assert list(tables.kept.losses_of("realm", RING).by_topic) == ["busy"]
+    assert list(tables.kept.losses_of("realm", SPEC).by_topic) == ["busy"]
 
 
 def ordered(since: int = 1) -> Tables:
@@ -104,7 +106,7 @@ def ordered(since: int = 1) -> Tables:
     return tables
 
 
-def stopped(tables: Tables, *unapplied: ExtendedKeep | Leave) -> Storage:
+def stopped(tables: Tables, *unapplied: ExtendedStoreBatch | Leave) -> Storage:
     """Return the storage of one of three voters, which has stopped after it stored and applied entry 10."""
     journal = Mock(tables=tables, index=10, take_loaded=lambda: StoredData(position=Position(1, 10), last_index=10))
     entries = [(b"\0" + encode(each), at, 1) for at, each in enumerate(unapplied, 11)]

@@ -18,7 +18,7 @@ from autobahn.wamp import serializer as autobahn_serializer
 
 from tests.support.wire import ENCODE, FAMILIES, Wire
 from wampha.errors import ProtocolViolation
-from wampha.messages.model import NO_OPTIONS, Call, Error, Event, Publish, Uncarried, Yield
+from wampha.messages.model import NO_OPTIONS, Call, Error, Event, InvalidPayload, Publish, Yield
 from wampha.messages.payload import Family
 
 JSON, MSGPACK, CBOR = FAMILIES
@@ -146,7 +146,7 @@ def test_an_undeliverable_payload_fails_only_its_request(family: Family, payload
     ]:
         wire = Wire()
         refused = wire[family].parse(with_payload(family, head, payload))
-        assert isinstance(refused, Uncarried)
+        assert isinstance(refused, InvalidPayload)
         assert str(refused.error).startswith(f"The payload cannot be forwarded: {sentence}")
         assert len(str(refused.error)) < 300
         assert (type(refused.message), refused.message.request, refused.message.payload.count) == (kind, 7, 0)

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from tests.support.wire import FAMILIES, Wire
 from wampha.errors import ProtocolViolation
-from wampha.messages.model import Uncarried
+from wampha.messages.model import InvalidPayload
 from wampha.messages.options import _KNOWN
 from wampha.messages.payload import Family
 
@@ -100,7 +100,7 @@ def judge(family: Family, message: list[Any]) -> str | None:
         ours = WIRE[family].parse(data)
     except ProtocolViolation as refused:
         return str(refused)
-    if isinstance(ours, Uncarried):
+    if isinstance(ours, InvalidPayload):
         return str(ours.error)
     for attribute in ("request", "topic", "procedure", "error", "subscription", "registration", "realm", "reason"):
         assert getattr(ours, attribute, None) == getattr(theirs, attribute, None)

@@ -10,7 +10,7 @@ import pytest
 from autobahn.wamp import serializer as autobahn_serializer
 
 from tests.support.wire import ENCODE, FAMILIES, Wire
-from wampha.messages.model import Event, Uncarried
+from wampha.messages.model import Event, InvalidPayload
 from wampha.messages.payload import Family
 
 JSON, MSGPACK, CBOR = FAMILIES
@@ -46,7 +46,7 @@ def forward(family: Family, *elements: bytes, head: list[Any] = HEADS[0]) -> Any
         message = WIRE[family].parse(b",".join((data[:-1], *elements)) + b"]")
     else:
         message = WIRE[family].parse(b"".join((bytes((data[0] + len(elements),)), data[1:], *elements)))
-    if not isinstance(message, Uncarried):
+    if not isinstance(message, InvalidPayload):
         for target, receiver in RECEIVERS.items():
             receiver.unserialize(WIRE[target].encode(Event(1, 2, SEALED, message.payload.readable(takes_binary=True))))
     return message
@@ -83,5 +83,5 @@ def test_sets_among_the_arguments_are_unchanged(args: str) -> None:
 @pytest.mark.parametrize("value", [rb'"\u0000A"', b"[" * 600 + b"]" * 600], ids=["binary", "deep"])
 @pytest.mark.parametrize("args", [b"[]", b"[NaN]", b'["%b"]' % (b"a" * 5000)], ids=["short", "NaN", "long"])
 def test_a_duplicate_json_key_hides_no_invalid_value(head: list[Any], value: bytes, args: bytes) -> None:
-    assert isinstance(forward(JSON, args, b'{"a":%b,"a":1}' % value, head=head), Uncarried)
-    assert not isinstance(forward(JSON, args, rb'{"a":"\u0000AQ==","a":1}', head=head), Uncarried)
+    assert isinstance(forward(JSON, args, b'{"a":%b,"a":1}' % value, head=head), InvalidPayload)
+    assert not isinstance(forward(JSON, args, rb'{"a":"\u0000AQ==","a":1}', head=head), InvalidPayload)

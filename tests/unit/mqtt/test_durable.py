@@ -39,7 +39,7 @@ from tests.unit.mqtt.durable import (
 from wampha.limits import KIB, Limits
 from wampha.mqtt.outgoing import WINDOW_MAX
 from wampha.routing.sessions.end_reasons import LOGGED_OUT
-from wampha.state.commands import ExtendedRing
+from wampha.state.commands import ExtendedHistorySpec
 from wampha.system.clock import ReactorClock
 
 
@@ -446,7 +446,7 @@ def test_subscriptions_wait_while_several_are_being_stored():
     client = subscriber(node)
     with stalled(node):
         client.send(*(packet(SUBSCRIBE, b"\0\7\0" + field("cmd") + bytes([each % 2]), 2) for each in range(100)))
-        assert is_silent(node, client) and sum(len(each.wishes) for each, _ in node.core.ledger.queue) < 20
+        assert is_silent(node, client) and sum(len(each.requests) for each, _ in node.core.ledger.queue) < 20
     assert [client.reply(SUBACK).reason for _ in range(100)] == 50 * [0, 1]
 
 
@@ -459,7 +459,9 @@ def test_a_refused_group_leaves_nothing():
 
 
 def test_a_will_on_an_ordered_topic_reaches_each_durable_session_once():
-    node = MqttNode(options={"durable_sessions": True}, histories=[ExtendedRing("prefix", "dev.", 9, 10**6, True)])
+    node = MqttNode(
+        options={"durable_sessions": True}, histories=[ExtendedHistorySpec("prefix", "dev.", 9, 10**6, True)]
+    )
     node.pass_time(0.2)
     subscriber(node, "dev/#", name="away").disconnect()
     present, worker = subscriber(node, "dev/#", name="present"), subscriber(node, "$share/g/dev/#", name="worker")

@@ -31,7 +31,7 @@ from wampha.routing.rules.named_permissions import static_permissions
 from wampha.routing.rules.permissions import Permission
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state import inbox_requests
-from wampha.state.commands import InboxKeep, Posted, decode, version_of
+from wampha.state.commands import InboxStoreBatch, Posted, decode, version_of
 from wampha.state.inbox_requests import Open, Trim
 from wampha.system.clock import ReactorClock
 
@@ -68,7 +68,7 @@ def causes(node):
 
 def requests(node):
     commands = map(decode, node.core.log.entries)
-    return [request for each in commands if isinstance(each, InboxKeep) for request in each.wishes]
+    return [request for each in commands if isinstance(each, InboxStoreBatch) for request in each.requests]
 
 
 # ---- both kinds of kept sessions

@@ -9,9 +9,9 @@ import pytest
 
 from wampha.cluster.streams import Gap
 from wampha.node.cluster import LedgerEventDispatcher, LinkMessageDispatcher
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
-OTHER = Owner("b", 7)
+OTHER = Incarnation("b", 7)
 
 
 class Recorder:

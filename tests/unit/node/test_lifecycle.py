@@ -12,7 +12,7 @@ from wampha.metrics import Counters
 from wampha.node.lifecycle import NEW_CLIENTS_WAIT_S, WARNING_INTERVAL_S, Lifecycle
 from wampha.observe.status.recent_events import RecentEvents
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 
 class FakeNode:
@@ -29,7 +29,7 @@ class FakeNode:
         self.counters = Counters()
         self.recent_events = RecentEvents(FakeClock())
         self.status: Any = lambda: {"voters": voters}
-        self.owner = Owner("a", 2)
+        self.owner = Incarnation("a", 2)
         self.tables = SimpleNamespace(up={self.owner: 9})
         self.lifecycle = Lifecycle(
             name="a",
@@ -182,11 +182,11 @@ def test_a_restarted_node_records_nothing_from_before_it_joined(node: FakeNode) 
     node.status = lambda: {"leading": False, "term": 2}
     for term, name in enumerate("ab", 1):
         node.lifecycle.leader_changed(LeaderChanged(term, name))
-        node.lifecycle.member_changed(NodeUp(Owner(name, 1)))
-    node.lifecycle.member_changed(NodeGone(Owner("a", 1), "down"))
+        node.lifecycle.member_changed(NodeUp(Incarnation(name, 1)))
+    node.lifecycle.member_changed(NodeGone(Incarnation("a", 1), "down"))
     assert node.events() == [] and node.counters["raft_leader_changes"] == 1
     node.lifecycle.member_changed(NodeUp(node.owner))
-    node.lifecycle.member_changed(NodeGone(Owner("b", 1), "down"))
+    node.lifecycle.member_changed(NodeGone(Incarnation("b", 1), "down"))
     assert node.events() == ["up", "gone"]
 
 
@@ -208,7 +208,7 @@ def test_the_winner_records_the_first_election(node: FakeNode) -> None:
 def test_leader_and_member_changes_are_recorded(node: FakeNode) -> None:
     node.serve(True)
     node.lifecycle.leader_changed(LeaderChanged(3, "b"))
-    node.lifecycle.member_changed(NodeUp(Owner("b", 1)))
-    node.lifecycle.member_changed(NodeGone(Owner("b", 1), "down"))
+    node.lifecycle.member_changed(NodeUp(Incarnation("b", 1)))
+    node.lifecycle.member_changed(NodeGone(Incarnation("b", 1), "down"))
     assert node.events() == ["stage", "leader", "up", "gone"]
     assert node.counters["raft_leader_changes"] == 1

@@ -74,17 +74,17 @@ def with_tickets(*tickets: str) -> Settings:
 
 
 def test_only_a_listener_with_changed_principals_gets_a_new_edition() -> None:
-    """The node rechecks only the sessions of a listener whose edition changed."""
+    """The node rechecks only the sessions of a listener whose version changed."""
     points = AccessPoints(bytes(32))
     for listener in with_tickets("one", "two").listeners:
         points.add(listener, Limits())
-    for tickets, editions in ((("one", "two"), [1, 1]), (("one", "new"), [1, 2]), (("one", "new"), [1, 2])):
+    for tickets, versions in ((("one", "two"), [1, 1]), (("one", "new"), [1, 2]), (("one", "new"), [1, 2])):
         points.prepare(with_tickets(*tickets))()
-        assert [listener_auth.edition for listener_auth in points.listener_auths] == editions
+        assert [listener_auth.version for listener_auth in points.listener_auths] == versions
     points.prepare(with_tickets("never", "used"))
-    assert [listener_auth.edition for listener_auth in points.listener_auths] == [1, 2]
+    assert [listener_auth.version for listener_auth in points.listener_auths] == [1, 2]
     points.prepare(with_tickets("new", "new"))()
-    assert [listener_auth.edition for listener_auth in points.listener_auths] == [2, 2]
+    assert [listener_auth.version for listener_auth in points.listener_auths] == [2, 2]
 
 
 def test_a_path_inherits_or_overrides_the_settings_of_its_listener() -> None:
@@ -112,7 +112,7 @@ def test_a_path_inherits_or_overrides_the_settings_of_its_listener() -> None:
     )
     points.prepare(after)()
     assert [point.origins.allow("https://all", "") for point in found.values()] == [True, False, True]
-    assert [point.listener_auth.edition for point in found.values()] == [1, 2, 1]
+    assert [point.listener_auth.version for point in found.values()] == [1, 2, 1]
     assert {point.limits.message_bytes_max for point in found.values()} == {1000}
     assert {point.limits.hello_timeout_s for point in found.values()} == {7.0}
     assert intervals == [3.0]

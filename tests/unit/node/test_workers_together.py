@@ -28,7 +28,7 @@ from wampha.observe.http.admin import Admin
 from wampha.observe.http.server import HttpResponse
 from wampha.observe.logs.logs import Logs
 from wampha.observe.prometheus import Reading
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.system.filewatch import stat_fingerprints
 from wampha.transport.connection_limits import ConnectionLimit
 
@@ -256,7 +256,7 @@ def test_a_worker_catches_up_on_a_reload_that_it_missed(tmp_path: Path, changed:
     file = tmp_path / "node.yaml"
     file.write_text("first")
     node, reloads = Node(), list[bool]()
-    owner, node.ledger.owner = node.ledger.owner, Owner("worker-2.a", 7)
+    owner, node.ledger.owner = node.ledger.owner, Incarnation("worker-2.a", 7)
     reload_if_missed(
         stat_fingerprints([file]),
         ledger=node.ledger,
@@ -288,7 +288,7 @@ def test_a_log_level_that_cannot_reach_the_other_workers_is_refused(tmp_path: Pa
     node, responses = Node(), list[HttpResponse]()
     level, logs = commands(node, [])
     for _ in range(Limits().gathers_max):
-        node.router.cluster_queries.ask(LogLevelOfWorker("info"), lambda _: None, nodes=[Owner(SECOND, 7)])
+        node.router.cluster_queries.ask(LogLevelOfWorker("info"), lambda _: None, nodes=[Incarnation(SECOND, 7)])
     unused: Any = None
     admin = Admin(
         directory=tmp_path, routes={}, audit=unused, node=unused, level=level, counters=node.counters, reactor=Clock()

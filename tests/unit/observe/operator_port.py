@@ -22,7 +22,7 @@ from wampha.dashboard.token_logins import TokenLogins
 from wampha.observe.http.actions import Action
 from wampha.observe.http.server import HttpRequest, Operator, Respond, Server, text
 from wampha.routing.rules.permissions import Permission
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 from wampha.transport.proxies.trusted_proxies import TrustedProxies
 
 ALICE = Account(Operator("alice", True, "user"), TicketHolder("", ticket="right"))
@@ -50,7 +50,7 @@ class Port:
     """A monitoring port with the live routes and a route of each other kind, in front of a router without sockets."""
 
     def __init__(self, rules: LoginRules = RULES) -> None:
-        self.node = node = Node(permissions=PERMISSIONS, histories=[Ring("exact", "open.history", 100, 10**6)])
+        self.node = node = Node(permissions=PERMISSIONS, histories=[HistorySpec("exact", "open.history", 100, 10**6)])
         self.handled: list[HttpRequest] = []
         self.slot = CheckerSlot()
         host: Any = SimpleNamespace(

@@ -23,7 +23,7 @@ from wampha.routing.rules.realm_rules import RealmTemplate
 from wampha.routing.runtime import work
 from wampha.routing.runtime.work import SLICE_S
 from wampha.state import retained_table
-from wampha.state.commands import KeptEvent, Owner
+from wampha.state.commands import Incarnation, KeptEvent
 from wampha.state.stored_event import StoredEvent, weight
 
 PAUSE_S = 1.001 * SLICE_S / 2  # between two slices
@@ -150,7 +150,7 @@ def test_a_fenced_node_does_not_list_its_ended_sessions(watch: Watch) -> None:
     there = watch.join("b")
     watch.join("a")
     node = watch.cluster["a"]
-    node.ledger.owner = Owner("a", 99)  # the tables still have the former one
+    node.ledger.owner = Incarnation("a", 99)  # the tables still have the former one
     node.router.fenced("It was away for too long.")
     found = watch.found("/sessions")
     assert [each["session"] for each in found["sessions"]] == [there.session] and found["missing"] == []

@@ -11,11 +11,11 @@ from twisted.internet.task import Clock
 
 from wampha.metrics import Counters
 from wampha.observe.status.status import StatusReport, process_usage, table_sizes, to_json_line
-from wampha.state.commands import AddRoute, Command, Leave, Owner, RemoveRoute, Up
+from wampha.state.commands import AddRoute, Command, Incarnation, Leave, RemoveRoute, Up
 from wampha.state.machine import Machine
 from wampha.system.clock import ReactorClock
 
-OWNER = Owner("node1", 1)
+OWNER = Incarnation("node1", 1)
 TOPIC = ("realm1", "exact", "a.topic")
 CAME_UP = Up(OWNER, (), "host:1", "1.0")
 

@@ -13,12 +13,14 @@ from wampha.messages.model import Error
 from wampha.observe.actions.stored_deletion import StoredDeletion
 from wampha.observe.http.actions import Action
 from wampha.observe.http.server import HttpRequest, HttpResponse
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 
 
 class Place:
     def __init__(self) -> None:
-        self.cluster = Cluster("a", "b", histories=(Ring("prefix", "com.x", 9, 9999), Ring("exact", "com.x", 9, 9999)))
+        self.cluster = Cluster(
+            "a", "b", histories=(HistorySpec("prefix", "com.x", 9, 9999), HistorySpec("exact", "com.x", 9, 9999))
+        )
         self.node = node = self.cluster["a"]
         node.join().publish("com.x", retain=True)
         self.cluster.settle()

@@ -16,9 +16,12 @@ from wampha.observe.http.server import HttpRequest, HttpResponse
 from wampha.observe.lists.traces import Traces
 from wampha.routing import tracer
 from wampha.routing.rules.slow_policy import ON_EVENTS_DROPPED
-from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 
-HISTORIES = [ExtendedRing("prefix", "log.", 1000, 10**6, ordered=True), Ring("prefix", "kept.", 1000, 10**6)]
+HISTORIES = [
+    ExtendedHistorySpec("prefix", "log.", 1000, 10**6, ordered=True),
+    HistorySpec("prefix", "kept.", 1000, 10**6),
+]
 
 
 class Operator:

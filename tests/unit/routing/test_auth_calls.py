@@ -9,7 +9,7 @@ from tests.unit.routing.authenticators import AUTHENTICATOR, YES, Guest, asked, 
 from tests.unit.routing.backends import Scene
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Invocation, Welcome
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 
 def let_in(guest: Guest, by: Peer) -> None:
@@ -213,7 +213,7 @@ def test_a_node_that_serves_again_asks_again(node: Node) -> None:
 
 def test_rule_4_logins_queued_at_a_fenced_node_may_retry_elsewhere(node: Node) -> None:
     guest = Guest(node)
-    node.ledger.owner = Owner(node.owner.name, 99)
+    node.ledger.owner = Incarnation(node.owner.name, 99)
     node.router.fenced("the node was declared dead")
     assert guest.sent_away()
     assert node.clock.pending() == 0

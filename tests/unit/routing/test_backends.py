@@ -484,7 +484,7 @@ def test_one_round_trip_fills_all_free_slots():
 def far_burst(shop, count, work_steps, trip_steps):
     """Let node a call the copies on b, in steps of 5 ms. Return the steps taken, and the longest queue at a copy."""
     cluster, arrivals, began, longest = shop.cluster, defaultdict(deque), {}, 0
-    offers = cluster["b"].router._realms["realm1"].offers
+    registrations = cluster["b"].router._realms["realm1"].registrations
     for _ in range(count):
         shop.send()
     for step in range(5000):
@@ -499,7 +499,7 @@ def far_burst(shop, count, work_steps, trip_steps):
                 if step >= began.setdefault((copy, each.request), step) + work_steps:
                     copy.client.sent.remove(each)
                     copy.result(each.request)
-        longest = max(longest, *(len(offer.slots.queue) - offer.slots.offered for offer in offers))
+        longest = max(longest, *(len(local.slots.queue) - local.slots.offered for local in registrations))
         if len(shop.callers["a"].client.sent) == count:
             break
         for node in cluster.nodes.values():

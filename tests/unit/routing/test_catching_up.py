@@ -7,9 +7,9 @@ import pytest
 from tests.support.core import Cluster
 from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.link_order import Passed, marked_position
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
-NEW = Owner("new", 77)
+NEW = Incarnation("new", 77)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Invocation, Registered, Subscribed
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.relayed import CallEnd, CancelInvoke, Forward, Invoke, Originator, Reply
-from wampha.state.commands import AddRegistration, Down, Owner, RemoveRegistration
+from wampha.state.commands import AddRegistration, Down, Incarnation, RemoveRegistration
 
 SOMETHING = Payload.of([1, "two"], {"three": 3})
 
@@ -639,7 +639,7 @@ def test_a_reply_of_a_node_that_was_not_asked_ends_nothing(cluster: Cluster) -> 
     registered(cluster, "b", "p")
     caller = cluster["a"].join()
     caller.call("p")
-    for source in (cluster["c"].owner, Owner("b", 999)):
+    for source in (cluster["c"].owner, Incarnation("b", 999)):
         cluster["a"].router.relayed(source, Reply(1, CallEnd.RESULT, "", {}, NOTHING))
     assert caller.take() == []
 
@@ -666,7 +666,7 @@ def test_a_fenced_node_answers_nobody_and_its_calls_are_forgotten(cluster: Clust
     caller.call("p")
     cluster.settle()
     b = cluster["b"]
-    b.ledger.owner = Owner("b", 999)
+    b.ledger.owner = Incarnation("b", 999)
     b.router.fenced("This node was cut off.")
     assert not on_wire(cluster, "b", "a")
     assert callee.client.finished

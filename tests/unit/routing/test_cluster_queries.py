@@ -12,7 +12,7 @@ from wampha.errors import Unavailable
 from wampha.limits import Limits
 from wampha.messages.relayed import Query, QueryReply
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.state.commands import Down, Owner
+from wampha.state.commands import Down, Incarnation
 
 
 class Square(Question, frozen=True, tag="Square"):
@@ -234,7 +234,7 @@ def test_a_node_that_has_stopped_awaits_no_answer(cluster: Cluster) -> None:
 def test_an_answer_from_a_node_that_was_not_asked_is_ignored(cluster: Cluster) -> None:
     told = ask(cluster, nodes=[cluster["b"].owner])
     number = cluster.wires["a", "b"][-1][2].number
-    for source in (cluster["c"].owner, Owner("b", 1)):
+    for source in (cluster["c"].owner, Incarnation("b", 1)):
         cluster["a"].router.relayed(source, QueryReply(number, b"\x92\xa1x\x01"))
     cluster.settle()
     assert list(told[0].answers.values()) == [("b", 9)]

@@ -15,33 +15,33 @@ from wampha.routing.pubsub.settings_exchange import ABSENT_S
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, sections_of
 from wampha.routing.store_settings import QueueRule, StoreSettings
-from wampha.state.commands import JOBS, VERSION, DeclareOrdered, Keep, Owner, Ring, Up, decode
+from wampha.state.commands import JOBS, VERSION, DeclareOrdered, HistorySpec, Incarnation, StoreBatch, Up, decode
 
-SHORT = Ring("prefix", "doc.", 2, 10**6)
-LONG = Ring("prefix", "doc.", 100, 10**6)
+SHORT = HistorySpec("prefix", "doc.", 2, 10**6)
+LONG = HistorySpec("prefix", "doc.", 100, 10**6)
 LOWER = {"limit": docs(events_max=2), "bytes": docs(bytes_max=700), "topic_limit": docs(topic_events_max=2)}
 
 
-def realm(*rings, name="realm1", queues=()):
-    return RealmRules(name, {"user": Permissions([ALL])}, histories=rings, queues=queues)
+def realm(*specs, name="realm1", queues=()):
+    return RealmRules(name, {"user": Permissions([ALL])}, histories=specs, queues=queues)
 
 
-def template(prefix, *rings):
-    return RealmTemplate("prefix", prefix, realm(*rings, name=f"{prefix}*"))
+def template(prefix, *specs):
+    return RealmTemplate("prefix", prefix, realm(*specs, name=f"{prefix}*"))
 
 
 class Site(Place):
     """The voters a, b and c."""
 
-    def __init__(self, *rings):
+    def __init__(self, *specs):
         self.cluster = Cluster("nobody")
         self.cluster.die("nobody")
         for name in "abc":
-            self.start(name, *rings)
+            self.start(name, *specs)
         self.client = self.cluster["b"].join()
 
-    def start(self, name, *rings, voters="abc"):
-        node = Node(name, log=self.cluster.log, histories=rings, limits=LiveLimits.of(Limits()), up=False)
+    def start(self, name, *specs, voters="abc"):
+        node = Node(name, log=self.cluster.log, histories=specs, limits=LiveLimits.of(Limits()), up=False)
         node.ledger.voters = list(voters)
         self._admit(node)
 
@@ -54,7 +54,7 @@ class Site(Place):
     def _admit(self, node):
         log = self.cluster.log
         name = node.owner.name
-        node.owner = node.ledger.owner = Owner(name, len(log.entries))
+        node.owner = node.ledger.owner = Incarnation(name, len(log.entries))
         self.cluster.nodes[name] = node
         self.cluster._connect(node)
         for each in self.cluster.nodes.values():
@@ -360,7 +360,7 @@ def test_large_events_do_not_shrink_while_a_voter_is_unknown():
 
 
 def test_large_events_keep_their_own_budget_until_all_nodes_have_raised_the_size_limit():
-    realms = [realm(Ring("prefix", "doc.", 100, 600_000))]
+    realms = [realm(HistorySpec("prefix", "doc.", 100, 600_000))]
     site = Site()
     site.reload("abc", realms, kept_event_bytes_max=128 * KIB)
     for _ in range(5):
@@ -418,7 +418,7 @@ def test_a_node_declares_an_ordered_history_only_after_its_unnumbered_events():
     site.reload("a", [realm(DOCS)])
     kinds = [type(decode(entry)) for entry in site.cluster.log.entries[before:]]
     assert site.stored() == 3
-    assert Keep not in kinds[kinds.index(DeclareOrdered) :]
+    assert StoreBatch not in kinds[kinds.index(DeclareOrdered) :]
 
 
 def test_a_new_node_publishes_nothing_past_an_ordered_history_that_it_cannot_learn(monkeypatch):

@@ -25,7 +25,7 @@ from wampha.routing.rpc.waiting import REPEATS_MAX
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
-from wampha.routing.runtime.work import Job
+from wampha.routing.runtime.work import Task
 from wampha.state import vacancies
 from wampha.state.commands import Leave
 
@@ -669,7 +669,7 @@ def test_waiting_calls_share_the_budget_of_other_work_and_stay_in_order(scene: S
     scene.backend("b", "p")
     scene.kill("b")
     scene.call("p", 1, 2)
-    scene["a"].work.run("other work", Job(iter([1.0])))
+    scene["a"].work.run("other work", Task(iter([1.0])))
     backend = scene["c"].join()
     backend.register("p")
     scene.settle()

@@ -11,7 +11,7 @@ from wampha.messages.model import Event, Subscribed
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 
 BUT = Permission("com.secret", "prefix", frozenset())
 ONLY = (Permission("com.open.", "prefix", frozenset(("subscribe",))),)
@@ -61,7 +61,7 @@ def test_a_registration_needs_permission_for_the_whole_pattern() -> None:
 
 
 def test_retained_events_and_history_are_filtered_as_well() -> None:
-    node = made(histories=(Ring("prefix", "com.", 10, 1_000_000),))
+    node = made(histories=(HistorySpec("prefix", "com.", 10, 1_000_000),))
     other, one = node.join(role="other"), node.join()
     for topic in ("com.secret.x", "com.open.z"):
         other.publish(topic, Payload.of(["kept"]), retain=True)

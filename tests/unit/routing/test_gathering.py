@@ -10,14 +10,14 @@ from tests.support.core import Peer
 from tests.unit.routing.test_local_ledger import Alone
 from wampha.messages.model import Event, Published
 from wampha.messages.payload import Payload
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 
 
 class Crowd:
     """A standalone node with a subscriber. Five publishers have just sent an event each, in one iteration."""
 
     def __init__(self) -> None:
-        self.node = Alone(Ring("exact", "stored", 1000, 10**6))
+        self.node = Alone(HistorySpec("exact", "stored", 1000, 10**6))
         self.subscriber = Peer(self.node)
         self.subscriber.subscribed("stored")
         self.subscriber.subscribed("plain")

@@ -9,7 +9,7 @@ import pytest
 
 from wampha.routing.realms import history_limits
 from wampha.routing.realms.history_limits import NEVER, Ages, count_deletions, cutoff_ms
-from wampha.state.commands import ExtendedRing, KeptEvent, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec, KeptEvent
 from wampha.state.event_table import Archive
 from wampha.state.history import History
 from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
@@ -18,9 +18,11 @@ NOW_MS = 10_000
 TIME: Any = SimpleNamespace(now_ms=lambda _age_s: NOW_MS)
 
 
-def keeping(prefix: str = "a", *, since_ms: int = 0, count: int = 100, size: int = 10**9, **more: int) -> ExtendedRing:
+def keeping(
+    prefix: str = "a", *, since_ms: int = 0, count: int = 100, size: int = 10**9, **more: int
+) -> ExtendedHistorySpec:
     """Return the settings of a history that keeps the events published at `since_ms` or later."""
-    return ExtendedRing("prefix", prefix, count, size, age_ms=NOW_MS - since_ms, **more)
+    return ExtendedHistorySpec("prefix", prefix, count, size, age_ms=NOW_MS - since_ms, **more)
 
 
 def event(time_ms: int = 0, topic: str = "a", size: int = 1) -> KeptEvent:
@@ -34,7 +36,7 @@ def history_of(*events: KeptEvent) -> History:
     return history
 
 
-def deletions(settings: ExtendedRing, *events: KeptEvent) -> int:
+def deletions(settings: ExtendedHistorySpec, *events: KeptEvent) -> int:
     archive = Archive()
     archive.histories["prefix", "a"] = history_of(*events)
     stores: Any = SimpleNamespace(history_index=SimpleNamespace(get=lambda *_: settings), replacing=lambda _: ())
@@ -42,7 +44,7 @@ def deletions(settings: ExtendedRing, *events: KeptEvent) -> int:
 
 
 def test_a_history_without_extended_settings_has_no_cutoff() -> None:
-    assert cutoff_ms(Ring("prefix", "a", 100, 10**6), TIME) == NEVER
+    assert cutoff_ms(HistorySpec("prefix", "a", 100, 10**6), TIME) == NEVER
 
 
 def test_the_clock_is_asked_with_the_age_in_seconds() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.core import Cluster, Node, Peer
 from wampha.messages.model import Error, Registered
-from wampha.routing.rpc.holders import KeptOffers
+from wampha.routing.rpc.holders import KeptCallees
 from wampha.routing.rules.realm_rules import ResumptionRules
 
 TAKEN = "wamp.error.procedure_already_exists"
@@ -75,7 +75,7 @@ def test_only_the_first_conflicting_register_on_each_node_causes_a_probe(cluster
     assert sorted(type(each).__name__ for each in answers) == ["Error", "Error", "Registered"]
 
 
-@pytest.mark.limit("_QUESTIONS_MAX", "_OFFERS_MAX")
+@pytest.mark.limit("_QUESTIONS_MAX", "_ASKED_CALLEES_MAX")
 def test_a_client_regains_all_its_procedures_with_few_requests(cluster: Cluster) -> None:
     names = [f"p{number}" for number in range(200)]
     lost, again = holder(cluster, "b", *names), cluster["a"].join()
@@ -132,7 +132,7 @@ def test_a_registration_with_many_callees_is_not_probed(cluster: Cluster) -> Non
 
 def test_callees_on_an_older_node_are_assumed_to_be_connected(cluster: Cluster) -> None:
     lost = holder(cluster)
-    del cluster["b"].router.cluster_queries._kinds[KeptOffers]
+    del cluster["b"].router.cluster_queries._kinds[KeptCallees]
     assert contender(cluster, "a").one().error == TAKEN
     assert lost.client.examined == []
 

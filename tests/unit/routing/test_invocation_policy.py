@@ -12,10 +12,10 @@ import pytest
 from wampha.names.patterns import PatternIndex
 from wampha.routing.rpc.invocation_policy import RoundRobin, choose, cycle_start
 from wampha.routing.sessions.call_attempts import FailedAttempts, NotTaken, candidates
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
-A, B = Owner("a", 1), Owner("b", 2)
+A, B = Incarnation("a", 1), Incarnation("b", 2)
 
 
 def callees(*indices: int, concurrency: int = 0) -> tuple[Callee, ...]:

@@ -35,20 +35,20 @@ from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.work import Work
 from wampha.routing.stores import Stores
-from wampha.state.commands import Owner, Ring
+from wampha.state.commands import HistorySpec, Incarnation
 from wampha.state.machine import Machine
 
 
 class Alone:
     """A node without peers."""
 
-    def __init__(self, *histories: Ring, **limits: int) -> None:
+    def __init__(self, *histories: HistorySpec, **limits: int) -> None:
         self.counters, self.clock = Counters(), FakeClock()
         self.lifecycle, self.is_reading = Mock(Lifecycle), False
         ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
         self.ledger = LocalLedger(
             machine=Machine(self.counters),
-            owner=Owner("a", 1),
+            owner=Incarnation("a", 1),
             clock=self.clock,
             events=ledger_event_dispatcher,
             flush_follows=lambda: self.is_reading,
@@ -98,7 +98,7 @@ def test_everything_is_answered_within_the_request() -> None:
 
 @pytest.mark.limit("_AT_ONCE_MAX")
 def test_a_burst_of_stored_events_shares_log_entries_and_ends_with_its_read() -> None:
-    node = Alone(Ring("exact", "stored", 100, 250_000))
+    node = Alone(HistorySpec("exact", "stored", 100, 250_000))
     publisher, subscriber = Peer(node), Peer(node)
     subscriber.subscribed("stored")
     subscriber.subscribed("plain")
@@ -220,7 +220,7 @@ def test_large_events_are_delivered_and_retained_if_they_fit(size: int, limits: 
 
 
 def test_a_large_event_skips_a_history_that_it_would_empty() -> None:
-    node = Alone(Ring("prefix", "com.", 10, 200_000), Ring("exact", "com.topic", 10, 400_000))
+    node = Alone(HistorySpec("prefix", "com.", 10, 200_000), HistorySpec("exact", "com.topic", 10, 400_000))
     publisher = Peer(node)
     for size in (1, 300_000):
         publisher.publish("com.topic", Payload.of(["x" * size]))
@@ -246,7 +246,7 @@ def test_large_and_small_retained_events_each_have_the_realm_s_bytes() -> None:
 
 
 def test_a_large_event_displaces_only_large_ones_from_a_history() -> None:
-    node = Alone(Ring("prefix", "com.", 100, 250_000))
+    node = Alone(HistorySpec("prefix", "com.", 100, 250_000))
     publisher = Peer(node)
 
     def kept_after(size: int, names: str) -> str:

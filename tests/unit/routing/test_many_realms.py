@@ -13,12 +13,12 @@ from wampha.routing.realms import realms
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
 from wampha.routing.runtime.work import NEW_RULES
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 
 LAST = "tenant.t9"
 
 
-def configure(node: Node, permission: Permission, *histories: Ring) -> None:
+def configure(node: Node, permission: Permission, *histories: HistorySpec) -> None:
     rules = RealmRules("tenant.*", {"user": Permissions([permission])}, linger_s=0, histories=histories)
     node.router.reconfigure([realm1()], [RealmTemplate("prefix", "tenant.", rules)])
 
@@ -59,7 +59,7 @@ def test_a_revocation_reaches_new_sessions_at_once_and_all_others_in_slices(
 
 
 def test_a_new_history_stores_at_once_in_all_realms(node: Node, tenants: list[Peer]) -> None:
-    configure(node, ALL, Ring("exact", "com.order", 10, 10_000))
+    configure(node, ALL, HistorySpec("exact", "com.order", 10, 10_000))
     tenants[-1].publish("com.order")
     node.finish_work()
     assert list(node.ledger.tables.kept.archives) == [LAST]

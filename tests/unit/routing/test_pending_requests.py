@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.core import Node, Peer, Reconnect
 from wampha.messages.model import Error, Unregistered
-from wampha.state.commands import Outcome, Owner
+from wampha.state.commands import Incarnation, Outcome
 
 
 def subscribe(peer: Peer) -> Callable[[], int]:
@@ -94,7 +94,7 @@ def test_fencing_ends_the_session_and_no_answer_follows(request_of: Request) -> 
     send = request_of(peer)
     node.ledger.hold = True
     send()
-    node.ledger.owner = Owner(node.owner.name, 99)
+    node.ledger.owner = Incarnation(node.owner.name, 99)
     node.router.fenced("this node was cut off")
     assert peer.take() == [Reconnect("This node was cut off; connect to another node.", True)]
     while node.ledger.queue:

@@ -102,7 +102,7 @@ def test_no_call_fails_if_callees_are_replaced_before_their_registered(cluster: 
     registered(cluster, first, "p")
     for value in range(30):
         for callee, node in zip((first, second), homes, strict=False):
-            if all(offer.session.id != callee.session for offer in node.router._realms["realm1"].offers):
+            if all(local.session.id != callee.session for local in node.router._realms["realm1"].registrations):
                 callee.register("p", force_reregister=True)
         for _ in range(rng.randrange(20)):
             random_step(cluster, rng)
@@ -140,7 +140,9 @@ def test_removing_a_callee_that_a_drain_has_removed_changes_nothing() -> None:
     registration = callee.registered("p")
     caller.call("p", number(1))
     drain(node)
-    assert not node.router._realms["realm1"].offers.remove(registration, callee.session, "wamp.error.unavailable")
+    assert not node.router._realms["realm1"].registrations.remove(
+        registration, callee.session, "wamp.error.unavailable"
+    )
     serve(callee)
     node.run(0.1)
     assert outcomes(caller.take()) == [1]

@@ -134,7 +134,7 @@ def test_a_draining_session_keeps_a_procedure_that_it_registers_again_in_between
         callee.register(f"procedure{number}")
     session = callee.client_handler.session
     node.use_up_slices()
-    node.router.session_manager.realm_of(session).offers.retire(session, lambda then: then())
+    node.router.session_manager.realm_of(session).registrations.retire(session, lambda then: then())
     callee.register(f"procedure{MANY - 1}")
     node.finish_work()
     assert len(list(node.ledger.tables.registrations_of(node.owner))) == 1

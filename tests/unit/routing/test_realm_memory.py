@@ -45,7 +45,7 @@ def test_a_dropped_realm_leaves_no_cyclic_garbage(by_reload: bool) -> None:
     peer.client_leaves()
     pass_s(node, 2)
     realm = weakref.ref(node.router._realms["tenants.a"])
-    names = ("broker", "dealer", "offers", "procedures", "retention", "subscriptions")
+    names = ("broker", "dealer", "registrations", "procedures", "retention", "subscriptions")
     parts = [weakref.ref(getattr(realm(), name)) for name in names]
     if by_reload:
         node.router.reconfigure([STATIC])

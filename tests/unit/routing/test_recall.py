@@ -150,7 +150,7 @@ def test_a_callee_that_has_unregistered_keeps_its_queued_calls_when_it_loses_not
     registration = user.registered("com.open")
     user.client_leaves()
     other.call("com.open", Payload.of(["open"]))
-    node.router._realms["realm1"].offers.remove(registration, user.session, "wamp.close.normal")
+    node.router._realms["realm1"].registrations.remove(registration, user.session, "wamp.close.normal")
     node.router.reconfigure(rules(OPEN_ONLY))
     assert payloads(resumed(node, user).opening) == ["open"]
 

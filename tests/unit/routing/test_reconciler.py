@@ -10,9 +10,18 @@ from wampha.metrics import Counters
 from wampha.routing import reconciler
 from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Rows, Want
 from wampha.state.apply_registrations import FORCED
-from wampha.state.commands import AddRegistration, AddRoute, Leave, Outcome, Owner, RemoveRegistration, RemoveRoute, Up
+from wampha.state.commands import (
+    AddRegistration,
+    AddRoute,
+    Incarnation,
+    Leave,
+    Outcome,
+    RemoveRegistration,
+    RemoveRoute,
+    Up,
+)
 
-OWNER = Owner("a", 1)
+OWNER = Incarnation("a", 1)
 KEY = RowKey(ROUTES, "r", "exact", "t")
 OFFER = RowKey(REGISTRATIONS, "r", "exact", "p", 7)
 SUCCESSOR = RowKey(REGISTRATIONS, "r", "exact", "p", 8)
@@ -198,7 +207,7 @@ def test_a_burst_of_rows_is_proposed_once_each_and_confirmed(bench: Bench) -> No
 
 def test_rule_31_members_share_the_limit_of_proposals_and_halve_it_while_the_log_is_slow(bench: Bench) -> None:
     for number in range(19):
-        bench.log.append(Up(Owner(f"n{number}", number + 2), (), "", ""))
+        bench.log.append(Up(Incarnation(f"n{number}", number + 2), (), "", ""))
     bench.ledger.apply()
     bench.rows.ticked()
     for number in range(1000):
@@ -237,7 +246,7 @@ def test_rule_33_an_own_row_that_nobody_wants_is_removed(bench: Bench) -> None:
 
 
 def test_rows_of_others_are_left_alone(bench: Bench) -> None:
-    other = Owner("b", 2)
+    other = Incarnation("b", 2)
     bench.log.append(Up(other, (), "", ""))
     bench.log.append(AddRoute(other, 1, "r", "exact", "t"))
     bench.ledger.apply()
@@ -339,7 +348,7 @@ def test_rule_22_a_row_in_doubt_is_not_confirmed_when_its_index_becomes_safe(ben
 
 
 def test_rule_34_a_taken_procedure_is_refused_and_withdrawn(bench: Bench) -> None:
-    other = Owner("b", 2)
+    other = Incarnation("b", 2)
     bench.log.append(Up(other, (), "", ""))
     bench.log.append(AddRegistration(other, 1, "r", "exact", "p", "single", 5))
     bench.want(OFFER, RegistrationTerms())
@@ -354,7 +363,7 @@ def test_rule_34_each_tick_checks_some_rows_that_an_unreachable_node_blocks(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reconciler, "_BLOCKED_CHECKS_MAX", 2)
-    other = Owner("b", 2)
+    other = Incarnation("b", 2)
     monkeypatch.setattr(bench.rows, "_unlinked", {other})
     bench.log.append(Up(other, (), "", ""))
     for number, uri in enumerate("pqr", 1):
@@ -398,7 +407,7 @@ def test_rule_34_a_leaving_session_blocks_no_other_session(bench: Bench) -> None
 
 
 def test_a_registration_that_is_taken_away_is_revoked_and_not_wanted_again(bench: Bench) -> None:
-    other = Owner("b", 2)
+    other = Incarnation("b", 2)
     bench.log.append(Up(other, (), "", ""))
     bench.want(OFFER, RegistrationTerms("roundrobin"))
     bench.ledger.commit()
@@ -421,7 +430,7 @@ def test_a_new_incarnation_restarts_the_numbers_and_ignores_old_outcomes(bench: 
     bench.want()
     _, outcome = bench.ledger.forget()
     bench.rows.reset()
-    bench.ledger.owner = Owner("a", 2)
+    bench.ledger.owner = Incarnation("a", 2)
     bench.log.append(Up(bench.ledger.owner, (1,), "", ""))
     bench.ledger.apply()
     bench.want()

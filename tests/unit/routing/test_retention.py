@@ -16,7 +16,7 @@ from wampha.routing.order import log_delivery
 from wampha.routing.pubsub import retention
 from wampha.routing.rules.permissions import ACTIONS, Permission
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import Down, Keep, KeptEvent, Outcome, Ring
+from wampha.state.commands import Down, HistorySpec, KeptEvent, Outcome, StoreBatch
 
 TOPIC = "com.topic"
 
@@ -318,12 +318,12 @@ def test_a_suspended_node_delivers_but_acknowledges_only_when_it_serves_again() 
 
 def test_a_lost_batch_is_repeated_and_a_repeated_one_takes_effect_once() -> None:
     for lost in (True, False):
-        place = Place("b", histories=[Ring("exact", TOPIC, 10, 10**6)])
+        place = Place("b", histories=[HistorySpec("exact", TOPIC, 10, 10**6)])
         peer, a = place.subscriber(), place.cluster["a"]
         peer.take()
         place.publish(1, acknowledge=True)
         command, outcome = a.ledger.forget()
-        assert isinstance(command, Keep)
+        assert isinstance(command, StoreBatch)
         if not lost:
             place.cluster.log.append(command)
         outcome(Outcome.UNKNOWN)
@@ -507,14 +507,14 @@ def test_a_publisher_waits_while_its_own_queue_is_full() -> None:
     assert events(place.subscriber()) == [(1, True)]
 
 
-@pytest.mark.limit("_KEEP_BATCH_BYTES_MAX")
+@pytest.mark.limit("_STORE_BATCH_BYTES_MAX")
 def test_a_batch_is_limited_in_bytes() -> None:
     place = Place("b")
     for publisher in [place.cluster["a"].join() for _ in range(10)]:
         publisher.publish(TOPIC, Payload.of(["x" * 60_000]), retain=True)
     place.cluster.settle()
-    statements = [command for command in place.cluster["a"].ledger.proposed if isinstance(command, Keep)]
-    assert [len(each.wishes) for each in statements] == [1, 2, 2, 2, 2, 1]
+    statements = [command for command in place.cluster["a"].ledger.proposed if isinstance(command, StoreBatch)]
+    assert [len(each.requests) for each in statements] == [1, 2, 2, 2, 2, 1]
 
 
 @pytest.mark.limit("_SENT_MAX")  # the event is delivered, but not stored
@@ -547,8 +547,8 @@ def test_a_batch_counts_topics_in_bytes() -> None:
 
 def test_the_largest_batch_fits_into_the_log() -> None:
     topic = "com." + "x" * 1000
-    rings = [Ring("prefix", topic[: 1000 - number], 1, 10**6) for number in range(32)]
-    place = Place("b", histories=rings, limits=Limits(kept_event_bytes_max=128 * 1024))
+    specs = [HistorySpec("prefix", topic[: 1000 - number], 1, 10**6) for number in range(32)]
+    place = Place("b", histories=specs, limits=Limits(kept_event_bytes_max=128 * 1024))
     place.publish(0)
     publishers = [place.cluster["a"].join() for _ in range(2)]
     for publisher, size in zip(publishers, (20_000, 128 * 1024 - 1400), strict=True):

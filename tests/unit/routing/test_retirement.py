@@ -179,7 +179,7 @@ def test_a_long_call_that_begins_during_the_drain_finishes_without_an_outage(how
 def test_a_slow_authenticator_stays(how):
     app = App()
     authenticator = AuthProcedure("app.slow", None, (), frozenset({"user"}), None, False)
-    app["b"].router._realms["realm1"].offers.reserve([authenticator])
+    app["b"].router._realms["realm1"].registrations.reserve([authenticator])
     app.begin("app.feed", ENDLESS)
     app.drain(how)
     app.play(8, slow=4)
@@ -311,13 +311,13 @@ def test_a_call_outside_a_handler_waits_for_the_successor():
 def test_a_backend_that_leaves_during_its_drain_is_forgotten():
     scene = Scene()
     backend = scene.backend("b", "p")
-    offers = scene["b"].router._realms["realm1"].offers
+    registrations = scene["b"].router._realms["realm1"].registrations
     backend.ask(SESSION_DRAIN, busy=True)
     scene.run(0.2)
-    assert offers.busy and offers._holders.yielding
+    assert registrations.busy and registrations._holders.yielding
     backend.client_leaves()
     scene.run(0.2)
-    assert not offers.busy and not offers._holders.yielding
+    assert not registrations.busy and not registrations._holders.yielding
 
 
 def resumable_app():

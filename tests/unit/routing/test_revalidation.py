@@ -185,7 +185,7 @@ def test_a_token_works_only_at_a_path_that_accepts_its_login(cluster: Cluster, w
 def test_messages_to_other_nodes_and_the_log_reveal_no_secret(cluster: Cluster) -> None:
     """A reader of them cannot test guessed tickets."""
     joe = Client(cluster["a"], resumable=True)
-    standing = next(iter(cluster["a"].listener_auths[0]._methods["ticket"].current_digests("joe", "realm1")))
+    credential_digest = next(iter(cluster["a"].listener_auths[0]._methods["ticket"].current_digests("joe", "realm1")))
     run(cluster)
     seen: list[Any] = []
     for node in cluster.nodes.values():
@@ -202,7 +202,7 @@ def test_messages_to_other_nodes_and_the_log_reveal_no_secret(cluster: Cluster) 
     assert isinstance(moved.last, Welcome)
     assert seen
     for text in (str(seen), str(cluster.log.entries)):
-        assert str(standing)[2:-1] not in text and "right" not in text
+        assert str(credential_digest)[2:-1] not in text and "right" not in text
 
 
 @pytest.mark.parametrize("changed", CHANGES.values(), ids=CHANGES)

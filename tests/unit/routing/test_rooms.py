@@ -25,7 +25,7 @@ from wampha.messages.payload import Payload
 from wampha.routing.meta.authorizers import PURGE, Revoked
 from wampha.routing.rules.permissions import Authorizer, Permission
 from wampha.routing.rules.realm_rules import ResumptionRules
-from wampha.state.commands import ExtendedRing
+from wampha.state.commands import ExtendedHistorySpec
 
 AUTHORIZE, POSITION, RESUME = "rooms.authorize", "wampha.history.position", "wampha.history.resume"
 REVOCABLE = {"subscriber": ("subscription_revocation",), "publisher": (), "caller": (), "callee": ()}
@@ -39,7 +39,7 @@ class Rooms:
             *"abc",
             roles={"member": Authorizer(AUTHORIZE)},
             permissions=[ALL, Permission(PURGE, "exact", frozenset(("call",)))],
-            histories=(ExtendedRing("prefix", "room.", 100, 10**6, ordered=True),),
+            histories=(ExtendedHistorySpec("prefix", "room.", 100, 10**6, ordered=True),),
             **({"resumption": ResumptionRules(30.0, 100_000, 10), "reports_sessions": True} if is_resumable else {}),
         )
         self.backend = self.cluster["a"].join()

@@ -9,7 +9,7 @@ from wampha.messages.model import Goodbye
 from wampha.routing.resume.session_registry import join_of
 from wampha.routing.sessions import session_updates as reporting
 from wampha.routing.sessions.end_reasons import ID_TAKEN
-from wampha.state.commands import VERSION, Down, Lead, Leave, Outcome, Owner, Report, Up
+from wampha.state.commands import VERSION, Down, Incarnation, Lead, Leave, Outcome, Report, Up
 from wampha.state.session_updates import Bequeath, End, Join, Modify
 
 
@@ -171,7 +171,7 @@ def test_sessions_of_a_dead_incarnation_are_removed_and_reports_restart() -> Non
     cluster.report_sessions()
     cluster.log.append(Lead(2, "b"))
     cluster.log.append(Down(a.owner, 2))
-    a.ledger.owner = Owner("a", 2)
+    a.ledger.owner = Incarnation("a", 2)
     a.router.fenced("dead")
     cluster.log.append(Up(a.ledger.owner, (a.owner.incarnation,), "", "", VERSION))
     cluster.settle()
@@ -226,7 +226,7 @@ def test_sessions_of_a_node_declared_dead_end_by_fencing_and_not_by_a_kill() -> 
             a.ledger.apply()
         assert a.owner.incarnation in a.ledger.tables.dead
         assert peer.take() == []
-        a.ledger.owner = Owner("a", 999)
+        a.ledger.owner = Incarnation("a", 999)
         a.router.fenced("this node was declared dead")
         assert isinstance(peer.one(), Reconnect)
 

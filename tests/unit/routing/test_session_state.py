@@ -42,7 +42,7 @@ def test_every_message_type_that_can_be_queued_can_be_encoded() -> None:
     """WELCOME, ABORT, GOODBYE and CHALLENGE belong to a connection, and are never queued."""
     sent = {each for each in vars(model).values() if isinstance(each, type) and issubclass(each, model.Hot)}
     received = {model.Publish, model.Call, model.Yield, model.Subscribe, model.Unsubscribe, model.Register}
-    received |= {model.Unregister, model.Cancel, model.Uncarried}
+    received |= {model.Unregister, model.Cancel, model.InvalidPayload}
     of_connections = {model.Welcome, model.Abort, model.Goodbye, model.Challenge}
     sent.remove(model.NotRetained)  # only for guests, which cannot resume
     assert {type(message) for message in MESSAGES} == sent - received - of_connections - {model.Hot}

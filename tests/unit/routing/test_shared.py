@@ -109,8 +109,8 @@ class Place:
                 assert not session.calls
                 assert not session.invocations
                 assert not session.slots
-            for offer in node.router._realms["realm1"].offers:
-                assert offer.slots is None or (not offer.slots.queue and not offer.slots._taken)
+            for local in node.router._realms["realm1"].registrations:
+                assert local.slots is None or (not local.slots.queue and not local.slots._taken)
             assert node.counters["calls"] == node.counters["calls_ended"]
 
 
@@ -885,7 +885,7 @@ def test_calls_go_to_other_callees_when_one_is_drained() -> None:
     for callee in (leaving, staying):
         callee.registered("p", invoke="first")
     session = node.router._sessions[leaving.session]
-    node.router._realms["realm1"].offers.retire(session, lambda done: done())
+    node.router._realms["realm1"].registrations.retire(session, lambda done: done())
     request = caller.call("p")
     staying.result(staying.one().request)
     assert caller.one() == Result(request, {}, NOTHING)

@@ -13,9 +13,9 @@ from wampha.limits import KIB, Limits
 from wampha.messages.model import Error, NotRetained, Options, Published
 from wampha.problems import NOTES
 from wampha.state import retained_table
-from wampha.state.commands import Clear, ExtendedRing, Keep, Lead, Outcome, decode
+from wampha.state.commands import Clear, ExtendedHistorySpec, Lead, Outcome, StoreBatch, decode
 
-DOCS = ExtendedRing("prefix", "dev.doc.", 100, 10**6, ordered=True)
+DOCS = ExtendedHistorySpec("prefix", "dev.doc.", 100, 10**6, ordered=True)
 
 
 def expiring(seconds: Any = 1) -> dict[str, Any]:
@@ -65,9 +65,9 @@ def test_expired_events_leave_all_nodes_without_an_event_and_make_room() -> None
     assert topics(devices) == ["dev.lasting", "dev.new"]
     assert texts(watcher) == ["1", "2", "3", "4"]
     assert [node.counters["retained_events_expired"] for node in devices.nodes.values()] == [2, 0, 0]
-    deletions = [each for each in devices["a"].ledger.proposed if isinstance(each, Keep)]
-    assert [(type(each), each.wishes) for each in deletions] == [
-        (Keep, (Clear("realm1", "exact", topic),)) for topic in ("dev.short", "dev.long")
+    deletions = [each for each in devices["a"].ledger.proposed if isinstance(each, StoreBatch)]
+    assert [(type(each), each.requests) for each in deletions] == [
+        (StoreBatch, (Clear("realm1", "exact", topic),)) for topic in ("dev.short", "dev.long")
     ]
 
 
@@ -116,7 +116,7 @@ def test_a_new_leader_deletes_many_events_of_a_snapshot_in_portions(monkeypatch:
     devices.log.append(Lead(2, "b"))
     devices.run(2)
     assert (len(topics(devices)), b.counters["retained_events_expired"]) == (10, 90)
-    assert max(len(each.wishes) for each in b.ledger.proposed if isinstance(each, Keep)) <= 32
+    assert max(len(each.requests) for each in b.ledger.proposed if isinstance(each, StoreBatch)) <= 32
 
 
 @pytest.mark.parametrize("node", ["a", "b"])
@@ -185,7 +185,7 @@ def test_a_former_leader_deletes_nothing(is_lost: bool, monkeypatch: pytest.Monk
     devices["a"].tick()
     if is_lost:
         decided = ledger._waiting.pop(len(devices.log.entries))
-        assert isinstance(decode(devices.log.entries.pop()), Keep)
+        assert isinstance(decode(devices.log.entries.pop()), StoreBatch)
         decided(Outcome.UNKNOWN)
         devices["a"].tick(0)
     says(peer, "new", retain=True)

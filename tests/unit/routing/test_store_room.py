@@ -11,7 +11,7 @@ from wampha.node import store_size
 from wampha.node.cores import cores
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 from wampha.system.cgroups import Memory
 
 LARGE = Payload.of(["x" * 60_000])
@@ -22,7 +22,9 @@ class Site:
 
     def __init__(self, **limits):
         self.cluster = Cluster("a", "b", "c", limits=Limits(retained_bytes_max=100 * MIB, **limits))
-        rules = RealmRules("realm1", {"user": Permissions((ALL,))}, histories=(Ring("exact", "log", 50, 9 * MIB),))
+        rules = RealmRules(
+            "realm1", {"user": Permissions((ALL,))}, histories=(HistorySpec("exact", "log", 50, 9 * MIB),)
+        )
         for node in self.cluster.nodes.values():
             node.router.reconfigure([rules])
         self.limit, self.used, self.other = 20 * MIB, 0, 10 * MIB

@@ -12,7 +12,7 @@ from wampha.messages.model import Event
 from wampha.messages.payload import Family, Payload
 from wampha.routing.order import log_delivery
 from wampha.routing.pubsub import broker
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 
 OPTIONS = ({}, {"retain": True}, {"exclude_me": False}, {"exclude_authrole": ["anonymous"]}, {"_custom": 1})
 BINARY = Payload(Family.MSGPACK, 1, b"\xc4\x01x")
@@ -20,7 +20,7 @@ BINARY = Payload(Family.MSGPACK, 1, b"\xc4\x01x")
 
 def a_burst(seed: int) -> list[Any]:
     """Publish runs of equal events at once. Return what each session got, and each node's fan-out counts."""
-    chance, cluster = random.Random(seed), Cluster("a", "b", histories=(Ring("prefix", "t.", 1000, 10**6),))
+    chance, cluster = random.Random(seed), Cluster("a", "b", histories=(HistorySpec("prefix", "t.", 1000, 10**6),))
     peers = [cluster[name].join() for name in "aabb"]
     for peer in peers:
         for topic, match in chance.sample((("t.1", "exact"), ("t.2", "exact"), ("t.", "prefix")), 2):
@@ -53,7 +53,7 @@ def test_subscribers_get_the_same_as_from_single_events(seed: int, monkeypatch: 
 def test_events_with_many_receivers_leave_time_for_other_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broker, "_ALIKE_DELIVERIES", 8)
     monkeypatch.setattr(log_delivery, "_PORTION_S", 0)
-    cluster = Cluster("a", "b", histories=(Ring("exact", "t", 1000, 10**6),))
+    cluster = Cluster("a", "b", histories=(HistorySpec("exact", "t", 1000, 10**6),))
     publisher, peers = cluster["a"].join(), [cluster.subscribed("b", "t") for _ in range(3)]
     for number in range(20):
         publisher.publish("t", Payload.of([number]))

@@ -8,7 +8,18 @@ import pytest
 
 from tests.support.core import EVERYTHING, Cluster, Node, Peer, RecorderClient, auth_for, refusal
 from wampha.errors import InvalidArgument
-from wampha.messages.model import Abort, Call, Cancel, Error, Interrupt, Publish, Published, Result, Uncarried, Yield
+from wampha.messages.model import (
+    Abort,
+    Call,
+    Cancel,
+    Error,
+    Interrupt,
+    InvalidPayload,
+    Publish,
+    Published,
+    Result,
+    Yield,
+)
 from wampha.messages.payload import NOTHING, Payload
 
 WHY = InvalidArgument("The payload cannot be forwarded: it is odd.")
@@ -16,7 +27,7 @@ PUBLISH, CALL = 16, 48
 
 
 def send(peer: Peer, message: Any) -> None:
-    peer.receive(Uncarried(message, WHY))
+    peer.receive(InvalidPayload(message, WHY))
 
 
 def can_publish(peer: Peer) -> bool:
@@ -134,5 +145,5 @@ def test_a_duplicate_request_id_is_still_a_violation(node: Node) -> None:
 
 def test_before_the_session_is_open_it_is_a_violation_that_names_the_message(node: Node) -> None:
     client = RecorderClient()
-    node.router.connected(client, auth_for("user")).receive(Uncarried(Publish(7, {}, "a.topic", NOTHING), WHY))
+    node.router.connected(client, auth_for("user")).receive(InvalidPayload(Publish(7, {}, "a.topic", NOTHING), WHY))
     assert client.take()[0].details["message"] == "Received PUBLISH before the session was opened."

@@ -6,13 +6,13 @@ from typing import Any
 
 from tests.unit.ledger.storing import Process, event
 from wampha.metrics import Counters
-from wampha.state.commands import Command, InboxKeep, Outcome, Owner, Posted, Up, encode
+from wampha.state.commands import Command, InboxStoreBatch, Incarnation, Outcome, Posted, Up, encode
 from wampha.state.inbox_requests import InboxLimits
 from wampha.state.machine import Machine
 from wampha.state.session_updates import Join, Kill, Transport
 
-A = Owner("a", 1)
-B = Owner("b", 2)
+A = Incarnation("a", 1)
+B = Incarnation("b", 2)
 ANN = ("ann", "user", "verified", False)
 LIMITS = InboxLimits(1000, 1 << 20, 1 << 28)
 
@@ -33,7 +33,7 @@ class Log:
         return self.machine.apply(self.index, data)
 
 
-def up(owner: Owner, *succeeds: int) -> Up:
+def up(owner: Incarnation, *succeeds: int) -> Up:
     return Up(owner, succeeds, f"{owner.name}:1", "1")
 
 
@@ -51,4 +51,4 @@ def posted(publication: int, topic: str = "a", *more: Any) -> Posted:
 
 def write(process: Process, *requests: Any) -> None:
     number = process.machine.tables.kept.handled_of(process.owner).number + 1
-    assert process.execute(InboxKeep(process.owner, number, 9, 9999, requests)) is Outcome.OK
+    assert process.execute(InboxStoreBatch(process.owner, number, 9, 9999, requests)) is Outcome.OK

@@ -9,7 +9,7 @@ import pytest
 from wampha.metrics import Counters
 from wampha.state import route_index, tables
 from wampha.state.changes import RouteRemoved, RoutesRemoved
-from wampha.state.commands import AddRoute, Command, Leave, Owner, RemoveRoute, Report, Up
+from wampha.state.commands import AddRoute, Command, Incarnation, Leave, RemoveRoute, Report, Up
 from wampha.state.disposal import Disposal
 from wampha.state.machine import Machine
 from wampha.state.session_updates import Join, Transport
@@ -36,12 +36,12 @@ def disposal(monkeypatch: pytest.MonkeyPatch) -> Disposal:
 
 
 def commands(rng: Random) -> list[Command]:
-    alive = [Owner(f"n{number}", number) for number in range(3)]
+    alive = [Incarnation(f"n{number}", number) for number in range(3)]
     found: list[Command] = [Up(each, (), "", "") for each in alive]
     for number in range(10, 130):
         owner, kind = rng.choice(alive), rng.choices((AddRoute, RemoveRoute, Leave), (8, 3, 1))[0]
         if kind is Leave:
-            alive[alive.index(owner)] = successor = Owner(owner.name, number)
+            alive[alive.index(owner)] = successor = Incarnation(owner.name, number)
             found += [Leave(owner), Up(successor, (), "", "")]
         else:
             found.append(kind(owner, number, rng.choice(("r", "r", "s")), *rng.choice(PATTERNS)))
@@ -93,7 +93,7 @@ def test_tables_look_the_same_whatever_remains_to_be_removed(disposal: Disposal,
 
 
 def test_rows_share_their_equal_parts_and_a_death_leaves_the_removal_for_later(disposal: Disposal) -> None:
-    lazy, dead, other = machine(), Owner("a", 1), Owner("b", 2)
+    lazy, dead, other = machine(), Incarnation("a", 1), Incarnation("b", 2)
     joins = tuple(Join(each, "r", "me", "".join("user"), "", "", Transport("".join("tcp"))) for each in (1, 2))
     log = [Up(dead, (), "", ""), Up(other, (), "", ""), AddRoute(other, 1, "r", "exact", "b"), Report(dead, 1, joins)]
     for index, command in enumerate([*log, *(AddRoute(dead, n, "r", "exact", f"a.{n}") for n in range(1, 11))], 1):
@@ -111,7 +111,7 @@ def test_rows_share_their_equal_parts_and_a_death_leaves_the_removal_for_later(d
 @pytest.mark.limit("WHOLE_MAX")
 def test_no_dictionary_of_routes_grows_beyond_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     limit_dictionaries(monkeypatch, 100)
-    made, owner = machine(), Owner("a", 1)
+    made, owner = machine(), Incarnation("a", 1)
     made.execute(1, Up(owner, (), "", ""))
     for number in range(2, 1002):
         made.execute(number, AddRoute(owner, number, "r", "exact", f"a.{number}"))
@@ -122,7 +122,7 @@ def test_no_dictionary_of_routes_grows_beyond_its_limit(monkeypatch: pytest.Monk
 
 
 def test_a_death_beside_a_meta_subscriber_creates_the_changes_later(disposal: Disposal) -> None:
-    lazy, dead, other = machine(), Owner("a", 1), Owner("b", 2)
+    lazy, dead, other = machine(), Incarnation("a", 1), Incarnation("b", 2)
     log = [Up(dead, (), "", ""), Up(other, (), "", ""), AddRoute(other, 1, "r", "prefix", "")]
     for index, command in enumerate([*log, *(AddRoute(dead, n, "r", "exact", f"a.{n}") for n in range(1, 11))], 1):
         lazy.execute(index, command)
@@ -137,7 +137,7 @@ def test_a_death_beside_a_meta_subscriber_creates_the_changes_later(disposal: Di
 @pytest.mark.parametrize("size", [5, 30])
 def test_a_divided_index_keeps_log_order_when_ids_restart_after_a_hand_over(size: int, monkeypatch) -> None:
     limit_dictionaries(monkeypatch, size)
-    standalone, member, owner = machine(), machine(), Owner("a", 1)
+    standalone, member, owner = machine(), machine(), Incarnation("a", 1)
     member.set_id_offset(0)
     standalone.execute(1, Up(owner, (), "", ""))
     for number in range(2, 50):

@@ -19,7 +19,7 @@ from wampha.state.changes import (
     SessionsMatched,
 )
 from wampha.state.changes import TestamentsDue as Due
-from wampha.state.commands import Down, Lead, Leave, Outcome, Owner, Report, decode, encode
+from wampha.state.commands import Down, Incarnation, Lead, Leave, Outcome, Report, decode, encode
 from wampha.state.machine import Machine
 from wampha.state.session_table import Load, SessionRow
 from wampha.state.session_updates import (
@@ -58,7 +58,7 @@ class Reports(Log):
         self(up(B))
         self.machine.take_changes()
 
-    def report(self, owner: Owner, *facts: AnyFact) -> Outcome:
+    def report(self, owner: Incarnation, *facts: AnyFact) -> Outcome:
         self.numbers[owner] += 1
         return self(Report(owner, self.numbers[owner], facts))
 
@@ -133,7 +133,7 @@ def test_rule_28_a_nodes_death_ends_its_sessions_in_one_entry(log: Reports) -> N
 
 def test_a_restarted_node_reports_from_1_again(log: Reports) -> None:
     log.report(A, join(1))
-    again = Owner("a", 10)
+    again = Incarnation("a", 10)
     log(up(again, A.incarnation))
     assert [type(change) for change in log.machine.take_changes()] == [SessionJoined, SessionsLeft, NodeGone, NodeUp]
     assert log(Report(again, 1, (join(2),))) is Outcome.OK

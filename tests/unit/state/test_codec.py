@@ -6,16 +6,16 @@ from wampha.state.commands import (
     VERSION,
     AddRegistration,
     Command,
+    Incarnation,
     Lead,
     Leave,
-    Owner,
     UnreadableError,
     Up,
     decode,
     encode,
 )
 
-OWNER = Owner("node1", 2**63 - 1)
+OWNER = Incarnation("node1", 2**63 - 1)
 
 
 def test_the_bytes_of_version_1_stay_readable() -> None:
@@ -25,7 +25,7 @@ def test_the_bytes_of_version_1_stay_readable() -> None:
         decode(pinned)  # too few fields
     assert encode(Lead(3, "n")) == bytes.fromhex("01930103a16e")
     assert decode(bytes.fromhex("01930103a16e")) == Lead(3, "n")
-    assert encode(Leave(Owner("n", 7))) == bytes.fromhex("01920492a16e07")
+    assert encode(Leave(Incarnation("n", 7))) == bytes.fromhex("01920492a16e07")
 
 
 @pytest.mark.parametrize(

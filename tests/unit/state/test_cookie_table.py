@@ -14,9 +14,9 @@ from wampha.state.commands import (
     EndPeriod,
     ForgetCookie,
     Identity,
+    Incarnation,
     Lead,
     Outcome,
-    Owner,
     RememberCookie,
     Up,
     encode,
@@ -25,7 +25,7 @@ from wampha.state.commands import (
 from wampha.state.cookie_table import BINDING, IDENTITY_COOKIES_MAX
 from wampha.state.machine import Machine
 
-A, B, DEAD = Owner("a", 1), Owner("b", 2), Owner("c", 3)
+A, B, DEAD = Incarnation("a", 1), Incarnation("b", 2), Incarnation("c", 3)
 JOE, EVA = (Identity("realm1", name, "ticket", b"proof of " + name.encode()) for name in ("joe", "eva"))
 
 
@@ -146,7 +146,7 @@ def test_releases_without_cookies_can_read_a_cluster_that_has_none() -> None:
     """Those releases read only version 1 commands, and a snapshot header without the later fields."""
     assert {version_of(command) for command in (RememberCookie(A, b"", JOE, 1, 1), EndPeriod(A, 0))} == {2}
     bench = Bench()
-    bench.execute(Up(Owner("old", 9), (), "", "", 1))
+    bench.execute(Up(Incarnation("old", 9), (), "", "", 1))
     assert bench.remember(b"1") is Outcome.REFUSED
     assert bench.known(b"1") == [None]
     facts = snapshot._DECODER.decode(bench.machine.snapshot()[0][1:])

@@ -19,10 +19,10 @@ from wampha.state.commands import (
     DeclareOrdered,
     Erase,
     Expire,
-    ExtendedEntrusted,
-    ExtendedKeep,
-    ExtendedRing,
-    InboxKeep,
+    ExtendedHistorySpec,
+    ExtendedStoreBatch,
+    ExtendedStoreEvent,
+    InboxStoreBatch,
     JobRow,
     KeptEvent,
     Leave,
@@ -34,8 +34,8 @@ from wampha.state.commands import (
 from wampha.state.inbox_requests import Open
 from wampha.state.stored_event import weight
 
-ORDERED = ExtendedRing("prefix", "a.", 100, 10**6, ordered=True)
-QUEUE = ExtendedRing(JOBS, "mails", 100, 10**6)
+ORDERED = ExtendedHistorySpec("prefix", "a.", 100, 10**6, ordered=True)
+QUEUE = ExtendedHistorySpec(JOBS, "mails", 100, 10**6)
 
 
 def event(publication: int, topic: str = "a.b") -> KeptEvent:
@@ -43,9 +43,9 @@ def event(publication: int, topic: str = "a.b") -> KeptEvent:
 
 
 def entry(
-    publication: int, *histories: ExtendedRing, realm: str = "r", retain: bool = False, key: bytes = b""
-) -> ExtendedEntrusted:
-    return ExtendedEntrusted(realm, event(publication), retain, histories, key)
+    publication: int, *histories: ExtendedHistorySpec, realm: str = "r", retain: bool = False, key: bytes = b""
+) -> ExtendedStoreEvent:
+    return ExtendedStoreEvent(realm, event(publication), retain, histories, key)
 
 
 class Store(Log):
@@ -57,7 +57,7 @@ class Store(Log):
         self(DeclareOrdered(A, 1, (b"h",), "epoch"))
         self.kept = self.machine.tables.kept
 
-    def write(self, *requests: Any, kind: Any = ExtendedKeep) -> None:
+    def write(self, *requests: Any, kind: Any = ExtendedStoreBatch) -> None:
         number = self.kept.handled_of(A).number + 1
         assert self(kind(A, number, 9, 9999, requests)) is Outcome.OK
 
@@ -93,7 +93,7 @@ def test_a_realm_with_an_ordered_history_also_loses_its_retained_events(store: S
 
 def test_an_erased_realm_loses_its_inboxes(store: Store) -> None:
     store(UseInboxes(7))
-    store.write(*(Open(realm, "phone", 0, 1, ANN, 9, False, LIMITS) for realm in ("r", "other")), kind=InboxKeep)
+    store.write(*(Open(realm, "phone", 0, 1, ANN, 9, False, LIMITS) for realm in ("r", "other")), kind=InboxStoreBatch)
     assert list(store.kept.inboxes) == ["r", "other"]
     store.erase("r")
     assert list(store.kept.inboxes) == ["other"]
@@ -116,7 +116,7 @@ def test_erased_realms_do_not_pile_up(store: Store, monkeypatch: pytest.MonkeyPa
 
 def test_only_empty_histories_are_forgotten(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apply_histories, "EMPTY_HISTORIES_MAX", 1)
-    plain = ExtendedRing("prefix", "", 100, 10**6)
+    plain = ExtendedHistorySpec("prefix", "", 100, 10**6)
     second = msgspec.structs.replace(ORDERED, topic="a")
     store.write(entry(1, ORDERED, realm="full"), entry(2, ORDERED, realm="retained", retain=True))
     store.write(entry(3, plain, realm="plain"), entry(4, ORDERED, realm="two"), entry(5, second, realm="two"))
@@ -169,7 +169,7 @@ def test_a_node_that_leaves_takes_its_declaration_along(store: Store) -> None:
 
 
 def test_a_key_is_found_behind_a_history_without_keys(store: Store) -> None:
-    plain = ExtendedRing("prefix", "", 100, 10**6)
+    plain = ExtendedHistorySpec("prefix", "", 100, 10**6)
     for publication in (1, 2):
         store.write(entry(publication, plain, QUEUE, key=b"same"))
     assert store.jobs() == [1]

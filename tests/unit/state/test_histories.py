@@ -16,13 +16,13 @@ from wampha.state.commands import (
     Command,
     DeclareOrdered,
     Expire,
-    ExtendedEntrusted,
-    ExtendedKeep,
-    ExtendedRing,
+    ExtendedHistorySpec,
+    ExtendedStoreBatch,
+    ExtendedStoreEvent,
+    Incarnation,
     KeptEvent,
     Leave,
     Outcome,
-    Owner,
     Up,
     encode,
 )
@@ -31,15 +31,15 @@ from wampha.state.losses import Losses
 from wampha.state.machine import Machine
 from wampha.state.stored_event import StoredEvent, position_at
 
-A, B = Owner("a", 1), Owner("b", 2)
-RING = ExtendedRing("prefix", "com.", 100, 10**6, ordered=True)
+A, B = Incarnation("a", 1), Incarnation("b", 2)
+SPEC = ExtendedHistorySpec("prefix", "com.", 100, 10**6, ordered=True)
 PATTERNS = [("prefix", "com."), ("prefix", "com.1"), ("exact", "com.1.0"), ("wildcard", "com..1"), ("prefix", "com.2.")]
 
 
-def wish(
-    topic: str = "com.a", ring: ExtendedRing = RING, *, key: bytes = b"", time_ms: int = 0, realm: str = "r"
+def request(
+    topic: str = "com.a", spec: ExtendedHistorySpec = SPEC, *, key: bytes = b"", time_ms: int = 0, realm: str = "r"
 ) -> Any:
-    return ExtendedEntrusted(realm, KeptEvent(7, topic, time_ms, 1, False, b"", b"", 1, 1, b"1"), False, (ring,), key)
+    return ExtendedStoreEvent(realm, KeptEvent(7, topic, time_ms, 1, False, b"", b"", 1, 1, b"1"), False, (spec,), key)
 
 
 class Bench:
@@ -54,9 +54,9 @@ class Bench:
         self.index += 1
         return self.machine.apply(self.index, encode(command))
 
-    def keep(self, *wishes: Any) -> None:
+    def keep(self, *requests: Any) -> None:
         number = self.machine.tables.kept.handled_of(A).number + 1
-        assert self.apply(ExtendedKeep(A, number, 9, 9999, wishes)) is Outcome.OK
+        assert self.apply(ExtendedStoreBatch(A, number, 9, 9999, requests)) is Outcome.OK
 
     @property
     def history(self) -> History:
@@ -65,19 +65,19 @@ class Bench:
 
 def test_an_ordered_event_gets_its_position_as_id_and_as_detail() -> None:
     bench = Bench()
-    bench.keep(wish(), wish())
+    bench.keep(request(), request())
     first, second = (stored.event for stored in bench.history.events)
     assert (first.publication, second.publication) == (2**52 + 3 * 4096, 2**52 + 3 * 4096 + 1)
     assert msgspec.msgpack.decode(second.details) == {"_publication": second.publication}
 
 
 def test_a_key_counts_while_its_event_is_stored_and_survives_a_snapshot() -> None:
-    bench, ring = Bench(), msgspec.structs.replace(RING, events_max=2)
-    bench.keep(wish(ring=ring, key=b"k"), wish(ring=ring, key=b"k"))
+    bench, spec = Bench(), msgspec.structs.replace(SPEC, events_max=2)
+    bench.keep(request(spec=spec, key=b"k"), request(spec=spec, key=b"k"))
     first = position_at(3, 0)
     bench.machine.restore(bench.machine.snapshot())
     assert bench.machine.tables.kept.handled_of(A).repeated == ((1, first),)
-    bench.keep(wish(ring=ring), wish(ring=ring, key=b"k"), wish(ring=ring), wish(ring=ring, key=b"k"))
+    bench.keep(request(spec=spec), request(spec=spec, key=b"k"), request(spec=spec), request(spec=spec, key=b"k"))
     assert bench.machine.tables.kept.handled_of(A).repeated == ((1, first),)
     assert bench.history.keys == {b"k": position_at(4, 3)}
 
@@ -99,15 +99,15 @@ def test_a_history_is_complete_only_while_all_members_declare_it() -> None:
 
 @pytest.mark.limit("DROPS_MAX")
 def test_one_entry_drops_a_limited_number_of_events() -> None:
-    bench, ring = Bench(), msgspec.structs.replace(RING, events_max=10**6, bytes_max=10**9)
+    bench, spec = Bench(), msgspec.structs.replace(SPEC, events_max=10**6, bytes_max=10**9)
     for _ in range(3):
-        bench.keep(*[wish(ring=ring)] * DROPS_MAX)
+        bench.keep(*[request(spec=spec)] * DROPS_MAX)
     bench.keep(Expire("r", "prefix", "com.", 1, 10**6))
     assert bench.counters["history_events_expired"] == DROPS_MAX
-    bench.keep(wish())
+    bench.keep(request())
     assert DROPS_MAX - 10 < len(bench.history.events) < DROPS_MAX
-    bench.keep(wish())
-    assert len(bench.history.events) == RING.events_max
+    bench.keep(request())
+    assert len(bench.history.events) == SPEC.events_max
 
 
 @pytest.mark.limit("EMPTY_HISTORIES_MAX")
@@ -115,8 +115,8 @@ def test_only_so_many_empty_histories_remember_their_losses(monkeypatch: pytest.
     monkeypatch.setattr(apply_histories, "EMPTY_HISTORIES_MAX", 2)
     bench = Bench()
     for realm in "12345":
-        bench.keep(wish(realm=realm), Expire(realm, "prefix", "com.", 1, 9))
-    bench.keep(wish())
+        bench.keep(request(realm=realm), Expire(realm, "prefix", "com.", 1, 9))
+    bench.keep(request())
     kept = bench.machine.tables.kept
     assert list(kept.archives) == ["4", "5", "r"]
     assert bench.history.losses is not None
@@ -143,12 +143,12 @@ def test_the_indexes_agree_with_a_plain_list(seed: int, monkeypatch: pytest.Monk
     monkeypatch.setattr(history, "_MERGED_TOPICS_MAX", 4)
     monkeypatch.setattr(losses, "_LOOKUPS_MAX", 4)
     rng, bench = random.Random(seed), Bench()
-    ring = msgspec.structs.replace(RING, events_max=25, topic_events_max=2 + seed)
+    spec = msgspec.structs.replace(SPEC, events_max=25, topic_events_max=2 + seed)
     kept: list[tuple[tuple[int, int], str]] = []
     lost: list[tuple[tuple[int, int], str]] = []
     for step in range(150):
         topic = f"com.{rng.choice((0, 0, 0, 1, 2, 3))}.{rng.randrange(3)}"
-        bench.keep(wish(topic, ring))
+        bench.keep(request(topic, spec))
         kept.append(((bench.index, 0), topic))
         for among, limit in (([each for each in kept if each[1] == topic], 2 + seed), (kept, 25)):
             if len(among) > limit:
@@ -171,7 +171,7 @@ def test_the_indexes_agree_with_a_plain_list(seed: int, monkeypatch: pytest.Monk
 
 
 def test_events_out_of_order_can_still_be_dropped() -> None:
-    table, event = History(), wish().event
+    table, event = History(), request().event
     events = [StoredEvent(index, 0, event) for index in (5, 9, 2, 7)]
     for stored in events:
         table.restore(stored)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from wampha.state import sorted_events
-from wampha.state.commands import ExtendedRing, KeptEvent, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec, KeptEvent
 from wampha.state.history import History
 from wampha.state.losses import Losses
 from wampha.state.snapshot_sections import HistorySection
@@ -45,18 +45,18 @@ def test_adding_events_together_equals_adding_each(seed: int, monkeypatch: pytes
     for index in range(30):
         if index % 10 == 0:
             limits = "prefix", "", chance.choice((1, 7, 60)), chance.choice((100, 5000, 10**6))
-            ring = ExtendedRing(*limits, True, chance.choice((0, 0, 3))) if seed % 2 else Ring(*limits)
+            spec = ExtendedHistorySpec(*limits, True, chance.choice((0, 0, 3))) if seed % 2 else HistorySpec(*limits)
         events = an_entry(chance, index)
-        together.add_all(events, ring)
+        together.add_all(events, spec)
         for stored in events:
-            each.add(stored, ring)
+            each.add(stored, spec)
         assert contents(together) == contents(each)
 
 
 def test_snapshots_share_a_copy_of_the_events_only_while_the_history_is_unchanged() -> None:
-    chance, history, ring = random.Random(1), History(), Ring("prefix", "", 20, 10**9)
+    chance, history, spec = random.Random(1), History(), HistorySpec("prefix", "", 20, 10**9)
     for index in range(40):  # once the history is full, its size stays the same
-        history.add_all(an_entry(chance, index), ring)
+        history.add_all(an_entry(chance, index), spec)
         copy = history.copy_events()
         assert copy == list(history.events)
         assert history.copy_events() is copy

@@ -26,9 +26,9 @@ from wampha.state.commands import (
     INBOXES_SINCE,
     VERSION,
     ExtendedReport,
-    InboxKeep,
+    InboxStoreBatch,
+    Incarnation,
     Outcome,
-    Owner,
     Posted,
     UnsupportedError,
     Up,
@@ -37,13 +37,13 @@ from wampha.state.commands import (
 )
 from wampha.state.disposal import DISPOSAL
 from wampha.state.inbox_requests import Close, Filter, Finish, InboxLimits, Listen, Open, Save, Trim
-from wampha.state.inbox_table import FREEING_COST, RECEIPTS_MAX, REFERENCE_BYTES, SEPARATOR, InboxTable, News
+from wampha.state.inbox_table import FREEING_COST, RECEIPTS_MAX, REFERENCE_BYTES, SEPARATOR, InboxChanges, InboxTable
 from wampha.state.machine import Machine
 from wampha.state.session_updates import Claim, Join
 from wampha.state.session_updates import Testament as Will
 from wampha.state.stored_event import StoredEvent, weight
 
-A = Owner("a", 1)
+A = Incarnation("a", 1)
 FILTERS = [Filter(pattern, group) for pattern in ("a", "", "a.#", "#") for group in ("", "g", "h\0")]
 SAMPLE = Path(__file__).parents[1] / "ledger" / "journal-inboxes"
 
@@ -82,7 +82,7 @@ def check_accounts(table: InboxTable) -> None:
 
 def apply(machine: Machine, *requests: Any) -> None:
     number = machine.tables.kept.handled_of(A).number + 1
-    assert machine.apply(number + 1, encode(InboxKeep(A, number, 0, 0, requests))) is Outcome.OK
+    assert machine.apply(number + 1, encode(InboxStoreBatch(A, number, 0, 0, requests))) is Outcome.OK
 
 
 def new_machine() -> Machine:
@@ -121,8 +121,8 @@ def test_an_older_release_reads_a_snapshot_until_inboxes_are_used() -> None:
 
 def opened(table: InboxTable, name: str, authid: str, *filters: Filter) -> int | None:
     """Open an inbox, and return the number of filters that it got, or None if there is no room for it."""
-    table.apply(Open("realm1", name, 0, 1, (authid, *ANN[1:]), 9, True, table.limits), News())
-    table.apply(Listen("realm1", name, 1, filters), News())
+    table.apply(Open("realm1", name, 0, 1, (authid, *ANN[1:]), 9, True, table.limits), InboxChanges())
+    table.apply(Listen("realm1", name, 1, filters), InboxChanges())
     return len(table.inboxes[name].filters) if name in table.inboxes else None
 
 
@@ -144,7 +144,7 @@ def test_an_inbox_keeps_a_limited_number_of_receipts(bytes_max: int, count: int)
     table, stored = InboxTable("realm1", InboxLimits(9, 1000, bytes_max)), StoredEvent(1, 0, event(1, "a"))
     opened(table, "x", "ann")
     for receipt in range(1, count + 3):
-        table.post(stored, News(), posted(1, "a", "x", receipt))
+        table.post(stored, InboxChanges(), posted(1, "a", "x", receipt))
     assert table.inboxes["x"].receipts == tuple(range(3, count + 3))
 
 
@@ -152,7 +152,7 @@ def test_one_users_receipts_leave_room_for_other_users() -> None:
     table, stored = InboxTable("realm1", InboxLimits(9, 1000, 100_000)), StoredEvent(1, 0, event(1, "a"))
     opened(table, "x", "bob")
     for receipt in range(1, 2000):
-        table.post(stored, News(), posted(1, "a", "x", receipt))
+        table.post(stored, InboxChanges(), posted(1, "a", "x", receipt))
     assert opened(table, "y", "ann", Filter("a")) == 1
 
 
@@ -167,7 +167,7 @@ def test_a_queue_fits_into_a_piece_of_a_snapshot(
     table = InboxTable("realm1", InboxLimits(9, 1 << 20, 1 << 28, is_extended))
     opened(table, "x", "ann", Filter("a"))
     for number in range(9):
-        table.post(StoredEvent(1, 0, event(number, "a")), News())
+        table.post(StoredEvent(1, 0, event(number, "a")), InboxChanges())
     assert table.inboxes["x"].count == count
 
 
@@ -184,8 +184,8 @@ def test_a_drop_counts_the_references_of_release_0_9() -> None:
     table = InboxTable("realm1", InboxLimits(9, weight(stored.event), 1 << 28))
     opened(table, "x", "ann", Filter("a"))
     for _ in range(2):
-        table.post(stored, news := News())
-    assert (len(news.dropped), news.references, news.work) == (1, 1 + 8, 1 + 8 + 24)
+        table.post(stored, changes := InboxChanges())
+    assert (len(changes.dropped), changes.references, changes.work) == (1, 1 + 8, 1 + 8 + 24)
 
 
 def test_a_forbidden_event_takes_a_serial_as_in_release_0_9() -> None:

@@ -26,10 +26,10 @@ from wampha.state.commands import (
     AddRoute,
     Command,
     Down,
+    Incarnation,
     Lead,
     Leave,
     Outcome,
-    Owner,
     RemoveRegistration,
     RemoveRoute,
     UnreadableError,
@@ -42,16 +42,16 @@ from wampha.state.machine import Machine, SnapshotRestore
 from wampha.state.snapshot import VERSION
 from wampha.state.tables import Callee
 
-C = Owner("c", 3)
+C = Incarnation("c", 3)
 REALM = "realm1"
 HEAD = bytes([VERSION])  # the first byte of a snapshot piece
 
 
-def route(owner: Owner, number: int, topic: str = "t", match: str = "exact") -> AddRoute:
+def route(owner: Incarnation, number: int, topic: str = "t", match: str = "exact") -> AddRoute:
     return AddRoute(owner, number, REALM, match, topic)
 
 
-def unroute(owner: Owner, number: int, topic: str = "t", match: str = "exact") -> RemoveRoute:
+def unroute(owner: Incarnation, number: int, topic: str = "t", match: str = "exact") -> RemoveRoute:
     return RemoveRoute(owner, number, REALM, match, topic)
 
 
@@ -60,11 +60,11 @@ def added(route):
     return {owner: route.id + place for owner, place in route.owners.items()}
 
 
-def offer(owner: Owner, number: int, session: int, procedure: str = "p") -> AddRegistration:
+def offer(owner: Incarnation, number: int, session: int, procedure: str = "p") -> AddRegistration:
     return AddRegistration(owner, number, REALM, "exact", procedure, "single", session)
 
 
-def unoffer(owner: Owner, number: int, session: int = 11, procedure: str = "p") -> RemoveRegistration:
+def unoffer(owner: Incarnation, number: int, session: int = 11, procedure: str = "p") -> RemoveRegistration:
     return RemoveRegistration(owner, number, REALM, "exact", procedure, session)
 
 
@@ -122,7 +122,7 @@ def test_rule_25_up_repeated_keeps_its_index(log: Log) -> None:
 def test_rule_25_up_kills_the_predecessors_in_the_same_entry(log: Log) -> None:
     log(route(A, 1))
     log.machine.take_changes()
-    younger = Owner("a", 10)
+    younger = Incarnation("a", 10)
     assert log(up(younger, 1)) is Outcome.OK
     assert A not in log.machine.tables.up
     assert log.machine.take_changes() == [
@@ -140,25 +140,25 @@ def test_rule_25_a_dead_incarnation_cannot_rejoin(log: Log) -> None:
 
 
 def test_rule_25_a_predecessor_that_never_was_up_is_dead_too(log: Log) -> None:
-    log(up(Owner("a", 10), 9))
-    assert log(up(Owner("a", 9))) is Outcome.DEAD
+    log(up(Incarnation("a", 10), 9))
+    assert log(up(Incarnation("a", 9))) is Outcome.DEAD
 
 
 def test_rule_25_a_predecessor_named_twice_dies_once(log: Log) -> None:
-    younger = Owner("a", 10)
+    younger = Incarnation("a", 10)
     assert log(up(younger, 1, 1)) is Outcome.OK
     assert log.machine.take_changes() == [NodeGone(A, "succeeded"), NodeUp(younger)]
 
 
 def test_rule_25_a_node_cannot_end_or_reuse_another_nodes_incarnation(log: Log) -> None:
-    assert log(up(Owner("c", 3), B.incarnation)) is Outcome.REFUSED
-    assert log(up(Owner("c", B.incarnation))) is Outcome.REFUSED
+    assert log(up(Incarnation("c", 3), B.incarnation)) is Outcome.REFUSED
+    assert log(up(Incarnation("c", B.incarnation))) is Outcome.REFUSED
     assert list(log.machine.tables.up) == [A, B]
     assert not log.machine.tables.dead
 
 
 def test_two_incarnations_of_a_name_coexist_without_proof_of_death(log: Log) -> None:
-    younger = Owner("a", 10)
+    younger = Incarnation("a", 10)
     log(up(younger))
     assert list(log.machine.tables.up) == [A, B, younger]
 
@@ -176,7 +176,7 @@ def test_rule_26_down_of_another_term_is_refused(log: Log) -> None:
 
 
 def test_rule_26_down_for_an_incarnation_that_is_not_up_changes_nothing(log: Log) -> None:
-    assert log(Down(Owner("c", 3), 0)) is Outcome.DEAD
+    assert log(Down(Incarnation("c", 3), 0)) is Outcome.DEAD
     assert log.machine.take_changes() == []
 
 
@@ -213,8 +213,8 @@ def test_rule_28_an_incarnation_ends_only_once(log: Log) -> None:
 @pytest.mark.limit("DEAD_MAX")
 def test_only_the_last_200_dead_incarnations_are_remembered(log: Log) -> None:
     for incarnation in range(100, 400):
-        log(up(Owner("c", incarnation)))
-        log(Leave(Owner("c", incarnation)))
+        log(up(Incarnation("c", incarnation)))
+        log(Leave(Incarnation("c", incarnation)))
     assert list(log.machine.tables.dead) == list(range(200, 400))
 
 
@@ -222,7 +222,7 @@ def test_only_the_last_200_dead_incarnations_are_remembered(log: Log) -> None:
 
 
 def test_rule_30_a_command_of_an_incarnation_that_is_not_up_is_dead(log: Log) -> None:
-    assert log(route(Owner("c", 3), 1)) is Outcome.DEAD
+    assert log(route(Incarnation("c", 3), 1)) is Outcome.DEAD
     log(Leave(A))
     assert log(route(A, 1)) is Outcome.DEAD
     assert log.machine.tables.routes == {}
@@ -383,7 +383,7 @@ def test_rule_34_a_procedure_has_one_owner(log: Log) -> None:
     assert (row.id, row.callees) == (3, (Callee(A, 11, 3),))
 
 
-def taken_over(owner: Owner, number: int, session: int, former: Owner) -> AddRegistration:
+def taken_over(owner: Incarnation, number: int, session: int, former: Incarnation) -> AddRegistration:
     return msgspec.structs.replace(offer(owner, number, session), takes=former)
 
 
@@ -458,7 +458,7 @@ def test_a_malformed_command_is_counted_and_skipped(log: Log, data: bytes) -> No
         AddRegistration(A, 1, REALM, "x", "p", "single", 1),
         AddRegistration(A, 1, REALM, "exact", "p", "whoever", 1),
         RemoveRegistration(A, 1, REALM, "x", "p", 1),
-        Up(Owner("c", 3), (3,), "", ""),
+        Up(Incarnation("c", 3), (3,), "", ""),
     ],
 )
 def test_values_that_this_release_does_not_know_are_refused(log: Log, command: Command) -> None:
@@ -472,7 +472,7 @@ from wampha.state.commands import encode
 from wampha.state.commands import *
 from wampha.state.machine import Machine
 machine = Machine(Counters())
-nodes = [Owner(f"node{n}", n) for n in range(5)]
+nodes = [Incarnation(f"node{n}", n) for n in range(5)]
 index = 0
 def apply(command):
     global index
@@ -513,13 +513,13 @@ def test_a_snapshot_holds_everything(log: Log) -> None:
     log(route(B, 2, "t.", "prefix"))
     log(route(A, 2, "t.", "wildcard"))
     log(offer(B, 3, 22))
-    log(up(Owner("c", 3)))
-    log(Leave(Owner("c", 3)))
+    log(up(Incarnation("c", 3)))
+    log(Leave(Incarnation("c", 3)))
     copy = Machine(Counters())
     copy.restore(log.machine.snapshot())
     assert copy.digest() == log.machine.digest()
     assert copy.snapshot() == log.machine.snapshot()
-    for command in (unroute(A, 3, "t."), offer(A, 4, 1), unroute(B, 2), Leave(B), up(Owner("c", 3))):
+    for command in (unroute(A, 3, "t."), offer(A, 4, 1), unroute(B, 2), Leave(B), up(Incarnation("c", 3))):
         index = log.index
         assert log(command) is copy.apply(index + 1, encode(command))
     assert copy.digest() == log.machine.digest()
@@ -599,7 +599,7 @@ def newer(command: Command) -> bytes:
 
 
 def test_a_command_too_new_for_a_live_node_changes_nothing_anywhere(log: Log) -> None:
-    log(Up(Owner("new", 7), (), "", "2.0", 2))
+    log(Up(Incarnation("new", 7), (), "", "2.0", 2))
     for reads in (1, 2):
         machine = Machine(Counters(), reads)
         machine.restore(log.machine.snapshot())
@@ -611,7 +611,7 @@ def test_a_command_too_new_for_a_live_node_changes_nothing_anywhere(log: Log) ->
 def test_a_command_too_new_for_this_node_only_stops_its_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commands, "VERSION", 2)
     old, new = Machine(Counters(), 1), Machine(Counters(), 2)
-    up = Up(Owner("new", 7), (), "", "2.0", 2)
+    up = Up(Incarnation("new", 7), (), "", "2.0", 2)
     for machine in (old, new):
         machine.apply(1, encode(up))
         machine.apply(2, newer(route(up.owner, 1)))
@@ -620,7 +620,7 @@ def test_a_command_too_new_for_this_node_only_stops_its_machine(monkeypatch: pyt
     assert len(new.tables.routes["realm1"]) == 2
     assert old.unsupported == "The log has a command of version 2; this release reads 1."
     assert not old.tables.routes, "nothing is applied behind what is not known"
-    assert new.apply(4, encode(Up(Owner("old", 8), (), "", "1.0", 1))) is Outcome.REFUSED
+    assert new.apply(4, encode(Up(Incarnation("old", 8), (), "", "1.0", 1))) is Outcome.REFUSED
     late = Machine(Counters(), 1)
     with pytest.raises(UnsupportedError, match=r"The snapshot needs version 2; this release reads 1\."):
         SnapshotRestore(late).add(new.snapshot()[0])
@@ -629,4 +629,4 @@ def test_a_command_too_new_for_this_node_only_stops_its_machine(monkeypatch: pyt
 
 def test_an_up_command_without_a_version_means_version_1() -> None:
     before = b"\x01\x95\x02\x92\xa1a\x01\x90\xa3h:1\xa31.0"
-    assert decode(before) == Up(Owner("a", 1), (), "h:1", "1.0", 1)
+    assert decode(before) == Up(Incarnation("a", 1), (), "h:1", "1.0", 1)

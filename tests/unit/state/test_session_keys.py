@@ -16,9 +16,9 @@ from wampha.state.commands import (
     VERSION,
     Command,
     ExtendedReport,
+    Incarnation,
     Leave,
     Outcome,
-    Owner,
     Report,
     SetTime,
     UnsupportedError,
@@ -30,7 +30,7 @@ from wampha.state.session_table import Load
 from wampha.state.session_updates import DESTROYED, SESSION, AnyFact, Bequeath, Claim, Come, Detach, End, Modify
 from wampha.state.session_updates import Testament as Will
 
-A = Owner("a", 1)
+A = Incarnation("a", 1)
 
 
 def random_fact(draw: random.Random, publication: int) -> AnyFact | Claim:
@@ -47,7 +47,7 @@ def random_fact(draw: random.Random, publication: int) -> AnyFact | Claim:
 def random_command(draw: random.Random, machine: Machine, index: int) -> Command:
     owners, chance = list(machine.tables.up), draw.random()
     if len(owners) < 2 or chance < 0.05:
-        return Up(Owner("a", index), tuple(each.incarnation for each in owners[1:]), "", "", VERSION)
+        return Up(Incarnation("a", index), tuple(each.incarnation for each in owners[1:]), "", "", VERSION)
     owner = draw.choice(owners)
     if chance < 0.12:
         return Leave(owner) if chance < 0.08 else SetTime(index)
@@ -85,7 +85,7 @@ def test_an_older_release_reads_the_snapshot_and_joins_only_until_the_first_clai
     machine.execute(3, ExtendedReport(A, 2, (Claim(1, "k", None, None, False),), 0, 1, 1))  # as a standalone node does
     with pytest.raises(UnsupportedError):
         old.restore(machine.snapshot())
-    assert machine.execute(4, Up(Owner("old", 2), (), "", "", 3)) is Outcome.REFUSED
+    assert machine.execute(4, Up(Incarnation("old", 2), (), "", "", 3)) is Outcome.REFUSED
 
 
 def test_the_wills_of_other_nodes_count_towards_exempting_objects_from_collections() -> None:

@@ -6,13 +6,13 @@ import pytest
 
 from wampha.metrics import Counters
 from wampha.state import snapshot
-from wampha.state.commands import Down, Entrusted, Keep, KeptEvent, Lead, Outcome, Owner, Ring, Up
+from wampha.state.commands import Down, HistorySpec, Incarnation, KeptEvent, Lead, Outcome, StoreBatch, StoreEvent, Up
 from wampha.state.event_table import RESTRICTED_MAX, Archive
 from wampha.state.machine import Machine
 from wampha.state.stored_event import weight
 
-A, B = Owner("a", 1), Owner("b", 2)
-RING = Ring("prefix", "com.", 3, 10_000)
+A, B = Incarnation("a", 1), Incarnation("b", 2)
+SPEC = HistorySpec("prefix", "com.", 3, 10_000)
 
 
 def event(number: int, topic: str = "com.topic", *, lists: bytes = b"", size: int = 1) -> KeptEvent:
@@ -33,12 +33,12 @@ class Bench:
         return self.machine.execute(self._index, command)  # type: ignore[arg-type]
 
     def keep(
-        self, *events: KeptEvent, owner: Owner = A, retain: bool = True, topics: int = 9, size: int = 9999
+        self, *events: KeptEvent, owner: Incarnation = A, retain: bool = True, topics: int = 9, size: int = 9999
     ) -> tuple[int, ...]:
-        """Apply a `Keep`, and return the positions of the refused events."""
+        """Apply a `StoreBatch`, and return the positions of the refused events."""
         number = self.machine.tables.kept.handled_of(owner).number + 1
-        entrusted = tuple(Entrusted("realm1", each, retain, (RING,)) for each in events)
-        assert self.execute(Keep(owner, number, topics, size, entrusted)) is Outcome.OK
+        store_events = tuple(StoreEvent("realm1", each, retain, (SPEC,)) for each in events)
+        assert self.execute(StoreBatch(owner, number, topics, size, store_events)) is Outcome.OK
         handled = self.machine.tables.kept.handled_of(owner)
         assert (handled.number, handled.index) == (number, self._index)
         return handled.refused
@@ -108,7 +108,9 @@ def test_a_history_keeps_the_newest_events_within_its_limits(bench: Bench) -> No
 
 
 def test_keep_takes_effect_once_and_in_order(bench: Bench) -> None:
-    first, second = (Keep(A, number, 9, 9999, (Entrusted("realm1", event(number), True, ()),)) for number in (1, 2))
+    first, second = (
+        StoreBatch(A, number, 9, 9999, (StoreEvent("realm1", event(number), True, ()),)) for number in (1, 2)
+    )
     assert [bench.execute(each) for each in (second, first, first, second, first)] == [
         Outcome.STALE,
         Outcome.OK,
@@ -124,7 +126,7 @@ def test_stored_events_outlive_their_node_and_its_later_commands_are_refused(ben
     bench.keep(event(1))
     bench.execute(Down(A, 1))
     assert bench.retained() == [1]
-    assert bench.execute(Keep(A, 2, 9, 9999, (Entrusted("realm1", event(2), True, ()),))) is Outcome.DEAD
+    assert bench.execute(StoreBatch(A, 2, 9, 9999, (StoreEvent("realm1", event(2), True, ()),))) is Outcome.DEAD
     assert A not in bench.machine.tables.kept.handled
     bench.keep(event(3), owner=B)
     assert bench.retained() == [3]

@@ -9,9 +9,9 @@ import pytest
 from tests.support.rawclients import TEXT, raw_frame, ws_frame
 from tests.support.transports import Bench, RecordingTransport, System
 from wampha.errors import NodeBehind
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
-B, C = Owner("b", 2), Owner("c", 3)
+B, C = Incarnation("b", 2), Incarnation("c", 3)
 
 
 class Crowded(Bench):
@@ -37,7 +37,7 @@ class Crowded(Bench):
         if not self.descriptors:
             self.behind = {"b": B, "c": C}
 
-    def unblock(self, owner: Owner) -> None:
+    def unblock(self, owner: Incarnation) -> None:
         self.behind.pop(owner.name, None)
         self.delivery.unblock(owner)
 

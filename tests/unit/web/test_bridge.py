@@ -21,7 +21,7 @@ from wampha.limits import RoleLimits
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.sessions.end_reasons import Ending, EndReason
-from wampha.state.commands import ExtendedRing
+from wampha.state.commands import ExtendedHistorySpec
 from wampha.system.clock import ReactorClock
 from wampha.transport.output.delivery import Delivery
 
@@ -100,7 +100,7 @@ def test_an_event_is_published_and_the_answer_is_its_id() -> None:
 
 
 def test_a_key_counts_for_its_path_also_in_another_session() -> None:
-    web = Web(node={"histories": (ExtendedRing("prefix", "orders.", 100, 10**6, ordered=True),)})
+    web = Web(node={"histories": (ExtendedHistorySpec("prefix", "orders.", 100, 10**6, ordered=True),)})
     paths = [{"path": path, "type": "publisher", "realm": "realm1", "role": "user"} for path in ("publish", "other")]
     websites = [web.website, Website(*paths, bench=web.bench)]
     subscriber = web.node.join()
@@ -537,7 +537,7 @@ def test_a_malformed_trace_context_is_omitted(value: str) -> None:
 
 def test_a_trace_context_takes_no_request_over_a_limit() -> None:
     headers = {**TRACED, "baggage": "b=" + 4000 * "x"}
-    web = Web(node={"histories": (ExtendedRing("prefix", "com.", 100, 10**6, ordered=True),)})
+    web = Web(node={"histories": (ExtendedHistorySpec("prefix", "com.", 100, 10**6, ordered=True),)})
     subscriber = web.node.join()
     subscriber.subscribed("com.topic")
     for size in (1000, 62_000, 65_000):

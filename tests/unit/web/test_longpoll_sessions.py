@@ -11,7 +11,7 @@ from tests.support.core import Cluster
 from tests.support.transports import Bench
 from tests.support.website import Connection, HttpAnswer, Website
 from tests.unit.web.polling import Client
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.transport.liveness import TcpStatus
 
 
@@ -150,7 +150,7 @@ def test_a_new_incarnation_fails_its_pending_requests() -> None:
     waiting = balanced.client.begin("receive")
     balanced.settle()
     ledger = balanced.cluster["b"].ledger
-    ledger.owner = Owner("b", 77)
+    ledger.owner = Incarnation("b", 77)
     balanced.sites["b"].bench.pass_time(1.1)
     assert waiting.answer().status == 404
 

@@ -42,13 +42,13 @@ from wampha.state.commands import (
     Delete,
     EndPeriod,
     Erase,
-    ExtendedKeep,
+    ExtendedStoreBatch,
     ForgetCookie,
-    InboxKeep,
-    Keep,
+    InboxStoreBatch,
     MoveJobs,
     Posted,
     RememberCookie,
+    StoreBatch,
     encode,
 )
 from wampha.state.machine import Machine
@@ -75,7 +75,7 @@ _ERASED_BYTES_PER_S: Final = 4 * MIB  # limits the rate of the rewrites that rem
 _CLOSE_S: Final = 3.0  # timeout for the final writes
 _POLL_S: Final = 0.001  # polling interval during the final writes
 _PERSISTED: Final = frozenset(
-    (Keep, ExtendedKeep, InboxKeep, Erase, Delete, MoveJobs, RememberCookie, ForgetCookie, EndPeriod)
+    (StoreBatch, ExtendedStoreBatch, InboxStoreBatch, Erase, Delete, MoveJobs, RememberCookie, ForgetCookie, EndPeriod)
 )
 _PERSISTED_TAGS: Final = frozenset(kind.__struct_config__.tag for kind in _PERSISTED)
 _NO_LIMIT: Final = 1 << 62
@@ -351,9 +351,9 @@ class Journal:
             self._writer.mark_incomplete()
 
     def _add_testaments(self, index: int, tables: Tables) -> None:
-        """Queue the effects of a log entry's testaments as a `Keep`, because a replay has no sessions (rule 154)."""
+        """Queue the effects of an entry's testaments as a `StoreBatch`, since a replay has no sessions (rule 154)."""
         requests, tables.kept.by_testaments = tables.kept.by_testaments, ()
-        kind = InboxKeep if Posted in map(type, requests) else Keep
+        kind = InboxStoreBatch if Posted in map(type, requests) else StoreBatch
         command = encode(kind(REPLAY_OWNER, 0, _NO_LIMIT, _NO_LIMIT, requests))
         if len(command) > _TESTAMENTS_BYTES_MAX:
             self.restart(tables, self.generation, index)

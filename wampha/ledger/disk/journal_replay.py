@@ -13,10 +13,10 @@ from wampha.state.commands import (
     Command,
     EndPeriod,
     ForgetCookie,
-    Keep,
+    Incarnation,
     Leave,
-    Owner,
     RememberCookie,
+    StoreBatch,
     UnreadableError,
     Up,
     decode,
@@ -26,7 +26,7 @@ from wampha.state.machine import Machine
 from wampha.state.snapshot import Decoder, encode
 from wampha.state.tables import Tables
 
-REPLAY_OWNER: Final = Owner("", 0)  # replaces the original owners of replayed commands
+REPLAY_OWNER: Final = Incarnation("", 0)  # replaces the original owners of replayed commands
 _SOME_DATA: Final = Position(0, 1)  # the position of a damaged snapshot: newer only than an empty disk
 
 
@@ -39,7 +39,7 @@ class Replay:
         self._decoder: Decoder | None = None  # while the snapshot is being read
         self._index = 0  # the last log index applied
         self._changed = 0  # the log index of the last command that was not about cookies
-        self._keep_count = 0  # number of `Keep` commands replayed
+        self._batch_count = 0  # number of `StoreBatch` commands replayed
         self._erased = 0  # the mark of the last deletion in the snapshot
         self._owner_is_up = False
         self._has_new_commands = False
@@ -150,9 +150,9 @@ class Replay:
             cookies.end_periods(max(0, command.period - cookies.period))
         if not isinstance(command, EndPeriod | RememberCookie | ForgetCookie):
             self._changed = self._index
-        if isinstance(command, Keep):
-            self._keep_count += 1
-            command = msgspec.structs.replace(command, number=self._keep_count)
+        if isinstance(command, StoreBatch):
+            self._batch_count += 1
+            command = msgspec.structs.replace(command, number=self._batch_count)
         machine.execute(self._index, msgspec.structs.replace(command, owner=REPLAY_OWNER))
         machine.take_changes()  # they would keep every replayed event in memory
 

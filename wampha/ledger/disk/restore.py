@@ -14,7 +14,7 @@ from wampha.ledger.disk.kept_journals import keep_unused
 from wampha.ledger.disk.stored_data import StoredData
 from wampha.ledger.disk.voter_files import RESTORED
 from wampha.state.inbox_requests import Save, Trim
-from wampha.state.inbox_table import News
+from wampha.state.inbox_table import InboxChanges
 from wampha.state.tables import Tables
 
 _NEW: Final = f"{FILE}.new"  # a starting node removes it
@@ -26,9 +26,9 @@ def renew_inboxes(tables: Tables, *, keep_queued: bool) -> None:
     for realm, table in tables.kept.inboxes.items():
         for name, inbox in table.inboxes.items():  # a group precedes its seats, so it cannot fill them again
             inbox.closed_ms = 0  # the sweep starts the expiry anew
-            table.apply(Save(realm, name, inbox.holder, 0, inbox.state, inbox.receipts), News())
+            table.apply(Save(realm, name, inbox.holder, 0, inbox.state, inbox.receipts), InboxChanges())
             if not keep_queued:
-                table.apply(Trim(realm, name, 0, 0), News())
+                table.apply(Trim(realm, name, 0, 0), InboxChanges())
 
 
 def restore(directory: DataDirectory, data: StoredData, now_ms: int) -> str | None:

@@ -19,7 +19,7 @@ from wampha.ledger.disk.seal import LogEnd, Seal, seal_of
 from wampha.ledger.disk.stored_data import NO_DATA, Position, StoredData, generation_of, has_events, persistent_part
 from wampha.ledger.founding.growth import Growth
 from wampha.ledger.member import RaftMember
-from wampha.state.commands import DeclareOrdered, Keep, Outcome, decode_readable
+from wampha.state.commands import DeclareOrdered, Outcome, StoreBatch, decode_readable
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 from wampha.system.logger import Logger
@@ -283,7 +283,9 @@ class Storage:
         if journal := self.journal:
             unapplied = ((at, entry[1:]) for entry, at, _ in member.engine.entries() if at > member.engine.applied)
             commands = ((at, command) for at, data in unapplied for command in decode_readable([data]))
-            needed = max((at for at, command in commands if isinstance(command, Keep | DeclareOrdered)), default=0)
+            needed = max(
+                (at for at, command in commands if isinstance(command, StoreBatch | DeclareOrdered)), default=0
+            )
             seal = seal_of(member.tables, voters, stored=journal.index, last=member.engine.log_end[1], needed=needed)
             journal.seal = seal if journal.tables is member.tables else None
 

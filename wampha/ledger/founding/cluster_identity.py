@@ -21,7 +21,7 @@ from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.frames import AnyFrame, Raft, RaftBody, Reply, VoterList, encode
 from wampha.ledger.member import RaftMember
 from wampha.ledger.roster import Roster, RosterLinks
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.machine import Machine
 from wampha.system.logger import Logger
 
@@ -306,12 +306,12 @@ class ClusterIdentity:
         now = self._context.clock.now()
         return Bootstrap(self._context, self, self.storage, life=self.life, now=now, leader_at=leader_at)
 
-    def _new_owner(self, incarnation: int | None = None) -> Owner:
+    def _new_owner(self, incarnation: int | None = None) -> Incarnation:
         if incarnation is None:
             incarnation = self._context.rng.getrandbits(63)
         if self._incarnations:
             self._incarnations.add(incarnation)
-        return Owner(self._name, incarnation)
+        return Incarnation(self._name, incarnation)
 
     def send(self, peer: str, frame: AnyFrame) -> bool:
         return self._links.send_control(peer, encode(frame))

@@ -22,7 +22,7 @@ from wampha.observe.prometheus import Kind, Reading
 from wampha.observe.status.workers import node_status
 from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Clock, Ledger
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.status import NodeStatus
 
 _POLL_S: Final = 1.0  # between checks for new workers
@@ -53,8 +53,8 @@ class NodeMetrics:
         self._started_at: Final = clock.now()
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
-        self._last: Final[dict[Owner, _Totals]] = {}  # each other worker's latest values
-        self._baselines: Final[dict[Owner, _Totals]] = {}  # its baseline, excluded from the sum
+        self._last: Final[dict[Incarnation, _Totals]] = {}  # each other worker's latest values
+        self._baselines: Final[dict[Incarnation, _Totals]] = {}  # its baseline, excluded from the sum
         self._ended: Final[Any] = Counter()  # the contribution of exited workers
 
         def answer(_: MetricsRequest, reply: Callable[[WorkerMetrics], None]) -> None:
@@ -71,13 +71,13 @@ class NodeMetrics:
         if new := [owner for owner in other_workers(self._ledger) if owner not in self._last]:
             self._ask(new, self._record)
 
-    def _ask(self, workers: list[Owner], done: Callable[[Mapping[Owner, WorkerMetrics]], None]) -> None:
+    def _ask(self, workers: list[Incarnation], done: Callable[[Mapping[Incarnation, WorkerMetrics]], None]) -> None:
         try:
             self._cluster_queries.ask(MetricsRequest(), lambda result: done(result.answers), nodes=workers)
         except Unavailable:  # too many requests are pending; use the last known values
             done({})
 
-    def _record(self, answers: Mapping[Owner, WorkerMetrics]) -> None:
+    def _record(self, answers: Mapping[Incarnation, WorkerMetrics]) -> None:
         for owner, figures in answers.items():
             if owner not in self._last:
                 older = figures.status["uptime_s"] > self._clock.now() - self._started_at + _TOGETHER_S
@@ -88,7 +88,7 @@ class NodeMetrics:
         """Add the other workers' metrics to this process's `reading`, and pass the sum to `done`."""
         self._ask(other_workers(self._ledger), lambda answers: done(self._sum(reading, answers)))
 
-    def _sum(self, reading: Reading, answers: Mapping[Owner, WorkerMetrics]) -> Reading:
+    def _sum(self, reading: Reading, answers: Mapping[Incarnation, WorkerMetrics]) -> Reading:
         self._record(answers)
         for owner in [owner for owner in self._last if owner not in self._ledger.tables.up]:
             self._ended.update(_subtract(self._last.pop(owner), self._baselines.pop(owner)))

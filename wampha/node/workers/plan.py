@@ -21,7 +21,7 @@ from wampha.config.paths import LongPollPath, WebSocketPath
 from wampha.config.schema import ClusterSettings, ListenerSettings, Settings, Voter
 from wampha.names.workers import VOTERS, node_of, processes, socket_address, worker_name
 from wampha.routing.ports import Ledger
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.transport.bound_socket import escaped
 
 VARIABLE: Final = "WAMPHA_WORKER"  # holds the `Worker` as JSON
@@ -159,7 +159,7 @@ def _address(node: Settings, number: int) -> str:
     return f"{host}:{int(port) + _offset(node, number)}"
 
 
-def other_workers(ledger: Ledger) -> list[Owner]:
+def other_workers(ledger: Ledger) -> list[Incarnation]:
     """Return the other workers of this node that are currently members."""
     own = ledger.owner.name
     return [owner for owner in ledger.tables.up if owner.name != own and node_of(owner.name) == node_of(own)]

@@ -24,7 +24,7 @@ from wampha.observe.http.actions import Action
 from wampha.observe.http.server import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Clock, Ledger
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _POLL_S: Final = 0.1  # between a new worker's attempts to ask the others
 
@@ -99,7 +99,9 @@ class Drains:
             self._node.set_drained(question.drained)
         return self._node.drain_state()
 
-    def _query(self, drained: bool | None, members: list[Owner], done: Callable[[QueryResult | None], None]) -> None:
+    def _query(
+        self, drained: bool | None, members: list[Incarnation], done: Callable[[QueryResult | None], None]
+    ) -> None:
         try:
             self._cluster_queries.ask(SetDrained(drained), done, nodes=members)
         except Unavailable:  # too many pending queries

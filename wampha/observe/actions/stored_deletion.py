@@ -21,7 +21,7 @@ from wampha.observe.http.server import HttpRequest, HttpResponse, Respond, Route
 from wampha.routing.ports import Cancellable, Clock, Ledger
 from wampha.routing.pubsub.erasures import Amount, Target
 from wampha.routing.router import Router
-from wampha.state.commands import BELOW, Owner
+from wampha.state.commands import BELOW, Incarnation
 from wampha.state.event_table import Archive
 from wampha.system.logger import Logger
 
@@ -41,7 +41,7 @@ _Query = Mapping[str, str]
 class _Deletion(NamedTuple):
     """A running deletion."""
 
-    owner: Owner  # this node's incarnation when it started
+    owner: Incarnation  # this node's incarnation when it started
     target: Target
 
 
@@ -159,7 +159,7 @@ class StoredDeletion:
         archive = self._ledger.tables.kept.of(realm) or Archive()
         patterns = set(archive.event_histories())
         if rules := self._router.rules_of(realm):
-            patterns.update((ring.match, ring.topic) for ring in rules.histories)
+            patterns.update((spec.match, spec.topic) for spec in rules.histories)
         return sorted(match for match, pattern in patterns if pattern == uri)
 
     def _retained_target(self, query: _Query) -> Target | HttpResponse:

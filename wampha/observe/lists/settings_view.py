@@ -17,7 +17,7 @@ from wampha.observe.lists.searches import Wanted
 from wampha.observe.lists.shared_answers import SharedAnswers
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ledger
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 DescribeSettings = Callable[[bool], dict[str, Any]]  # takes `private`
 
@@ -53,7 +53,9 @@ class SettingsView:
             build = partial(self._ask, question, owner)
             self._shared_answers.ask(("/settings", (question, name)), build, respond, request.lifetime)
 
-    def _ask(self, question: SettingsOf, owner: Owner, _: Wanted, callback: Callable[[dict[str, Any]], None]) -> None:
+    def _ask(
+        self, question: SettingsOf, owner: Incarnation, _: Wanted, callback: Callable[[dict[str, Any]], None]
+    ) -> None:
         def on_result(result: QueryResult) -> None:
             answer = result.answers.get(owner)
             nothing = {"listeners": [], "realms": [], "omitted": 0}

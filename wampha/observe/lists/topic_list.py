@@ -23,7 +23,7 @@ from wampha.routing.router import Router
 from wampha.routing.rpc.call_counts import CallCount, ProcedureKey
 from wampha.routing.singletons import REALM as SINGLETONS
 from wampha.routing.traffic_meter import PROCEDURES, TOPICS
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration, Route
 
 _SESSIONS_SHOWN_MAX: Final = 10  # subscribers listed per topic, and callees per procedure
@@ -309,7 +309,7 @@ def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> It
 def _topics_json(
     ledger: Ledger, found: SearchResult[Route], result: QueryResult, missing: tuple[str, ...]
 ) -> dict[str, Any]:
-    answers: Mapping[Owner, list[ListedSubscribers]] = result.answers
+    answers: Mapping[Incarnation, list[ListedSubscribers]] = result.answers
     topics = []
     for index, route in enumerate(found.rows):
         by_node = {owner.name: answer[index] for owner, answer in answers.items()}

@@ -10,7 +10,7 @@ from wampha.names.workers import has_workers
 from wampha.observe.status.workers import merge_cluster_status
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Clock, Ledger
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.status import ClusterReport, NodeStatus
 
 TIMEOUT_S: Final = 1.0  # nodes that have not answered by then are listed as missing
@@ -42,7 +42,7 @@ class ClusterStatus:
         self._reporter: Final = reporter
         self._callbacks: Final[list[Callable[[ClusterReport], None]]] = []
         self._reports: dict[str, NodeStatus] = {}
-        self._pending: dict[Owner, None] = {}
+        self._pending: dict[Incarnation, None] = {}
         self._missing: dict[str, None] = {}
         self._timer: Cancellable | None = None
         self._round = 0  # identifies the current round of queries, so that late answers are ignored
@@ -75,7 +75,7 @@ class ClusterStatus:
             self._query(owner)
         self._finish_if_complete()
 
-    def _query(self, owner: Owner) -> None:
+    def _query(self, owner: Incarnation) -> None:
         current = self._round
 
         def on_result(result: QueryResult) -> None:

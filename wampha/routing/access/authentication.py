@@ -91,7 +91,7 @@ class Authentication:
             peer=client.peer,
             connection=client,
             certificate=client.certificate() if needs_credentials else None,
-            edition=listener_auth.edition,
+            version=listener_auth.version,
             method=_metric_label(method),
             cookie=cookie,
             identity=identity,

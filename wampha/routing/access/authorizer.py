@@ -83,7 +83,7 @@ class Authorization:
     _verdicts: dict[_Key, _CachedVerdict] = attrs.field(factory=dict, init=False)
     _awaited: dict[_Key, Decision] = attrs.field(factory=dict, init=False)
     _was_unavailable: bool = False  # if the last call found no authorizer, the next ones are not queued
-    edition: object = attrs.field(factory=object, init=False)
+    version: object = attrs.field(factory=object, init=False)
 
     def __repr__(self) -> str:
         return f"<Authorization session={self._session} cached={len(self._verdicts)} pending={len(self._awaited)}>"
@@ -145,7 +145,7 @@ class Authorization:
         """Discard this session's cached and pending decisions. A message that awaits one asks the authorizer again."""
         self._verdicts.clear()
         self._awaited.clear()
-        self.edition = object()
+        self.version = object()
 
     def _require(self, key: _Key, options: Options = NO_OPTIONS) -> Verdict:
         cached = self._verdicts.get(key)

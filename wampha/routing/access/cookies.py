@@ -104,9 +104,9 @@ class KnownCookies:
         if is_cookie_login(grant):
             assert request.identity is not None, "a cookie login has an identity"
             self._link(session, _cookie_login(request.cookie, request.identity))
-        elif grant.standing:
+        elif grant.credential_digest:
             name = grant.authid if grant.authprovider == SIGNED else request.authid or grant.authid
-            proof = evidence(request.cookie.value, grant.standing, grant.expires_ms)
+            proof = evidence(request.cookie.value, grant.credential_digest, grant.expires_ms)
             identity = Identity(request.realm, name, grant.authmethod, proof)
             is_new, request.cookie.is_new = request.cookie.is_new, False
             if isinstance(session.permissions.fixed, NamedPermissions):

@@ -157,7 +157,7 @@ class InternalSessions:
     def joining_workers(self, name: str) -> Mapping[Session, dict[str, list[Mark]]]:
         """Return the realm's local workers that can join running jobs, each with the jobs that it claims by URI."""
         realm = self._realms.by_name.get(name)
-        return {} if realm is None else realm.offers.joining_workers
+        return {} if realm is None else realm.registrations.joining_workers
 
     def has_pending_calls(self, realm: str) -> bool:
         return any(each.has_pending_calls for each in self._by_realm.get(realm, {}).values())

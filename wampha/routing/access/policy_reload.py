@@ -29,7 +29,7 @@ from wampha.routing.ports import Clock
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rules.permissions import Permissions, Rights
 from wampha.routing.runtime.turns import Turns
-from wampha.routing.runtime.work import NEW_RULES, Job, Steps, Work, in_steps
+from wampha.routing.runtime.work import NEW_RULES, Steps, Task, Work, in_steps
 from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.routing.sessions.entitlement import Entitlement
 from wampha.routing.sessions.kill import SessionKiller, weight_of
@@ -136,7 +136,8 @@ class PolicyReload:
         recall(session, realm.dealer.callees, unregistered=False)
         purges = {(realm.name, None), (realm.name, session.authid)} & self._recently_asked().keys()
         may_have_missed = bool(purges) and isinstance(session.permissions, Authorization)
-        hold(may_have_missed and not realm.offers.has_auth_procedure(session))  # an authorizer must get its calls
+        # An authorizer must get its calls.
+        hold(may_have_missed and not realm.registrations.has_auth_procedure(session))
         resume()
         if end is not None:
             self._session_killer.expel([(session, end)])
@@ -317,7 +318,7 @@ class PolicyReload:
             self._silent_since[entitlement.session.realm] = self._clock.now()
         self._to_recheck.append(entitlement)
         if self not in self._work:
-            self._work.run_later(self, Job(self._checking(), needs_lease=False))
+            self._work.run_later(self, Task(self._checking(), needs_lease=False))
 
     # ---- queued messages
 

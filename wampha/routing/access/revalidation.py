@@ -33,13 +33,13 @@ class Revalidation:
     def __init__(self, listener_auths: Sequence[ListenerAuth]) -> None:
         """`listener_auths` has one entry for each listener or path, and may grow."""
         self._listener_auths: Final = listener_auths
-        self._checked: dict[ListenerAuth, int] = {}  # the edition of each at the last call of `changed`
+        self._checked: dict[ListenerAuth, int] = {}  # the version of each at the last call of `changed`
 
     def changed(self) -> Collection[ListenerAuth]:
         """Return the listeners and paths whose authentication settings have changed since the last call."""
-        editions = {listener_auth: listener_auth.edition for listener_auth in self._listener_auths}
-        changed = {auth for auth, edition in editions.items() if self._checked.get(auth, 1) != edition}
-        self._checked = editions
+        versions = {listener_auth: listener_auth.version for listener_auth in self._listener_auths}
+        changed = {auth for auth, version in versions.items() if self._checked.get(auth, 1) != version}
+        self._checked = versions
         return changed
 
     @staticmethod
@@ -79,7 +79,7 @@ def readmit(
     digest = listener_auth.matching_digest(proved, realm, matches_evidence(token, sent.proof))
     if digest is None or authenticator_of(token) not in (b"", listener_auth.authenticators.get(sent.method)):
         raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
-    proved = msgspec.structs.replace(proved, standing=digest)
+    proved = msgspec.structs.replace(proved, credential_digest=digest)
     return msgspec.structs.replace(grant, proved=proved), listener_auth
 
 
@@ -96,7 +96,10 @@ def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> boo
     authenticator. This never calls the authenticator.
     """
     proved = grant.proved
-    return proved is None or listener_auth.matching_digest(proved, realm, matches_digest(proved.standing)) is not None
+    return (
+        proved is None
+        or listener_auth.matching_digest(proved, realm, matches_digest(proved.credential_digest)) is not None
+    )
 
 
 def evidence_of(grant: Grant, token: str) -> Evidence | None:
@@ -107,4 +110,4 @@ def evidence_of(grant: Grant, token: str) -> Evidence | None:
     proved = grant.proved
     if proved is None:
         return None
-    return Evidence(proved.method, proved.name, evidence(token, proved.standing, proved.expires_ms))
+    return Evidence(proved.method, proved.name, evidence(token, proved.credential_digest, proved.expires_ms))

@@ -23,7 +23,7 @@ from wampha.auth.cookie import LOGOUT
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Authenticate, SendChallenge
 from wampha.errors import ProtocolViolation, SessionRefused, SessionUnavailable, Unavailable
-from wampha.messages.model import NO_OPTIONS, Abort, Challenge, Error, Goodbye, Options, Uncarried, Welcome, Yield
+from wampha.messages.model import NO_OPTIONS, Abort, Challenge, Error, Goodbye, InvalidPayload, Options, Welcome, Yield
 from wampha.routing.clients.login import Login
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.ports import Cancellable, Client
@@ -366,7 +366,8 @@ class ClientHandler:
         assert session is not None, "the session is open"
         if self._session_manager.delay_goodbye(session, partial(self._answer_goodbye, session, goodbye)):
             self._state = State.ENDING
-            self._session_manager.realm_of(session).offers.finish_retiring(session)  # it would answer no further call
+            # It would answer no further call.
+            self._session_manager.realm_of(session).registrations.finish_retiring(session)
         else:
             self._answer_goodbye(session, goodbye)
 
@@ -399,7 +400,7 @@ class ClientHandler:
         raise ProtocolViolation("Received a second HELLO.")
 
     def _unexpected(self, message: Any) -> None:
-        sent = message.message if isinstance(message, Uncarried) else message
+        sent = message.message if isinstance(message, InvalidPayload) else message
         if isinstance(sent, Yield) or (isinstance(sent, Error) and sent.request_type == INVOCATION):
             self._session_manager.counters.add("late_yields")  # a late answer to an INVOCATION of the previous session
             return

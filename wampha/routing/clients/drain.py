@@ -165,7 +165,7 @@ class SessionDrain:
             realm = self._realms[session.realm]
             deadline = max(session.departure.deadline, self._calls_until)
             self._retirements[session] = Retirement(
-                self._clock, session, offers=realm.offers, callees=realm.dealer.callees, deadline=deadline
+                self._clock, session, registrations=realm.registrations, callees=realm.dealer.callees, deadline=deadline
             )
             if self._closes and realm.dealer.callees.may_move_with_jobs(session):
                 self._moving_workers.add(session)
@@ -234,7 +234,7 @@ class SessionDrain:
         is_stuck = session in self._retirements and self._retirements[session].may_be_deadlocked()
         if (is_serving or is_calling) and now < self._calls_until and not is_stuck:
             if not (serves_queue or session.removals):
-                realm.offers.finish_queues(session)
+                realm.registrations.finish_queues(session)
             return False
         busy = busy or bool(session.pending_requests) or departure.has_earlier_calls()
         busy = busy or session.client.has_input() or session.has_waiting_messages()
@@ -266,7 +266,7 @@ class SessionDrain:
         departure.closing = True
         departure.refuses_calls = self._closes and not moves
         departure.deadline = self._clock.now() + max(self._answer_s, _CLOSING_MIN_S)
-        realm.offers.finish_retiring(session)
+        realm.registrations.finish_retiring(session)
         realm.lift_rate_limit(session)
 
     def _may_close(self, session: Session, departure: Departure) -> bool:

@@ -29,7 +29,7 @@ from wampha.routing.sessions.end_reasons import REPLACED, Ending, EndReason
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _HANDLE: Final = re.compile(r"([0-9]{1,19})\.([0-9]{1,16})\.([0-9a-f]{32})")  # incarnation, session, proof
 _SUCCEEDED: Final = Ending(EndReason.EXPELLED, REPLACED, "The client of this session has opened another one.")
@@ -63,7 +63,8 @@ class FormerSessions(Part):
     _random_source: RandomSource
 
     def __attrs_post_init__(self) -> None:
-        self._rounds: dict[Owner, Rounds[tuple[Former, Callback]]] = {}  # node with a pending question -> its waits
+        # node with a pending question -> its waits
+        self._rounds: dict[Incarnation, Rounds[tuple[Former, Callback]]] = {}
         self._finished: OrderedDict[Former, None] = OrderedDict()  # a client may give up, and then try again
         self._ledger = self._ports.ledger
         self._cluster_queries.answer_later(FormersSettled, self._asked, answers=int)
@@ -79,7 +80,7 @@ class FormerSessions(Part):
         """Return the secret string with which only this session's client can name it."""
         return f"{self._ledger.owner.incarnation}.{session.id}.{self._proof(session.id)}"
 
-    def named(self, handle: str) -> tuple[Owner, Former] | None:
+    def named(self, handle: str) -> tuple[Incarnation, Former] | None:
         """Return the member and the session that a handle names, if any. Raises SessionUnavailable."""
         found = _HANDLE.fullmatch(handle)
         owner = found and next((each for each in self._ledger.tables.up if each.incarnation == int(found[1])), None)
@@ -95,21 +96,21 @@ class FormerSessions(Part):
 
     # ---- the new session's node
 
-    def settle(self, owner: Owner, former: Former, done: Callback) -> None:
+    def settle(self, owner: Incarnation, former: Former, done: Callback) -> None:
         """Call `done` once a new session here cannot be overtaken by that session of `owner`, possibly at once."""
         if former in self._finished or not self._may_run(owner):
             done()
         else:
             self._rounds.setdefault(owner, Rounds(partial(self._begin, owner))).join((former, done))
 
-    def _may_run(self, owner: Owner) -> bool:
+    def _may_run(self, owner: Incarnation) -> bool:
         """Return True for a member that has not closed its link. A killed node must not delay a failover."""
         return owner in self._ledger.tables.up and not self._ports.node.has_hung_up(owner.name)
 
-    def _begin(self, owner: Owner, waits: _Waits) -> None:
+    def _begin(self, owner: Incarnation, waits: _Waits) -> None:
         self._ask(owner, waits, self._ports.clock.now() + _WAIT_MAX_S)
 
-    def _ask(self, owner: Owner, waits: _Waits, deadline: float) -> None:
+    def _ask(self, owner: Incarnation, waits: _Waits, deadline: float) -> None:
         question = FormersSettled([former for former, _ in waits], owner == self._ledger.owner)
         nodes = (owner,) if self._may_run(owner) else ()
         answered = partial(self._answered, owner, waits, deadline)
@@ -118,7 +119,7 @@ class FormerSessions(Part):
         except Unavailable:
             answered(QueryResult({}, (owner.name,)))
 
-    def _answered(self, owner: Owner, waits: _Waits, deadline: float, result: QueryResult) -> None:
+    def _answered(self, owner: Incarnation, waits: _Waits, deadline: float, result: QueryResult) -> None:
         if result.missing and not result.unable:
             if self._ports.clock.now() < deadline:  # the link has lost messages, but the node may still act
                 self._ports.clock.call_later(_RETRY_S, self._ask, owner, waits, deadline)

@@ -68,7 +68,7 @@ class HistoryUpkeep(Part):
 
         @cache
         def still_ordered(stores: RealmStores) -> set[Pattern]:
-            return {(ring.match, ring.topic) for ring, names in stores.ordered.items() if names & continued}
+            return {(spec.match, spec.topic) for spec, names in stores.ordered.items() if names & continued}
 
         resumed = (each for each in self._session_manager.sessions.values() if each.resumed_in)
         ended = [each for each in resumed if each.resumed_in - still_ordered(self._stores.of(each.realm))]

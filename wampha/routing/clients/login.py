@@ -162,7 +162,7 @@ class Login:
         asked = (request.authrole, repr(request.extra)) if isinstance(step, CallProcedure) else None
         fingerprint = request.certificate and request.certificate.sha256
         client = (request.peer.host, request.realm, request.authid, ticket, fingerprint, asked)
-        return hash((self._connection.listener_auth, request.edition, client))
+        return hash((self._connection.listener_auth, request.version, client))
 
     def _on_admission(self, refused: SessionRefused | None) -> None:
         """Continue a login attempt that the failed-login limits had queued, or reject it if `refused` is set.

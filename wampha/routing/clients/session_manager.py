@@ -225,7 +225,7 @@ class SessionManager(Part):
         name = grant.realm if isinstance(grant, RealmGrant) else login.realm
         self._check_admitted(connection)
         listener_auth = connection.listener_auth
-        if login.edition != listener_auth.edition and not is_grant_valid(grant, name, listener_auth):
+        if login.version != listener_auth.version and not is_grant_valid(grant, name, listener_auth):
             raise login_unavailable("the configuration changed during the login")
         if (
             is_cookie_login(grant)
@@ -463,7 +463,7 @@ class SessionManager(Part):
     def recheck_logins(self) -> None:
         """End the sessions whose login is no longer valid, after a change outside the listeners' own settings."""
         for listener_auth in self._listener_auths:
-            listener_auth.edition += 1
+            listener_auth.version += 1
         self.policy_reload.revise(())
 
     def installed(self) -> None:

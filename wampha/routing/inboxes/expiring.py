@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from wampha.state.inbox_requests import Trim, removals
-from wampha.state.inbox_table import InboxTable, News
+from wampha.state.inbox_table import InboxChanges, InboxTable
 from wampha.state.stored_event import EXPIRY_MARK, expiry_ms
 
 _STEP: Final = 1000  # events or references
@@ -39,20 +39,20 @@ class Expiring:
         """Yield the removals that are due, and None after each step. `now_ms` gets an event's lifetime in seconds."""
         yield from self._note_new(table)
         due = defaultdict[str, list[int]](list)
-        news = News()
+        changes = InboxChanges()
         step = 0
-        while self._heap and news.references < _PORTION:
+        while self._heap and changes.references < _PORTION:
             expires_ms, serial = self._heap[0]
             stored = table.events.get(serial)
             if stored is not None and expires_ms > now_ms((expires_ms - stored.event.time_ms) / 1000):
                 break
             heapq.heappop(self._heap)
-            news.references += 1
+            changes.references += 1
             if stored is not None:
-                for name in table.targets(stored.event.topic, news):
+                for name in table.targets(stored.event.topic, changes):
                     due[name].append(serial)
-            if news.references // _STEP != step:
-                step = news.references // _STEP
+            if changes.references // _STEP != step:
+                step = changes.references // _STEP
                 yield None
         for name, serials in due.items():
             inbox = table.inboxes.get(name)

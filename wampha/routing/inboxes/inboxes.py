@@ -20,12 +20,12 @@ from wampha.routing.pubsub.store_conditions import ignore
 from wampha.routing.rules.inbox_limits import declared_limits, widest
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.rounds import Rounds
-from wampha.routing.runtime.work import Job
+from wampha.routing.runtime.work import Task
 from wampha.routing.sessions.session import Session
 from wampha.state.changes import EventsStored
 from wampha.state.commands import EXTENDED_INBOXES_SINCE, ExtendInboxes, UseInboxes
 from wampha.state.inbox_requests import QUEUE_BYTES_MAX, AnyInboxRequest, Close, InboxLimits, Open
-from wampha.state.inbox_table import SEPARATOR, Inbox, InboxTable, News
+from wampha.state.inbox_table import SEPARATOR, Inbox, InboxChanges, InboxTable
 
 _NOTIFY_S: Final = 20e-6  # the later work of a holder's socket
 _DELETED_MAX: Final = 1000  # inboxes per write
@@ -57,7 +57,7 @@ class Inboxes(Part):
         self._log_delivery: Final = log_delivery
         self._sweep: Final = Sweep(ports, writer=store.writer, posting=store.posting, limits_for=self._limits_for)
         self._marks: Final = Rounds[Callback](self._mark)
-        self.index = 0  # of the last entry with news
+        self.index = 0  # of the last entry that changed an inbox
         self._erased = 0  # the last known `EventTable.erased`
         self.wants: Final = store.posting.wants
 
@@ -224,41 +224,41 @@ class Inboxes(Part):
             yield
 
         mark = (ExtendInboxes if self._lacks_extension() else UseInboxes)(self._ports.ids.publication())
-        self._ledger.propose(mark, lambda _: self._ports.work.run_later(self._marks, Job(retry())))
+        self._ledger.propose(mark, lambda _: self._ports.work.run_later(self._marks, Task(retry())))
 
     # ---- notifying
 
     def applied(self, entries: Sequence[EventsStored]) -> None:
-        """Note the news of log entries. Call this before their events are delivered."""
+        """Note how log entries changed the inboxes. Call this before their events are delivered."""
         for entry in entries:
-            if (news := entry.news) is not None:
+            if (changes := entry.inbox_changes) is not None:
                 tables = self._ledger.tables
                 own = self._ledger.owner
-                if news.dropped and (
+                if changes.dropped and (
                     entry.owner == own or (entry.owner not in tables.up and tables.leader == own.name)
                 ):
-                    self.posting.report(news)
-                if news.is_full:
+                    self.posting.report(changes)
+                if changes.is_full:
                     self._sweep.due_at = 0.0
                 self.index = entry.index
-                if news.queued or news.woken:
-                    self.queued.update((each[1], each[2:]) for each in news.queued)
-                    self._log_delivery.when_delivered(entry.index, partial(self._on_delivered, news))
+                if changes.queued or changes.woken:
+                    self.queued.update((each[1], each[2:]) for each in changes.queued)
+                    self._log_delivery.when_delivered(entry.index, partial(self._on_delivered, changes))
 
     def adopt_tables(self) -> None:
         """Notify all holders of a snapshot. Those whose inbox has a skipped event must ignore its recovered copy."""
-        news = News()
+        changes = InboxChanges()
         tables = self._ledger.tables
         if tables.session_table.owned(self._ledger.owner):
             for realm, table in tables.kept.inboxes.items():
                 skipped = takewhile(lambda item: item[1].index > self.index, reversed(table.events.items()))
-                targets = cache(partial(table.targets, news=news))
+                targets = cache(partial(table.targets, changes=changes))
                 for serial, stored in skipped:
                     self.queued[stored.event.publication] = (targets(stored.event.topic), serial)
-                    news.queued.append((realm, stored.event.publication, (), serial))
-        news.woken = [(realm, name) for realm, owned in self._owned.items() for name in owned]
+                    changes.queued.append((realm, stored.event.publication, (), serial))
+        changes.woken = [(realm, name) for realm, owned in self._owned.items() for name in owned]
         self.index = self._ledger.applied
-        self._log_delivery.when_delivered(self.index, partial(self._on_delivered, news))
+        self._log_delivery.when_delivered(self.index, partial(self._on_delivered, changes))
 
     def ticked(self) -> None:
         if self._ledger.tables.kept.inboxes:
@@ -277,20 +277,20 @@ class Inboxes(Part):
         self._marks.clear()
         self.index = 0
 
-    def _on_delivered(self, news: News) -> None:
+    def _on_delivered(self, changes: InboxChanges) -> None:
         due: list[OwnedInbox] = []
-        for realm, publication, names, _ in news.queued:
+        for realm, publication, names, _ in changes.queued:
             self.queued.pop(publication, None)
             if owned := self._owned.get(realm):
                 fewer, more = (names, owned) if len(names) < len(owned) else (owned, names)
                 due += map(owned.__getitem__, filter(more.__contains__, fewer))
-        due += filter(None, (self._owned.get(realm, {}).get(name) for realm, name in news.woken))
+        due += filter(None, (self._owned.get(realm, {}).get(name) for realm, name in changes.woken))
         self._notify(due)
 
     def _notify(self, holders: Iterable[OwnedInbox]) -> None:
         self._due.update(dict.fromkeys(holders))
         if self._due and self not in self._ports.work:
-            self._ports.work.run(self, Job(self._notifying()))
+            self._ports.work.run(self, Task(self._notifying()))
 
     def _notifying(self) -> Iterator[float]:
         while self._due:

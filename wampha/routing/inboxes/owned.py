@@ -15,7 +15,7 @@ from wampha.routing.pubsub.posting import Posting
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import KeptEvent
 from wampha.state.inbox_requests import AnyInboxRequest, Filter, Finish, Listen, Save, removals
-from wampha.state.inbox_table import RECEIPTS_MAX, SEPARATOR, Inbox, InboxTable, News, group_name, seat_name
+from wampha.state.inbox_table import RECEIPTS_MAX, SEPARATOR, Inbox, InboxChanges, InboxTable, group_name, seat_name
 
 _REQUEST_BYTES_MAX: Final = 64 * KIB  # of its filters, so that it fits into a log entry
 _FILTER_BYTES_MAX: Final = 16 * KIB  # a larger filter has no room
@@ -137,7 +137,7 @@ class OwnedInbox:
 
     def report(self, cause: str) -> None:
         """Count an event that the holder discards instead of delivering it."""
-        self._service.posting.report(News(dropped=[(self.session.realm, self.name, 1, cause)]))
+        self._service.posting.report(InboxChanges(dropped=[(self.session.realm, self.name, 1, cause)]))
 
     def free(self, after: int, last: int, unfinished: Collection[int]) -> None:
         """Free the finished events between two serials, which `save` cannot reach, if the log allows that."""

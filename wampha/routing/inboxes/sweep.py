@@ -14,8 +14,8 @@ from wampha.routing.ports import Ports
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.pubsub.posting import Posting
 from wampha.routing.pubsub.store_conditions import ignore
-from wampha.routing.runtime.work import Job
-from wampha.state.commands import Owner
+from wampha.routing.runtime.work import Task
+from wampha.state.commands import Incarnation
 from wampha.state.inbox_requests import Close, InboxLimits, Open, Trim
 from wampha.state.inbox_table import SEPARATOR, InboxTable
 
@@ -50,7 +50,7 @@ class Sweep:
         self._audit: Final = ports.audit
         self._work: Final = ports.work
         self._writer: Final = writer
-        self._members: set[Owner] = set()  # at the start of the last sweep
+        self._members: set[Incarnation] = set()  # at the start of the last sweep
         self._stores_version = 0  # at that time
         self._is_writing = False
         self.due_at = 0.0
@@ -74,7 +74,7 @@ class Sweep:
 
     def _continue(self, search: _Search) -> None:
         self._is_writing = False
-        self._work.run_later(self, Job(self._write_some(search), self._leads))
+        self._work.run_later(self, Task(self._write_some(search), self._leads))
 
     def _write_some(self, search: _Search) -> Iterator[None]:
         requests = []

@@ -48,7 +48,7 @@ class AuthorizerApi:
         cluster_queries.answer(Forget, self._forget, answers=int)
         cluster_queries.answer_later(Revoked, self._confirm, answers=None)
 
-    def offer(self, realm: Realm) -> None:
+    def add_procedures(self, realm: Realm) -> None:
         realm.procedures.add(PURGE, lambda call: self._purge(realm, call), changes=True, removes=True)
 
     def _purge(self, realm: Realm, call: MetaCall) -> None:

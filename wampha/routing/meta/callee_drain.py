@@ -25,21 +25,23 @@ def drain_callee(clock: Clock, realm: Realm, call: MetaCall) -> None:
     it were running a call, until it calls again.
     """
     session = call.caller
-    if session in realm.offers.busy:
-        realm.offers.busy.remove(session)
+    if session in realm.registrations.busy:
+        realm.registrations.busy.remove(session)
         call.answer()
         return
-    if session in realm.offers.drained:
+    if session in realm.registrations.drained:
         raise Unavailable("This session has already begun to drain. Wait for the first call's result.")
     if session.departure is not None and session.grant.authmethod == COMPONENT:
         call.answer()  # its stopping node has already waited for its calls
     else:
-        realm.offers.drained.add(session)
+        realm.registrations.drained.add(session)
         if call.kwargs.get("busy") is True:
-            realm.offers.busy.add(session)
+            realm.registrations.busy.add(session)
         call.let_pass()
         leaves_at = clock.now() + _timeout_s(call)
-        retirement = Retirement(clock, session, offers=realm.offers, callees=realm.dealer.callees, deadline=leaves_at)
+        retirement = Retirement(
+            clock, session, registrations=realm.registrations, callees=realm.dealer.callees, deadline=leaves_at
+        )
         _advance(clock, realm, call, retirement, clock.now() + _DRAIN_MAX_S)
 
 
@@ -56,9 +58,9 @@ def _advance(clock: Clock, realm: Realm, call: MetaCall, retirement: Retirement,
         return
     is_callee = realm.retire(session, _ANNOUNCE_S, retirement.keep())
     if not (session.pending_requests or session.removals):
-        realm.offers.finish_single(session, realm.dealer.waits)
+        realm.registrations.finish_single(session, realm.dealer.waits)
         if not (session.registrations or session.invocations):
-            realm.offers.finish_retiring(session)
+            realm.registrations.finish_retiring(session)
             call.answer()
             deadline = min(deadline, clock.now() + _LEAVE_S)
     if is_callee or not call.ended:

@@ -12,7 +12,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import Realms
 from wampha.routing.rpc.meta_procedures import MetaCall, Procedures
 from wampha.state.changes import NodeGone, NodeUp
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import NodeRow
 
 NODES: Final = "wampha.cluster.nodes"
@@ -46,7 +46,7 @@ class ClusterApi:
         self._configuration_check: Final = configuration_check
         cluster_queries.answer(StatusOf, self._own_status, answers=dict[str, Any])
 
-    def offer(self, procedures: Procedures) -> None:
+    def add_procedures(self, procedures: Procedures) -> None:
         procedures.add(NODES, self.nodes)
         procedures.add(STATUS, self.status)
 
@@ -57,7 +57,7 @@ class ClusterApi:
         appears once, represented by its first worker if that is up.
         """
         tables = self._ledger.tables
-        nodes: dict[str, Owner] = {}
+        nodes: dict[str, Incarnation] = {}
         for owner in tables.up:
             node = node_of(owner.name)
             if node not in nodes or owner.name == node:
@@ -108,7 +108,7 @@ class ClusterApi:
             self._realms.announce(ON_NODE_DOWN, [node_of(change.owner.name)], details)
 
 
-def _describe(owner: Owner, node: NodeRow, leader: str) -> dict[str, Any]:
+def _describe(owner: Incarnation, node: NodeRow, leader: str) -> dict[str, Any]:
     return {
         "name": node_of(owner.name),
         "incarnation": _hex(owner),
@@ -132,6 +132,6 @@ def _merge_workers(node: str, workers: Mapping[str, dict[str, Any]]) -> dict[str
     return merged
 
 
-def _hex(owner: Owner) -> str:
+def _hex(owner: Incarnation) -> str:
     """Return the id of a node's run (its incarnation) in hex, since it is too large for a JavaScript number."""
     return f"{owner.incarnation:016x}"

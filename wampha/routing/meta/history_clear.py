@@ -37,7 +37,7 @@ _TIMEOUT: Final = re.compile("timeout", re.IGNORECASE)  # one word, also in `tim
 _WORD: Final = re.compile(r"[A-Z]+s?(?![a-z])|[A-Z]?[a-z]+")  # in snake_case, camelCase or capitals
 
 
-def offer(realm: Realm, erasures: Erasures, audit: Audit) -> None:
+def add_procedures(realm: Realm, erasures: Erasures, audit: Audit) -> None:
     for procedure in (CLEAR, DELETE):
         realm.procedures.add(procedure, partial(_clear, realm, erasures, audit), changes=True, audited=deletion)
 

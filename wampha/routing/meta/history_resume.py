@@ -34,9 +34,9 @@ from wampha.routing.ports import Ports
 from wampha.routing.pubsub.declarations import STANDALONE, Declarations
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import Handler, MetaCall
-from wampha.routing.runtime.work import Job
+from wampha.routing.runtime.work import Task
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import ExtendedRing
+from wampha.state.commands import ExtendedHistorySpec
 from wampha.state.stored_event import FIRST, POSITION_MIN, StoredEvent, order_at, position_at
 from wampha.state.tables import Route
 
@@ -51,7 +51,7 @@ _UNORDERED: Final = Payload(JSON, 1, b'[{"ordered":false}]')
 _is_numbered: Final = attrgetter("is_numbered")
 _START_OVER: Final = "Reload the application's state, and call without `after` to get a new position."
 
-_Named = Mapping[ExtendedRing, frozenset[bytes]]  # ordered histories with their names in declarations
+_Named = Mapping[ExtendedHistorySpec, frozenset[bytes]]  # ordered histories with their names in declarations
 
 
 @attrs.define(eq=False, repr=False)
@@ -80,7 +80,7 @@ class ResumeApi:
         self._declarations: Final = declarations
         self._log_delivery: Final = log_delivery
 
-    def offer(self, realm: Realm) -> None:
+    def add_procedures(self, realm: Realm) -> None:
         realm.procedures.add(HISTORY_RESUME, partial(self._resume, realm), kind=STORE_QUERY)
         realm.procedures.add(
             HISTORY_POSITION, partial(self._position, realm), kind=STORE_QUERY, shortcut=partial(self._beat, realm)
@@ -94,8 +94,8 @@ class ResumeApi:
             return None
         ordered = realm.retention.ordered
         if payload.data in _PLAIN_BEATS:
-            for ring in ordered:
-                if covers(ring.match, ring.topic, EXACT, _BEAT_TOPIC):
+            for spec in ordered:
+                if covers(spec.match, spec.topic, EXACT, _BEAT_TOPIC):
                     return None
             return _UNORDERED
         ordering = self._ledger.tables.kept.ordering
@@ -116,18 +116,18 @@ class ResumeApi:
                 "The router has revoked a subscription of this session, so a new position would skip its events. "
                 "Reconnect, subscribe again, and resume."
             )
-        rings = tuple(realm.retention.ordered)
+        specs = tuple(realm.retention.ordered)
         if topic is not None:
             match = match_of(call)
             realm.uris.check_pattern(match, topic)
-            rings = tuple(ring for ring in rings if covers(ring.match, ring.topic, match, topic))
-            if not rings:
+            specs = tuple(spec for spec in specs if covers(spec.match, spec.topic, match, topic))
+            if not specs:
                 has_keys = match == EXACT and realm.retention.is_job(topic)
                 call.answer({"ordered": False, "keys": True} if has_keys else {"ordered": False})
                 return
-        if not rings:
+        if not specs:
             raise HistoryNotOrdered("This realm has no ordered history. Set `ordered: true` for one of its histories.")
-        if self._complete(realm, rings, deadline):
+        if self._complete(realm, specs, deadline):
             index = self._ledger.applied
             result = {"position": position_at(index), "epoch": self._epoch}
             if topic is not None:
@@ -167,11 +167,11 @@ class ResumeApi:
             self._retry(call, partial(self._try_resume, realm, request))
             return
         self._check_origin(request.epoch or self._epoch)
-        call.caller.resumed_in |= {(ring.match, ring.topic) for ring in complete}
-        search = Search(self._ports, call, request.route, ((ring.match, ring.topic) for ring in complete))
+        call.caller.resumed_in |= {(spec.match, spec.topic) for spec in complete}
+        search = Search(self._ports, call, request.route, ((spec.match, spec.topic) for spec in complete))
         search.run(self._answer(call, request, search, complete))
 
-    def _answer(self, call: MetaCall, request: _Request, search: Search, rings: _Named) -> Iterator[None]:
+    def _answer(self, call: MetaCall, request: _Request, search: Search, specs: _Named) -> Iterator[None]:
         after = request.after
         epoch = self._epoch
         position = position_at(search.index)
@@ -189,7 +189,7 @@ class ResumeApi:
             omitted = omitted or next(events, None)
             # This must follow the search, during which a history may drop events.
             # An event has no number if its node accepted it before the history became ordered.
-            missed = missed or not (self._is_intact(request.route, rings, after) and all(map(_is_numbered, found)))
+            missed = missed or not (self._is_intact(request.route, specs, after) and all(map(_is_numbered, found)))
             if missed and not request.takes_remaining:
                 found = []
                 omitted = None
@@ -203,13 +203,13 @@ class ResumeApi:
         page = {"events": described, "more": bool(omitted), "position": position, "epoch": epoch, "missed": missed}
         call.answer_with(result_of(call.payload.family, [page]))
 
-    def _is_intact(self, route: Route, rings: _Named, after: int) -> bool:
+    def _is_intact(self, route: Route, specs: _Named, after: int) -> bool:
         """Return True if one of the histories has all of the subscription's events after a position."""
         kept = self._ledger.tables.kept
         return any(
             after >= position_at(kept.ordering.since[name])
-            and not kept.losses_of(route.realm, ring).any_after(after, route.match, route.topic)
-            for ring, names in rings.items()
+            and not kept.losses_of(route.realm, spec).any_after(after, route.match, route.topic)
+            for spec, names in specs.items()
             for name in names
             if name in kept.ordering.since
         )
@@ -229,16 +229,16 @@ class ResumeApi:
     def _epoch(self) -> str:
         return self._ledger.tables.kept.ordering.epoch
 
-    def _complete(self, realm: Realm, rings: tuple[ExtendedRing, ...], deadline: float) -> _Named:
+    def _complete(self, realm: Realm, specs: tuple[ExtendedHistorySpec, ...], deadline: float) -> _Named:
         """Return those of the histories that all nodes keep in order, each with its names in declarations.
 
         Return none if the call should wait for the nodes' declarations. Raise Unavailable if waiting is useless.
         """
         since = self._ledger.tables.kept.ordering.since
         ids = realm.retention.ordered
-        complete = {ring: ids[ring] for ring in rings if not since.keys().isdisjoint(ids[ring])}
+        complete = {spec: ids[spec] for spec in specs if not since.keys().isdisjoint(ids[spec])}
         if not complete:
-            if (obstacle := self._declarations.obstacle(ids[ring] for ring in rings)) is not None:
+            if (obstacle := self._declarations.obstacle(ids[spec] for spec in specs)) is not None:
                 raise Unavailable(f"Cannot resume: {obstacle}.")
             if self._clock.now() >= deadline:
                 raise Unavailable("Not all nodes have confirmed their ordered histories yet. Try again.")
@@ -272,19 +272,19 @@ class ResumeApi:
         waiting = self._waiting
         self._waiting = []
         steps = starmap(MetaCall.handle, (each for each in waiting if not each[0].ended))
-        self._ports.work.run(self, Job(steps, needs_lease=False))  # a call's deadline also passes without a lease
+        self._ports.work.run(self, Task(steps, needs_lease=False))  # a call's deadline also passes without a lease
 
 
-def _covering(realm: Realm, route: Route) -> tuple[ExtendedRing, ...]:
+def _covering(realm: Realm, route: Route) -> tuple[ExtendedHistorySpec, ...]:
     """Return the ordered histories that have all topics of the subscription. Raise an error if there is none."""
     ordered = realm.retention.ordered
-    if rings := tuple(ring for ring in ordered if covers(ring.match, ring.topic, route.match, route.topic)):
-        return rings
+    if specs := tuple(spec for spec in ordered if covers(spec.match, spec.topic, route.match, route.topic)):
+        return specs
     shown = f"{route.match} {route.topic!r}"
-    for ring in ordered:
-        if overlap(ring.match, ring.topic, route.match, route.topic):
+    for spec in ordered:
+        if overlap(spec.match, spec.topic, route.match, route.topic):
             raise SubscriptionTooWide(
-                f"The subscription to {shown} lies partly outside the ordered history of {ring.match} {ring.topic!r}. "
+                f"The subscription to {shown} lies partly outside the ordered history of {spec.match} {spec.topic!r}. "
                 "Subscribe to topics within one ordered history."
             )
     if realm.retention.has_history_of(route.match, route.topic):

@@ -14,7 +14,7 @@ from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import lists_of
 from wampha.routing.realms.history_limits import Ages
 from wampha.routing.rpc.meta_procedures import MetaCall
-from wampha.routing.runtime.work import Job
+from wampha.routing.runtime.work import Task
 from wampha.state.stored_event import FIRST, LAST, PLACES, Order, StoredEvent, order_of
 from wampha.state.tables import Route
 
@@ -38,14 +38,14 @@ class Search:
         """Run the steps that answer the call. Long searches take turns in their own lane, so that short ones pass."""
         call = self._call
         work = self._ports.work
-        job = Job(steps, lambda: not call.ended, call.caller.client.failed)
+        task = Task(steps, lambda: not call.ended, call.caller.client.failed)
 
         def begin() -> Iterator[None]:
             yield from islice(steps, _SHORT_STEPS)
             if not call.ended:
-                work.run(Search, job._replace(takes_turns=True))
+                work.run(Search, task._replace(takes_turns=True))
 
-        work.run((call.procedure, self.route.realm), job._replace(steps=begin()))
+        work.run((call.procedure, self.route.realm), task._replace(steps=begin()))
 
     def candidates(
         self, after: Order = FIRST, before: Order = LAST, *, backwards: bool = False, topic: str | None = None

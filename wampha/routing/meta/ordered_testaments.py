@@ -28,7 +28,15 @@ from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.apply_testaments import event_of, is_silent
 from wampha.state.changes import EventsStored, NodeUp, SessionLeft, TestamentsDue
-from wampha.state.commands import Clear, Entrusted, ExtendedEntrusted, ExtendedRing, Owner, Posted, Ring
+from wampha.state.commands import (
+    Clear,
+    ExtendedHistorySpec,
+    ExtendedStoreEvent,
+    HistorySpec,
+    Incarnation,
+    Posted,
+    StoreEvent,
+)
 from wampha.state.session_table import SessionRow, Terms
 from wampha.state.session_updates import CLEAR, Testament
 
@@ -94,11 +102,11 @@ class OrderedTestaments(Part):
     def _is_ordered(self, realm: str, topic: str) -> bool:
         return self._stores.has_extended and bool(self.histories(realm, topic))
 
-    def histories(self, realm: str, topic: str) -> tuple[Ring, ...]:
+    def histories(self, realm: str, topic: str) -> tuple[HistorySpec, ...]:
         """Return all histories of a topic if one of them is ordered, and otherwise none."""
-        rings = self._stores.of(realm).history_index.match(topic)
-        is_ordered = any(isinstance(ring, ExtendedRing) and ring.ordered for ring in rings)
-        return rings if is_ordered else ()
+        specs = self._stores.of(realm).history_index.match(topic)
+        is_ordered = any(isinstance(spec, ExtendedHistorySpec) and spec.ordered for spec in specs)
+        return specs if is_ordered else ()
 
     def event_sizes(self, realm: str, topic: str) -> list[int]:
         """Return the size of the largest event that each of a topic's `histories` can take."""
@@ -151,7 +159,7 @@ class OrderedTestaments(Part):
         # Of a testament from before its time or from a snapshot, this node cannot tell if it was published.
         is_witness = own in self._ledger.tables.up and self._ledger.applied != self._installed_at
         has_joined = not any(type(change) is NodeUp and change.owner == own for change in changes)
-        proposers: dict[Owner, Owner] = {}  # by the session's node
+        proposers: dict[Incarnation, Incarnation] = {}  # by the session's node
         for change in changes:
             if type(change) is EventsStored and change.number and self.pending:
                 self._on_entry(change)
@@ -161,7 +169,7 @@ class OrderedTestaments(Part):
                 self._on_due(change, proposers)
         self._send_soon()
 
-    def _on_due(self, change: SessionLeft | TestamentsDue, proposers: dict[Owner, Owner]) -> None:
+    def _on_due(self, change: SessionLeft | TestamentsDue, proposers: dict[Incarnation, Incarnation]) -> None:
         member = change.member
         if is_silent(change):
             return
@@ -205,7 +213,7 @@ class OrderedTestaments(Part):
 
     # ---- choosing the proposer
 
-    def _candidates(self, home: Owner) -> list[Owner]:
+    def _candidates(self, home: Incarnation) -> list[Incarnation]:
         """Return the members that can propose a testament: its session's node, and then the others by age.
 
         A node of release 0.10 cannot, and declares no settings.
@@ -274,7 +282,7 @@ class OrderedTestaments(Part):
         self._forget((due.key,))
         self._send_soon()
 
-    def _requests(self, due: _Due) -> list[Entrusted | Clear]:
+    def _requests(self, due: _Due) -> list[StoreEvent | Clear]:
         """Return the requests that publish a testament with the histories and limits in effect."""
         realm = due.member.realm
         testament = due.testament
@@ -286,21 +294,21 @@ class OrderedTestaments(Part):
             posts = details.get("_acknowledge") is True and self._posting.wants(realm, testament.topic)
         clears = retains and testament.details.get(CLEAR) is True
         event = event_of(testament, due.member.id, Terms(self._ledger.time.now_ms()))
-        rings = self._limited(realm, testament.topic)
-        request = Entrusted(realm, event, retains and not clears, ())
-        if rings or posts:
-            request_type = Posted if posts else ExtendedEntrusted
-            request = request_type(realm, event, request.retain, rings, due.key)
+        specs = self._limited(realm, testament.topic)
+        request = StoreEvent(realm, event, retains and not clears, ())
+        if specs or posts:
+            request_type = Posted if posts else ExtendedStoreEvent
+            request = request_type(realm, event, request.retain, specs, due.key)
         requests = large_events.with_room(self._stores, self._ledger.tables.kept.of(realm), request)
         return [Clear(realm, EXACT, event.topic), *requests] if clears else [*requests]
 
-    def _limited(self, realm: str, topic: str) -> tuple[ExtendedRing, ...]:
+    def _limited(self, realm: str, topic: str) -> tuple[ExtendedHistorySpec, ...]:
         """Return a topic's histories with the limits for its next event, as `Retention` does."""
         archive = self._ledger.tables.kept.of(realm)
-        rings = self.histories(realm, topic)
+        specs = self.histories(realm, topic)
         if self._stores.unknown:
-            return tuple(ExtendedRing.of(without_exceeded(self._stores, archive, each, topic)) for each in rings)
-        return tuple(ExtendedRing.of(next_step(archive, each)) for each in rings)
+            return tuple(ExtendedHistorySpec.of(without_exceeded(self._stores, archive, each, topic)) for each in specs)
+        return tuple(ExtendedHistorySpec.of(next_step(archive, each)) for each in specs)
 
 
 def _key(session: int, publication: int) -> bytes:

@@ -45,7 +45,7 @@ class RegistrationApi:
         self._limits: Final = ports.limits
         cluster_queries.answer(RemoveCallee, self._remove_own, answers=bool)
 
-    def offer(self, realm: Realm) -> None:
+    def add_procedures(self, realm: Realm) -> None:
         add = realm.procedures.add
         for name, handler in (
             ("list", self.list_all),
@@ -108,7 +108,9 @@ class RegistrationApi:
 
     def _remove_own(self, question: RemoveCallee) -> bool:
         realm = self._realms.get(question.realm)
-        return realm is not None and realm.offers.remove(question.registration, question.session, question.reason)
+        return realm is not None and realm.registrations.remove(
+            question.registration, question.session, question.reason
+        )
 
     # ---- events: each node publishes them to its own clients when it applies the entry
 

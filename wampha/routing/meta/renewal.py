@@ -43,7 +43,7 @@ class RenewalApi:
         self._session_manager: Final = session_manager
         self._authentication: Final = session_manager.authentication
 
-    def offer(self, realm: Realm) -> None:
+    def add_procedures(self, realm: Realm) -> None:
         realm.procedures.add(SESSION_RENEW, self._renew)
 
     def _renew(self, call: MetaCall) -> None:
@@ -110,7 +110,9 @@ class RenewalApi:
         grant = session.grant
         assert grant.proved is not None and new.proved is not None, "both are ticket logins"
         if new.expires_ms > grant.expires_ms:  # from now on, reloads check the new ticket's login
-            proved = msgspec.structs.replace(grant.proved, standing=new.proved.standing, expires_ms=new.expires_ms)
+            proved = msgspec.structs.replace(
+                grant.proved, credential_digest=new.proved.credential_digest, expires_ms=new.expires_ms
+            )
             session.grant = msgspec.structs.replace(grant, proved=proved)
             self._session_manager.resumes.renewed(session)
         self._ports.counters.add("logins_renewed")
@@ -137,12 +139,13 @@ def _difference(session: Session, grant: Grant) -> str:
         return f"the new ticket is for authid {grant.authid!r} with role {grant.authrole!r}"
     if isinstance(grant, RealmGrant) and grant.realm != session.realm:
         return f"the new ticket is for realm {grant.realm!r}"
-    was_dynamic = old.standing == DYNAMIC_DIGEST
-    is_dynamic = new.standing == DYNAMIC_DIGEST
+    was_dynamic = old.credential_digest == DYNAMIC_DIGEST
+    is_dynamic = new.credential_digest == DYNAMIC_DIGEST
     loses_verification = session.grant.verified and not grant.verified
     if was_dynamic != is_dynamic or loses_verification:
         return "the new ticket has another issuer"
-    if session.resumable and old.standing != new.standing:  # only the client has the key of the login's evidence
+    # Only the client has the key of the login's evidence.
+    if session.resumable and old.credential_digest != new.credential_digest:
         return "the new ticket has another audience or entry of `roles`, which the resume token does not cover"
     if not is_grant_valid(grant, session.realm, session.listener_auth):
         return "the configuration changed during the renewal"

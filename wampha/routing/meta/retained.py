@@ -18,8 +18,8 @@ from wampha.routing.ports import Ports
 from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
-from wampha.routing.runtime.work import Job
-from wampha.state.commands import Clear, Entrusted
+from wampha.routing.runtime.work import Task
+from wampha.state.commands import Clear, StoreEvent
 from wampha.state.event_table import ERASURES, erasure_mark
 
 LIST: Final = "wampha.retained.list"
@@ -32,7 +32,7 @@ class RetainedApi:
         self._ports: Final = ports
         self._clears: Final = clears
 
-    def offer(self) -> None:
+    def add_procedures(self) -> None:
         self._realm.procedures.add(LIST, self.list_topics, kind=STORE_QUERY)
         self._realm.procedures.add(CLEAR, self.clear, changes=True, audited=deletion)
 
@@ -43,8 +43,8 @@ class RetainedApi:
             archive = self._ports.ledger.tables.kept.of(self._realm.name)
             call.answer([topic] if archive is not None and archive.retained.of(topic) else [])
             return
-        job = Job(self._list(call, match, topic), lambda: not call.ended, call.caller.client.failed)
-        self._ports.work.run(self._realm.retention.lane(match, topic), job)
+        task = Task(self._list(call, match, topic), lambda: not call.ended, call.caller.client.failed)
+        self._ports.work.run(self._realm.retention.lane(match, topic), task)
         call.insist()
 
     def _list(self, call: MetaCall, match: str, pattern: str) -> Iterator[None]:
@@ -88,7 +88,7 @@ class RetainedApi:
     def _mark(self, call: MetaCall) -> None:
         """Make the voters remove all that was deleted so far from their files. Answer when they all know that."""
         mark = erasure_mark(self._realm.name, self._ports.clock.wall_ms())
-        self._realm.event_store_writer.keep_all((Entrusted(ERASURES, mark, True, ()),), call.answer)
+        self._realm.event_store_writer.keep_all((StoreEvent(ERASURES, mark, True, ()),), call.answer)
 
     def _pattern(self, call: MetaCall) -> tuple[str, str]:
         match = match_of(call)

@@ -29,7 +29,7 @@ from wampha.routing.realms.realms import Realms
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.rounds import Rounds
-from wampha.routing.runtime.work import ENDS, Job
+from wampha.routing.runtime.work import ENDS, Task
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.session import Session
 from wampha.state.apply_sessions import replacing
@@ -85,7 +85,7 @@ class SessionKeys(Part):
         self._work: Final = ports.work
         self._confirmations: Final = order.confirmations(StoredDelivered, self._asked)
 
-    def offer(self, realm: Realm) -> None:
+    def add_procedures(self, realm: Realm) -> None:
         realm.procedures.add(CLAIM, self._called, changes=True, removes=True)
 
     def holder(self, realm: str, key: str) -> SessionRow | None:
@@ -217,9 +217,9 @@ class SessionKeys(Part):
         self._confirmations.ask(self._ledger.tables.up, partial(self._on_confirmed, requests))
 
     def _on_confirmed(self, requests: list[_Request]) -> None:
-        """Answer in a job, because that needs the lease, and each client may have sent much."""
+        """Answer in a task, because that needs the lease, and each client may have sent much."""
         try:
-            self._work.run(self, Job(request.done(self._refusal(request)) for request in requests))
+            self._work.run(self, Task(request.done(self._refusal(request)) for request in requests))
         finally:  # a bug in one answer must not stop later rounds
             self._granted.end(requests)
 

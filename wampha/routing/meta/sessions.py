@@ -62,7 +62,7 @@ class SessionApi:
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
 
-    def offer(self, realm: Realm) -> None:
+    def add_procedures(self, realm: Realm) -> None:
         add = realm.procedures.add
         add("wamp.session.count", partial(self.count, realm), reads=True)
         add("wamp.session.list", partial(self.list, realm), reads=True)

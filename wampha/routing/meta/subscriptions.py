@@ -60,7 +60,7 @@ class SubscriptionApi:
         cluster_queries.answer(CountSubscribers, self._own_count, answers=int)
         cluster_queries.answer(RemoveSubscriber, self._remove_own, answers=bool)
 
-    def offer(self, realm: Realm) -> None:
+    def add_procedures(self, realm: Realm) -> None:
         add = realm.procedures.add
         for name, handler in (
             ("list", self.list_all),

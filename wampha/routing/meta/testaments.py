@@ -71,7 +71,7 @@ class TestamentApi:
         self._ids: Final = ports.ids
         self._options: Final = OptionsReader(Family.MSGPACK, "PUBLISH", ports.limits)
 
-    def offer(self, realm: Realm) -> None:
+    def add_procedures(self, realm: Realm) -> None:
         realm.procedures.add("wamp.session.add_testament", partial(self.add, realm), kind=TESTAMENT)
         realm.procedures.add("wamp.session.flush_testaments", self.flush, kind=TESTAMENT)
 

@@ -55,7 +55,7 @@ from wampha.state.changes import (
     SubscriberChanged,
     TestamentsDue,
 )
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 # Changes that can come in large numbers -> their meta topics. They are not queued if no local session subscribes.
 _TOPICS: Final[Mapping[type, tuple[str, ...]]] = {
@@ -154,17 +154,17 @@ class MetaApis(Part):
             _AfterStored: lambda marker: None,
         }
 
-    def offer(self, realm: Realm) -> None:
-        self._cluster.offer(realm.procedures)
+    def add_procedures(self, realm: Realm) -> None:
+        self._cluster.add_procedures(realm.procedures)
         history = HistoryApi(self._ports, realm=realm)
         realm.procedures.add(GET_EVENTS, history.get_events, kind=STORE_QUERY)
-        self._resume.offer(realm)
-        self._renewals.offer(realm)
+        self._resume.add_procedures(realm)
+        self._renewals.add_procedures(realm)
         realm.procedures.add(SESSION_DRAIN, partial(drain_callee, self._ports.clock, realm))
-        RetainedApi(self._ports, realm=realm, clears=self._retained_clears).offer()
-        history_clear.offer(realm, self._erasures, self._ports.audit)
+        RetainedApi(self._ports, realm=realm, clears=self._retained_clears).add_procedures()
+        history_clear.add_procedures(realm, self._erasures, self._ports.audit)
         for api in (self._subscriptions, self._registrations, self._sessions, self._testaments, self._authorizers):
-            api.offer(realm)
+            api.add_procedures(realm)
 
     def applied(self, changes: Sequence[Any]) -> None:
         """Publish meta events for the log's changes to this node's subscribers, in log order.
@@ -215,7 +215,7 @@ class MetaApis(Part):
         has_testaments = bool(change.testaments) and not change.from_log
         return has_testaments or self._has_subscribers(change.member.realm, (ON_LEAVE,))
 
-    def _queue_behind_gate(self, change: Any, owner: Owner) -> None:
+    def _queue_behind_gate(self, change: Any, owner: Incarnation) -> None:
         """Queue a change whose meta events must wait until it is in effect on node `owner` (protocol rule 87)."""
         if gate := self._gates.guard(owner):
             self._queue.append(gate)
@@ -259,14 +259,14 @@ class MetaApis(Part):
         self._queue.append(_Callback(callback))
         self.publish_pending()
 
-    def subscriber_nodes(self, realm: str) -> Iterator[Owner]:
+    def subscriber_nodes(self, realm: str) -> Iterator[Incarnation]:
         """Yield the nodes that have subscribers for the realm's meta events. A node may appear repeatedly."""
         routes = self._ports.ledger.tables.routes.get(realm)
         if routes is not None:
             for route in chain.from_iterable(map(routes.match, _ALL_TOPICS)):
                 yield from route.owners
 
-    def marked(self, source: Owner, number: int) -> None:
+    def marked(self, source: Incarnation, number: int) -> None:
         """Record that all events that node `source` sent before its batch `number` of session updates have arrived.
 
         The `on_leave` events and testaments of that batch may then be published.

@@ -11,7 +11,7 @@ from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.marks import Watermark
 from wampha.routing.runtime.parts import Part
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 Callback = Callable[[], None]
 
@@ -67,7 +67,7 @@ class Confirmations:
         self._confirm: Final = confirm
         cluster_queries.answer_later(question, self._asked, answers=bool)
 
-    def ask(self, nodes: Iterable[Owner], done: Callback) -> None:
+    def ask(self, nodes: Iterable[Incarnation], done: Callback) -> None:
         """Call `done` once these nodes have confirmed all that this node has applied, possibly at once.
 
         For a node without a link, wait only until all serving nodes have applied as much.

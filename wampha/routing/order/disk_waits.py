@@ -13,8 +13,8 @@ from wampha.routing.order.confirmations import AtIndex
 from wampha.routing.order.pipeline import Sender
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.work import Job, in_steps
-from wampha.state.commands import Owner
+from wampha.routing.runtime.work import Task, in_steps
+from wampha.state.commands import Incarnation
 
 _POLL_S: Final = 0.001  # the journal's thread has no callback; the interval grows with the wait
 _ANSWER_S: Final = 1.0  # after this time, a voter answers why it has not synced; also the pause before a retry
@@ -44,7 +44,7 @@ class DiskWaits(Part):
         self._waits: Final[dict[Sender, deque[_Wait]]] = defaultdict(deque)  # session -> its waits, oldest first
         self._synced: Final[dict[str, int]] = defaultdict(int)  # voter -> the log index that its disk has
         self._failures: Final[dict[str, str]] = {}  # voter -> the reason why its last sync failed, or ""
-        self._asked: Final[set[Owner]] = set()  # the voters that owe an answer
+        self._asked: Final[set[Incarnation]] = set()  # the voters that owe an answer
         self._ports = ports
         self._ledger = ports.ledger
         self._clock = ports.clock
@@ -92,13 +92,13 @@ class DiskWaits(Part):
             if is_retry or (is_behind and not has_failed):
                 self._ask(node)
 
-    def _ask(self, voter: Owner) -> None:
+    def _ask(self, voter: Incarnation) -> None:
         self._asked.add(voter)
         question = SyncJournal(self._wanted_index)
         on_answer = partial(self._on_answer, voter, question.index)
         self._queries.ask(question, on_answer, nodes=[voter], is_limited=False)
 
-    def _on_answer(self, voter: Owner, asked_index: int, result: QueryResult) -> None:
+    def _on_answer(self, voter: Incarnation, asked_index: int, result: QueryResult) -> None:
         """Record a voter's answer. It covers only `asked_index`, even if publishers wait for more by now."""
         self._asked.discard(voter)
         failure = _failure_of(voter, result)
@@ -121,7 +121,7 @@ class DiskWaits(Part):
     # ---- ending the waits
 
     def _check_all_waits(self) -> None:
-        self._ports.work.run(self, Job(in_steps(list(self._waits), self._end_due_waits)))
+        self._ports.work.run(self, Task(in_steps(list(self._waits), self._end_due_waits)))
 
     def _end_due_waits(self, session: Sender) -> int:
         """End a session's waits, in order, until one has neither succeeded nor failed. Return their number."""
@@ -179,7 +179,7 @@ class DiskWaits(Part):
             self._clock.call_later(pause_s, self._sync, question, answer, waited_s + pause_s)
 
 
-def _failure_of(voter: Owner, result: QueryResult) -> str:
+def _failure_of(voter: Incarnation, result: QueryResult) -> str:
     """Return the reason why a voter has not synced, or "" if it has."""
     if voter in result.answers:
         answer: str = result.answers[voter]

@@ -16,7 +16,7 @@ from wampha.routing.order.parts import OrderParts
 from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import ENDS
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 
 class RequestsAnswered(AtIndex, frozen=True, tag="RequestsAnswered"):
@@ -29,7 +29,7 @@ class Gate:
     __slots__ = ("is_open", "nodes")
 
     def __init__(self) -> None:
-        self.nodes: Final[dict[Owner, None]] = {}
+        self.nodes: Final[dict[Incarnation, None]] = {}
         self.is_open = False
 
 
@@ -46,7 +46,7 @@ class Gates:
         self._next: Gate | None = None  # queued, but its nodes have not been asked
         self._is_asking = False  # `holds` is running
 
-    def guard(self, owner: Owner) -> Gate | None:
+    def guard(self, owner: Incarnation) -> Gate | None:
         """Make a change of node `owner` wait. Return a gate to queue before it, or None if a queued one covers it."""
         is_new = self._next is None
         gate = self._next = self._next or Gate()

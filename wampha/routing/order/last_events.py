@@ -12,7 +12,7 @@ from typing import Final, Protocol
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.changes import Change, SessionLeft, TestamentsDue
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 MARK_TIMEOUT_S: Final = 1.0
 
@@ -30,9 +30,9 @@ class LastEvents:
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
         self._publisher: Final = publisher
-        self._marks: Final[dict[Owner, int]] = {}  # incarnation -> report number of its last mark
+        self._marks: Final[dict[Incarnation, int]] = {}  # incarnation -> report number of its last mark
         self._timer: Cancellable | None = None
-        self._awaited: Owner | None = None  # the node that the timer waits for; other marks leave it running
+        self._awaited: Incarnation | None = None  # the node that the timer waits for; other marks leave it running
 
     def holds(self, change: Change) -> bool:
         """Return True if the `on_leave` event or testaments of another node's session must not be published yet.
@@ -51,7 +51,7 @@ class LastEvents:
             self._timer = StallTolerantTimer(self._clock, MARK_TIMEOUT_S, self._give_up, owner)
         return True
 
-    def on_mark(self, owner: Owner, number: int) -> None:
+    def on_mark(self, owner: Incarnation, number: int) -> None:
         """Record a marker from node `owner`, and publish the meta events that waited for it.
 
         The marker proves that all events have arrived that the node sent before its batch `number` of session updates.
@@ -61,7 +61,7 @@ class LastEvents:
             self._cancel_timer()
         self._publisher.publish_pending()
 
-    def on_node_gone(self, owner: Owner) -> None:
+    def on_node_gone(self, owner: Incarnation) -> None:
         self._marks.pop(owner, None)
         if owner == self._awaited:
             self._cancel_timer()
@@ -70,7 +70,7 @@ class LastEvents:
         self._marks.clear()
         self._cancel_timer()
 
-    def _give_up(self, owner: Owner) -> None:
+    def _give_up(self, owner: Incarnation) -> None:
         """Publish the delayed meta events of all sessions that ended on node `owner`, since its marker timed out.
 
         One timeout covers all of them. Otherwise the timeouts would add up on a broken link.

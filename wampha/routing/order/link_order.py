@@ -25,7 +25,7 @@ from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.changes import EventsStored
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.stored_event import position_at
 
 _RETRY_S: Final = 0.1  # delay before asking again if too many queries are pending
@@ -38,7 +38,7 @@ class Passed(Question, frozen=True, tag="Passed"):
     If `asker` is set, the answer also follows the stored events that the node has applied.
     """
 
-    asker: Owner | None = None
+    asker: Incarnation | None = None
 
 
 class AfterStored(Question, frozen=True, tag="AfterStored"):
@@ -72,11 +72,12 @@ class LinkOrder(Part):
     """Sends the markers, and finds out when forwarded messages have arrived."""
 
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries, log_delivery: LogDelivery) -> None:
-        self._asking: Final[dict[Owner, Rounds[Callback]]] = {}  # only the nodes with a pending question
-        self._overdue: Final[set[Owner]] = set()  # their pending question has exceeded `confirm_reachable`'s limit
-        self._markers: Final[dict[Owner, int]] = {}  # node -> the position that its next message must follow
-        self._marked: Final[dict[Owner, int]] = {}  # node -> the position in its last marker
-        self._quiet: Final[set[Owner]] = set()  # nodes that got no traffic since the last question
+        self._asking: Final[dict[Incarnation, Rounds[Callback]]] = {}  # only the nodes with a pending question
+        # Their pending question has exceeded `confirm_reachable`'s limit.
+        self._overdue: Final[set[Incarnation]] = set()
+        self._markers: Final[dict[Incarnation, int]] = {}  # node -> the position that its next message must follow
+        self._marked: Final[dict[Incarnation, int]] = {}  # node -> the position in its last marker
+        self._quiet: Final[set[Incarnation]] = set()  # nodes that got no traffic since the last question
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
@@ -118,7 +119,7 @@ class LinkOrder(Part):
         """Make later messages on all links follow the stored events that this node has applied."""
         self._mark(self._ledger.tables.up, self._ledger.applied)
 
-    def _mark(self, owners: Iterable[Owner], index: int) -> None:
+    def _mark(self, owners: Iterable[Incarnation], index: int) -> None:
         own, markers = self._ledger.owner, self._markers
         for owner in owners:
             if owner != own:
@@ -138,7 +139,7 @@ class LinkOrder(Part):
         for owner in tuple(self._markers):
             self._send_marker(owner)
 
-    def _send_marker(self, owner: Owner) -> None:
+    def _send_marker(self, owner: Incarnation) -> None:
         """Send the position that this node has delivered. It cannot have reacted to later events."""
         wanted = self._markers.pop(owner)
         position = self._log_delivery.reached(wanted)
@@ -149,7 +150,7 @@ class LinkOrder(Part):
             self._markers[owner] = wanted
             self._outbox.before_forward(self._before_forward)
 
-    def _before_forward(self, owner: Owner, relayed: Relayed) -> None:
+    def _before_forward(self, owner: Incarnation, relayed: Relayed) -> None:
         if owner in self._markers and not asks_for_arrival(relayed):
             self._send_marker(owner)
         if type(relayed) not in _NO_TRAFFIC:
@@ -170,7 +171,7 @@ class LinkOrder(Part):
         own = self._ledger.owner
         return all(owner == own or self._node.is_linked(owner.name) for owner in self._ledger.tables.up)
 
-    def confirm(self, owners: Collection[Owner], done: Callback) -> None:
+    def confirm(self, owners: Collection[Incarnation], done: Callback) -> None:
         """Call `done` once all messages forwarded to these nodes so far have arrived or are lost, possibly at once.
 
         It never runs if this node stops or is declared dead first.
@@ -231,7 +232,7 @@ class LinkOrder(Part):
             self._timer.cancel()
             self._timer = None
 
-    def _await(self, owner: Owner, callback: Callback) -> None:
+    def _await(self, owner: Incarnation, callback: Callback) -> None:
         rounds = self._asking.get(owner)
         if owner not in self._quiet:
             rounds = self._asking[owner] = rounds or Rounds(partial(self._ask, owner))
@@ -241,7 +242,7 @@ class LinkOrder(Part):
         else:
             callback()
 
-    def _ask(self, owner: Owner, waiters: list[Callback]) -> None:
+    def _ask(self, owner: Incarnation, waiters: list[Callback]) -> None:
         rounds = self._asking.get(owner)
         if rounds is None or rounds.current is not waiters:  # this node was declared dead meanwhile
             return
@@ -257,7 +258,7 @@ class LinkOrder(Part):
         except Unavailable:
             self._clock.call_later(_RETRY_S, self._ask, owner, waiters)
 
-    def _answered(self, owner: Owner, waiters: list[Callback], _: QueryResult) -> None:
+    def _answered(self, owner: Incarnation, waiters: list[Callback], _: QueryResult) -> None:
         rounds = self._asking[owner]
         self._overdue.discard(owner)
         if not rounds.next:

@@ -17,12 +17,12 @@ from wampha.routing.ports import Ports
 from wampha.routing.reconciler import Rows
 from wampha.routing.runtime.parts import Group
 from wampha.routing.singletons import Singletons
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 
 class OrderParts(Group):
     def __init__(
-        self, ports: Ports, queries: ClusterQueries, *, subscribers: Subscribers, unlinked: Container[Owner]
+        self, ports: Ports, queries: ClusterQueries, *, subscribers: Subscribers, unlinked: Container[Incarnation]
     ) -> None:
         # `queries` is no part of this group, so it must not become an attribute.
         self._confirmations: Final = partial(Confirmations, ports, cluster_queries=queries)

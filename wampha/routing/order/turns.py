@@ -19,7 +19,7 @@ from wampha.routing.cluster_queries import LINK_DECIDED_S
 from wampha.routing.order.last_events import MARK_TIMEOUT_S
 from wampha.routing.ports import Ports
 from wampha.state.changes import EventsStored
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.stored_event import PLACES, position_at
 
 _WAIT_MAX_S: Final = LINK_DECIDED_S  # a gap or the node's death ends the wait earlier
@@ -31,12 +31,13 @@ class Turns:
     """The applied events that wait for their turn."""
 
     def __init__(self, ports: Ports) -> None:
-        self.waiting: Final[deque[tuple[int, Owner]]] = deque()  # (position, the publisher's node), in log order
+        self.waiting: Final[deque[tuple[int, Incarnation]]] = deque()  # (position, the publisher's node), in log order
         self.own: Final[dict[int, HasTurn]] = {}  # by position, for this node's publishers
-        self._passed: Final[dict[Owner, int]] = {}  # node -> position up to which its events have had their turn
-        self._given_up: Final[dict[Owner, Owner]] = {}  # node -> this node's incarnation that has lost its marker
+        self._passed: Final[dict[Incarnation, int]] = {}  # node -> position up to which its events have had their turn
+        # node -> this node's incarnation that has lost its marker
+        self._given_up: Final[dict[Incarnation, Incarnation]] = {}
         self._reports: Final[dict[int, int]] = {}  # position of a waiting testament -> the report that made it due
-        self._reported: Final[dict[Owner, int]] = {}  # node -> the last report whose marker has arrived
+        self._reported: Final[dict[Incarnation, int]] = {}  # node -> the last report whose marker has arrived
         self._node: Final = ports.node
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -57,16 +58,16 @@ class Turns:
                 self.waiting.append((first, entry.owner))
                 self._reports[first] = entry.report
 
-    def on_reported(self, source: Owner, number: int) -> None:
+    def on_reported(self, source: Incarnation, number: int) -> None:
         """Record that all events have arrived that the node `source` sent before its report `number`."""
         self._reported[source] = number
 
-    def on_marker(self, source: Owner, position: int) -> None:
+    def on_marker(self, source: Incarnation, position: int) -> None:
         """Record that the node `source` has delivered the events up to `position`, and sent all that precedes them."""
         self._passed[source] = max(self._passed.get(source, 0), position)
         self._given_up.pop(source, None)
 
-    def give_up(self, source: Owner) -> None:
+    def give_up(self, source: Incarnation) -> None:
         """Wait for no event of this node until its next marker, because its link has lost messages.
 
         Only a member can have lost a marker. A fenced node reports all links as lost, and rejoins as a new incarnation.
@@ -106,7 +107,7 @@ class Turns:
         self._last_remote = 0
         self.own_follow = 0
 
-    def _has_turn(self, position: int, source: Owner) -> bool:
+    def _has_turn(self, position: int, source: Incarnation) -> bool:
         if source == self._ledger.owner:
             return position not in self.own or self.own[position]()
         report = self._reports.get(position)

@@ -18,13 +18,13 @@ from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.pubsub.posting import Posting
 from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.work import SLICE_S, Job, Steps
+from wampha.routing.runtime.work import SLICE_S, Steps, Task
 from wampha.state.apply_erasures import cookies_of, selected
-from wampha.state.commands import BELOW, SINCE, Clear, Delete, Entrusted, Erase, Outcome
+from wampha.state.commands import BELOW, SINCE, Clear, Delete, Erase, Outcome, StoreEvent
 from wampha.state.event_table import ERASURES, Archive, erasure_mark
 from wampha.state.history import DROPS_MAX
 from wampha.state.inbox_requests import Trim, removals
-from wampha.state.inbox_table import InboxTable, News
+from wampha.state.inbox_table import InboxChanges, InboxTable
 from wampha.state.retained_table import RetainedTable
 
 _ERASURES_MAX: Final = 1000  # in progress on one node; further ones are refused
@@ -156,7 +156,7 @@ class Erasures(Part):
         def on_cleared() -> None:
             if target.rewrites:
                 mark = erasure_mark(target.realm, self._clock.wall_ms())
-                self._writer.keep_all([Entrusted(ERASURES, mark, True, ())], partial(done, None))
+                self._writer.keep_all([StoreEvent(ERASURES, mark, True, ())], partial(done, None))
             else:
                 done(None)
 
@@ -167,7 +167,7 @@ class Erasures(Part):
             self._clears.clear(clear, on_cleared)
 
     def _start(self, target: Target, last_serial: int, done: Done) -> None:
-        self._work.run(self, Job(self._unqueue(target, last_serial, done)))
+        self._work.run(self, Task(self._unqueue(target, last_serial, done)))
 
     def _unqueue(self, target: Target, last_serial: int, done: Done) -> Steps:
         """Remove the target's queued events up to `last_serial`. Then search again, since a group moves them."""
@@ -211,14 +211,14 @@ class Erasures(Part):
             self._count_end()
             self._log_waits.when_safe(index, partial(step.done, None))
         else:
-            self._work.run(self, Job(self._propose(step.target, step.done)))
+            self._work.run(self, Task(self._propose(step.target, step.done)))
 
     def _count_end(self) -> None:
         self._under_way = max(0, self._under_way - 1)
 
     def _report_dropped(self, table: InboxTable) -> None:
         dropped = [(table.realm, inbox.name, inbox.count, "erased") for inbox in table.inboxes.values() if inbox.count]
-        self._posting.report(News(dropped=dropped))
+        self._posting.report(InboxChanges(dropped=dropped))
 
     def _has_events_up_to(self, index: int, target: Target) -> bool:
         """Return True if the topics of a target still have an event that was stored at this log index or earlier."""

@@ -1,6 +1,6 @@
 """Write retained events and the events of event histories to the replicated log (`state/apply_events.py`).
 
-`EventStoreWriter._way` shows each wait of such an event, from its publisher's queue until it is finished.
+`EventStoreWriter._route` shows each wait of such an event, from its publisher's queue until it is finished.
 """
 
 from __future__ import annotations
@@ -39,29 +39,29 @@ from wampha.routing.pubsub.store_conditions import (
 )
 from wampha.routing.runtime.rounds import Rounds
 from wampha.state.apply_inboxes import cost_of
+from wampha.state.batch_notes import EarlyEvents
 from wampha.state.changes import EventsStored
 from wampha.state.commands import (
-    IN_TURN,
     Clear,
     Command,
-    Entrusted,
     Expire,
-    ExtendedEntrusted,
-    ExtendedKeep,
-    InboxKeep,
-    Keep,
+    ExtendedStoreBatch,
+    ExtendedStoreEvent,
+    InboxStoreBatch,
     Posted,
+    StoreBatch,
+    StoreEvent,
 )
 from wampha.state.inbox_requests import AnyInboxRequest, InboxRequest, Listen
 from wampha.state.stored_event import OVERHEAD_BYTES, PLACES, StoredEvent, position_at
 
-_KEEP_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
+_STORE_BATCH_BYTES_MAX: Final = 128 * KIB  # half of the log's limit per entry; a single large event may exceed it
 _PATTERN_BYTES: Final = 40  # size of a deletion, or of each history that an event enters, without the URIs
 _SENT_MAX: Final = 20  # per event-loop iteration: callbacks that may send an event, perhaps to very many subscribers
 _WAITING_BYTES_MAX: Final = 1024 * KIB  # above this, clients that store events must wait
 _NO_LIMIT: Final = 1 << 62
-_EXTENDED: Final = frozenset((ExtendedEntrusted, Expire))  # the requests that only `ExtendedKeep` can carry
-_OF_INBOXES: Final = frozenset((Posted, *get_args(AnyInboxRequest)))  # and those of `InboxKeep`
+_EXTENDED: Final = frozenset((ExtendedStoreEvent, Expire))  # the requests that only `ExtendedStoreBatch` can carry
+_OF_INBOXES: Final = frozenset((Posted, *get_args(AnyInboxRequest)))  # and those of `InboxStoreBatch`
 
 _condition_of: Final = attrgetter("condition")
 _request_of: Final = attrgetter("request")
@@ -70,14 +70,14 @@ _size_of: Final = attrgetter("size")
 _has_turn_of: Final = attrgetter("has_turn")
 
 _Result = tuple[int, OnStored, Kept | None]  # (place in the entry, callback, its argument)
-_Way = Generator[Any, Any, None]
+_Route = Generator[Any, Any, None]
 
 
 class EventStoreWriter(LogWriter[Write]):
     """Writes retained and history events to the replicated log in batches, in order of arrival."""
 
     def __init__(self, ports: Ports, *, log_delivery: LogDelivery, link_order: LinkOrder, pace: Pace) -> None:
-        super().__init__(ports, repeats="keeps_repeated", bytes_max=_KEEP_BATCH_BYTES_MAX, facts_max=PLACES - 1)
+        super().__init__(ports, repeats="keeps_repeated", bytes_max=_STORE_BATCH_BYTES_MAX, facts_max=PLACES - 1)
         self._waiting_bytes = 0
         self._is_postponed = False  # the next batch waits for other nodes (rules 252, 254)
         self._ports: Final = ports
@@ -88,13 +88,13 @@ class EventStoreWriter(LogWriter[Write]):
         self._pace: Final = pace
         self.gathering: Final = Gathering(ports, self._waiting)
         self._unconfirmed: Final[Rounds[Write]] = Rounds(self._begin)  # the requests that wait for the links
-        self._writing: _Way | None = None  # of the batch that is next for the log, until its commit
-        self._applied: Final[deque[_Way]] = deque()  # of the committed batches that have not finished, oldest first
+        self._writing: _Route | None = None  # of the batch that is next for the log, until its commit
+        self._applied: Final[deque[_Route]] = deque()  # of the committed batches that have not finished, oldest first
         self._entry: EventsStored | None = None  # the result of this node's last applied batch
         self._full = False
         self._scheduled = False  # the next portion of callbacks is scheduled
 
-    def _way(self, new: Sequence[Write]) -> _Way:
+    def _route(self, new: Sequence[Write]) -> _Route:
         """Take a batch through all its steps in order. Each `yield` waits, or hands out a finished request.
 
         An event gets here after its session's `Pipeline` and `PublisherQueue` have let it start (rules 81, 82, 102).
@@ -187,57 +187,57 @@ class EventStoreWriter(LogWriter[Write]):
 
         Otherwise, the paused publishers try again after the next commit.
         """
-        if self._waiting_bytes < _KEEP_BATCH_BYTES_MAX and unfinished_bytes < self._pace.window_bytes():
+        if self._waiting_bytes < _STORE_BATCH_BYTES_MAX and unfinished_bytes < self._pace.window_bytes():
             return True
         self._full = True
         return False
 
-    # ---- the waits of `_way`
+    # ---- the waits of `_route`
 
     def _begin(self, new: Sequence[Write] = ()) -> None:
-        self._continue(self._way(new))
+        self._continue(self._route(new))
 
     @staticmethod
-    def _continue(way: _Way) -> None:
+    def _continue(route: _Route) -> None:
         """Run a batch's steps up to its next wait. That wait begins outside the generator, since it may end at once."""
-        if (wait := next(way, None)) is not None:
-            wait(way)
+        if (wait := next(route, None)) is not None:
+            wait(route)
 
-    def _await_links(self, way: _Way) -> None:
-        self._link_order.confirm_reachable(partial(self._continue, way))
+    def _await_links(self, route: _Route) -> None:
+        self._link_order.confirm_reachable(partial(self._continue, route))
 
-    def _await_free_log(self, way: _Way) -> None:
-        """Continue, or drop this way. `applied` or `notify_confirmed` then begins one for the queue."""
+    def _await_free_log(self, route: _Route) -> None:
+        """Continue, or drop this route. `applied` or `notify_confirmed` then begins one for the queue."""
         if self._writing is None and self._waiting:
             if (self._pace.ahead and self._pace.is_too_far_ahead()) or (self._turns.own and self._would_add_delay()):
                 self._is_postponed = True
                 return
             self._is_postponed = False
-            self._writing = way
-            self._continue(way)
+            self._writing = route
+            self._continue(route)
 
     def _would_add_delay(self) -> bool:
         """Return True if the next batch should grow until this node's early events are next in the log (rule 254)."""
-        is_full = self._waiting_bytes > _KEEP_BATCH_BYTES_MAX
+        is_full = self._waiting_bytes > _STORE_BATCH_BYTES_MAX
         if is_full or self._log_delivery.has_passed(self._turns.own_follow):
             return False
         return any(map(_has_turn_of, self._waiting))
 
-    def _await_other_publishers(self, way: _Way) -> None:
-        self.gathering.wait(partial(self._continue, way))
+    def _await_other_publishers(self, route: _Route) -> None:
+        self.gathering.wait(partial(self._continue, route))
 
-    def _await_more_requests(self, way: _Way) -> None:
-        self._clock.call_soon(partial(self._continue, way))
+    def _await_more_requests(self, route: _Route) -> None:
+        self._clock.call_soon(partial(self._continue, route))
 
-    def _await_pace(self, way: _Way) -> None:
-        self._clock.call_later(self._pace.pause_s(), self._continue, way)
+    def _await_pace(self, route: _Route) -> None:
+        self._clock.call_later(self._pace.pause_s(), self._continue, route)
 
-    def _await_commit(self, way: _Way) -> None:
+    def _await_commit(self, route: _Route) -> None:
         """Propose a batch from the queue. `ticked` repeats that if needed, and `_took_effect` continues."""
         try:
             self._write()
         finally:
-            if self._writing is way and not self._batch:  # this node stops, or a bug has prevented the batch
+            if self._writing is route and not self._batch:  # this node stops, or a bug has prevented the batch
                 self._writing = None
         if StoredEvent in map(type, map(_condition_of, self._batch)):
             self._ledger.append_queued()  # it must keep the place in the log for which it was checked (rule 157)
@@ -255,13 +255,13 @@ class EventStoreWriter(LogWriter[Write]):
                     self._begin()
 
     def _took_effect(self, batch: Sequence[Write]) -> None:
-        way, self._writing = self._writing, None
-        assert way is not None, "`_await_commit` has proposed the batch"
-        way.send((self._entry, batch))(way)
+        route, self._writing = self._writing, None
+        assert route is not None, "`_await_commit` has proposed the batch"
+        route.send((self._entry, batch))(route)
 
-    def _await_earlier_batches(self, index: int, batch: Sequence[Write], way: _Way) -> None:
+    def _await_earlier_batches(self, index: int, batch: Sequence[Write], route: _Route) -> None:
         """Queue a committed batch. From now on, `notify_confirmed` continues it whenever it is the oldest."""
-        self._applied.append(way)
+        self._applied.append(route)
         if self._full and self._waiting_bytes <= _WAITING_BYTES_MAX // 2:
             self._full = False
             self._outbox.unblock(self._ledger.owner)
@@ -292,7 +292,7 @@ class EventStoreWriter(LogWriter[Write]):
         self._scheduled = False
         applied, left = self._applied, _SENT_MAX
         while applied and self._ledger.serving():
-            for step in (way := applied[0]):
+            for step in (route := applied[0]):
                 if step is None:
                     return
                 _, callback, result = step
@@ -301,7 +301,7 @@ class EventStoreWriter(LogWriter[Write]):
                     self._scheduled = True
                     self._clock.call_later(0, self._notify_some)
                     return
-            if applied and applied[0] is way:
+            if applied and applied[0] is route:
                 applied.popleft()
 
     # ---- the command and its results
@@ -310,7 +310,7 @@ class EventStoreWriter(LogWriter[Write]):
         return fact.size
 
     def _next(self) -> list[Write]:
-        if self._waiting_bytes <= _KEEP_BATCH_BYTES_MAX and len(self._waiting) < PLACES:  # all of them fit
+        if self._waiting_bytes <= _STORE_BATCH_BYTES_MAX and len(self._waiting) < PLACES:  # all of them fit
             batch = list(self._waiting)
             self._waiting.clear()
         else:
@@ -339,14 +339,14 @@ class EventStoreWriter(LogWriter[Write]):
 
     def _repeated(self, command: Command) -> Command:
         """Check the batch's deletions again, since other entries may have come first."""
-        assert isinstance(command, Keep), "`_command_of` has built it"
+        assert isinstance(command, StoreBatch), "`_command_of` has built it"
         batch = self._batch
         if not any(map(_condition_of, batch)):
             return command
         skip_repeated_deletions(batch, self._ledger.tables.kept)
         skip_unsafe_deletions(batch, self._ledger.tables, None)
-        wishes: Any = (*map(_request_of, batch), *command.wishes[len(batch) :])
-        return msgspec.structs.replace(command, wishes=wishes)
+        requests: Any = (*map(_request_of, batch), *command.requests[len(batch) :])
+        return msgspec.structs.replace(command, requests=requests)
 
     def _command_of(self, batch: Sequence[Write]) -> Command:
         self._waiting_bytes -= sum(map(_size_of, batch))
@@ -358,12 +358,12 @@ class EventStoreWriter(LogWriter[Write]):
             topics_max = limits.retained_topics_max
             bytes_max = retained_bytes_max(self._stores, self._ledger.tables.kept, requests)
         if any(map(_has_turn_of, batch)):
-            places = " ".join(str(place) for place, write in enumerate(batch) if write.has_turn)
-            requests += (Clear(requests[-1].realm, IN_TURN, places),)
-        kind: Any = Keep if _EXTENDED.isdisjoint(map(type, requests)) else ExtendedKeep
+            places = [place for place, write in enumerate(batch) if write.has_turn]
+            requests += (EarlyEvents(places).as_request(requests[-1].realm),)
+        kind: Any = StoreBatch if _EXTENDED.isdisjoint(map(type, requests)) else ExtendedStoreBatch
         if not _OF_INBOXES.isdisjoint(map(type, requests)):
-            kind = InboxKeep
-        command: Keep = kind(self._ledger.owner, self._number, topics_max, bytes_max, requests)
+            kind = InboxStoreBatch
+        command: StoreBatch = kind(self._ledger.owner, self._number, topics_max, bytes_max, requests)
         return command
 
     def restore_turns(self) -> list[tuple[str, StoredEvent]]:
@@ -374,7 +374,7 @@ class EventStoreWriter(LogWriter[Write]):
         own, turns, stand_ins = self._ledger.owner, self._log_delivery.turns, []
         handled = self._ledger.tables.kept.handled_of(own)
         for place, write in enumerate(self._batch if handled.number == self._number else ()):
-            if write.has_turn and isinstance(write.request, Entrusted):
+            if write.has_turn and isinstance(write.request, StoreEvent):
                 turns.waiting.append((position := position_at(handled.index, place), own))
                 turns.own[position] = write.has_turn
                 stand_ins.append(("", StoredEvent(handled.index, place, write.request.event)))
@@ -387,7 +387,7 @@ class EventStoreWriter(LogWriter[Write]):
         ids = {
             place: position_at(handled.index, place)
             for place, request in enumerate(map(_request_of, self._batch))
-            if isinstance(request, ExtendedEntrusted) and any(ring.ordered for ring in request.rings)
+            if isinstance(request, ExtendedStoreEvent) and any(spec.ordered for spec in request.specs)
         }
         known = tuple((ids | dict(handled.repeated)).items())
         self.applied((EventsStored(handled.index, own, handled.number, (), handled.refused, known),))
@@ -404,10 +404,10 @@ class EventStoreWriter(LogWriter[Write]):
         self._counters.add("events_kept", len(batch) - len(refused) - len(repeated))
         for place, first in repeated:
             self._counters.add("events_repeated")
-            if (watcher := self._ports.failures.watcher) and isinstance(request := batch[place].request, Entrusted):
+            if (watcher := self._ports.failures.watcher) and isinstance(request := batch[place].request, StoreEvent):
                 watcher.repeated(request, first)
         deleted, stored = Kept(index, 0, False), Kept(index, 0, True)
-        if not refused and {*map(type, map(_request_of, batch))} == {Entrusted}:  # the usual case, without a loop
+        if not refused and {*map(type, map(_request_of, batch))} == {StoreEvent}:  # the usual case, without a loop
             return index, deque(zip(count(), map(_callback_of, batch), repeat(stored)))
         ids = {stored.place: stored.event.publication for _, stored in entry.events} | dict(entry.repeated)
         results: deque[_Result] = deque()
@@ -416,7 +416,7 @@ class EventStoreWriter(LogWriter[Write]):
             request, callback = write.request, write.callback
             if type(request) in _OF_INBOXES and not _needs_all_nodes(request):
                 result = stored
-            elif not isinstance(request, Entrusted):
+            elif not isinstance(request, StoreEvent):
                 safe, result = index, deleted
             elif (stored_id := ids.get(place, request.event.publication)) == request.event.publication:
                 safe, result = index, stored
@@ -442,8 +442,8 @@ class EventStoreWriter(LogWriter[Write]):
     def reset(self) -> None:
         """Drop all pending writes without their callbacks. Called when the cluster has declared this node dead."""
         super().reset()
-        for way in filter(None, (self._writing, *self._applied)):
-            way.close()
+        for route in filter(None, (self._writing, *self._applied)):
+            route.close()
         self.gathering.reset()
         self._unconfirmed.clear()
         self._applied.clear()
@@ -457,19 +457,19 @@ def _is_fitted(batch: Sequence[Write]) -> bool:
 
 def _needs_all_nodes(request: StoreRequest) -> bool:
     """Return True if a request for inboxes is in effect only once all serving nodes have applied it (rule 222)."""
-    return bool(request.retain or request.rings) if type(request) is Posted else type(request) is Listen
+    return bool(request.retain or request.specs) if type(request) is Posted else type(request) is Listen
 
 
 def _weight(request: StoreRequest) -> int:
     """Return an upper bound for the size of a request in the log, in bytes."""
-    if not isinstance(request, Entrusted):
+    if not isinstance(request, StoreEvent):
         if isinstance(request, InboxRequest):
             return len(msgspec.msgpack.encode(request))
         return _PATTERN_BYTES + len((request.realm + request.topic).encode())
     event = request.event
     size = OVERHEAD_BYTES + len(event.lists) + len(event.details) + len(event.data)
     names = request.realm + event.topic
-    for ring in request.rings:
+    for spec in request.specs:
         size += _PATTERN_BYTES
-        names += ring.topic
+        names += spec.topic
     return size + len(names.encode())

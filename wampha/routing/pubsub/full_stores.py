@@ -12,7 +12,7 @@ from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.store_users import HISTORY, NEARLY_FULL, Fill, LargestUser, StoreId, StoreUsers
 from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.work import Job, Steps
+from wampha.routing.runtime.work import Steps, Task
 
 _LOOK_S: Final = 2.0  # between two looks at the sizes of all stores
 _REALM_S: Final = 0.001  # that pause grows by this much for each realm
@@ -50,7 +50,7 @@ class FullStores(Part):
         self._look_at = ports.clock.now() + _LOOK_S + _REALM_S * len(tables.kept.archives)
         is_leader = tables.leader in ("", ports.ledger.owner.name)
         if is_leader and tables.kept.archives:
-            ports.work.run(self, Job(self._look()))
+            ports.work.run(self, Task(self._look()))
         else:
             self._watched = {}
 

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from wampha.routing.stores import Stores
 from wampha.state.apply_histories import first_with_key
-from wampha.state.commands import OLDEST_LARGE, Clear, Entrusted, ExtendedEntrusted, KeptEvent, Ring
+from wampha.state.batch_notes import DropOldestLarge
+from wampha.state.commands import Clear, ExtendedStoreEvent, HistorySpec, KeptEvent, StoreEvent
 from wampha.state.event_table import Archive, EventTable, large_weights
 from wampha.state.history import History
 from wampha.state.stored_event import LARGE_BYTES, NUMBER_BYTES, weight
@@ -43,34 +44,34 @@ def retained_bytes_max(stores: Stores, kept: EventTable, requests: Iterable[obje
     extras = (
         (archive.large_bytes if (archive := kept.of(each.realm)) else 0) + _own_weight(stores, each.event)
         for each in requests
-        if isinstance(each, Entrusted) and each.retain
+        if isinstance(each, StoreEvent) and each.retain
     )
     return stores.limits.retained_bytes_max + min(extras, default=0)
 
 
-def with_room(stores: Stores, archive: Archive | None, request: Entrusted) -> tuple[Entrusted | Clear, ...]:
+def with_room(stores: Stores, archive: Archive | None, request: StoreEvent) -> tuple[StoreEvent | Clear, ...]:
     """Return the requests that store an event, in order. In a history, a large event displaces older large ones."""
-    if not request.rings or not _has_own_budgets(stores):
+    if not request.specs or not _has_own_budgets(stores):
         return (request,)
     added = _own_weight(stores, request.event)
-    if not added and not (archive and archive.has_large_events(request.rings)):
+    if not added and not (archive and archive.has_large_events(request.specs)):
         return (request,)
-    if isinstance(request, ExtendedEntrusted) and added:
+    if isinstance(request, ExtendedStoreEvent) and added:
         if archive is not None and first_with_key(archive, request):
             return (request,)  # it will not be stored, so it must displace nothing
         added += NUMBER_BYTES
     deletions: list[Clear] = []
-    rings: list[Ring] = []
-    for ring in request.rings:
-        history = (archive.histories.get((ring.match, ring.topic)) if archive else None) or History()
+    specs: list[HistorySpec] = []
+    for spec in request.specs:
+        history = (archive.histories.get((spec.match, spec.topic)) if archive else None) or History()
         large_bytes = history.large_bytes + added
         for oldest in history.large if added else ():
-            if large_bytes <= ring.bytes_max:
+            if large_bytes <= spec.bytes_max:
                 break
             large_bytes -= weight(oldest.event)
-            deletions.append(Clear(request.realm, OLDEST_LARGE + ring.match, ring.topic))
-        rings.append(replace(ring, bytes_max=ring.bytes_max + large_bytes) if large_bytes else ring)
-    return (*deletions, replace(request, rings=tuple(rings)))
+            deletions.append(DropOldestLarge(spec.match, spec.topic).as_request(request.realm))
+        specs.append(replace(spec, bytes_max=spec.bytes_max + large_bytes) if large_bytes else spec)
+    return (*deletions, replace(request, specs=tuple(specs)))
 
 
 def limited_bytes(stores: Stores, history: History) -> int:

@@ -19,7 +19,7 @@ from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.retention import Retention, job_refusal, no_room, report_no_room
 from wampha.routing.pubsub.store_conditions import Condition, Kept
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import Clear, Ring
+from wampha.state.commands import Clear, HistorySpec
 from wampha.state.session_updates import CLEAR
 
 
@@ -65,12 +65,12 @@ class LatePublications:
         publish: Publish,
         details: Options,
         receiver_filter: ReceiverFilter | None,
-        rings: tuple[Ring, ...],
+        specs: tuple[HistorySpec, ...],
         *,
         retain: bool,
         posts: bool = False,
     ) -> None:
-        """Store the publication if it is retained, has `rings` or `posts` to inboxes. Send it in order.
+        """Store the publication if it is retained, has `specs` or `posts` to inboxes. Send it in order.
 
         Raises NodeBehind if the publisher must wait because a queue is full, or for this node's declaration.
         """
@@ -80,12 +80,12 @@ class LatePublications:
         if self._retention.holds or (queue is not None and queue.is_full and not self._may_exceed(publisher, queue)):
             raise NodeBehind(self._ledger.owner)
         publication = Publication(publisher, publish, self._ids.publication(), details, receiver_filter, retain)
-        if rings or retain or posts:
-            if self._room.refusal and not self._frees_room(publication, rings):
+        if specs or retain or posts:
+            if self._room.refusal and not self._frees_room(publication, specs):
                 self._counters.add("events_not_kept")
                 raise Unavailable(self._room.refusal)
             self._event_store_writer.check_room()
-            publication.requests = self._retention.prepare(publication, rings)
+            publication.requests = self._retention.prepare(publication, specs)
             if posts:
                 publication.requests = self._posting.posted(publication)
         self._counts["publications"] += 1
@@ -128,9 +128,9 @@ class LatePublications:
         must_wait = self._limits.acknowledge_on_disk or (queue is not None and queue.unstarted)  # rule 258
         return not must_wait and self._link_order.all_links_work()
 
-    def _frees_room(self, publication: Publication, rings: tuple[Ring, ...]) -> bool:
+    def _frees_room(self, publication: Publication, specs: tuple[HistorySpec, ...]) -> bool:
         is_deletion = publication.retained and publication.publish.options.get(CLEAR) is True
-        return is_deletion or self._retention.frees_room(publication.publish.topic, rings)
+        return is_deletion or self._retention.frees_room(publication.publish.topic, specs)
 
     def _start_early(self, publication: Publication, step: Step) -> None:
         """Store a publication now, although earlier messages wait in its session's pipeline. Queue it in its turn."""

@@ -14,8 +14,8 @@ from wampha.routing.pubsub.publisher_queue import UNSTORED, Publication
 from wampha.routing.rules.inbox_limits import EXTENDED
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import EXTENDED_INBOXES_SINCE, Clear, Entrusted, ExtendedRing, Posted
-from wampha.state.inbox_table import Inbox, News, shown_name
+from wampha.state.commands import EXTENDED_INBOXES_SINCE, Clear, ExtendedHistorySpec, Posted, StoreEvent
+from wampha.state.inbox_table import Inbox, InboxChanges, shown_name
 from wampha.state.stored_event import weight
 
 _EXCESS: Final = 1.25  # while a realm's inboxes exceed their room by this factor, publishers wait for the leader's trim
@@ -77,25 +77,25 @@ class Posting(Part):
             raise NodeBehind(self._ledger.owner)
         return True
 
-    def posted(self, publication: Publication) -> tuple[Entrusted | Clear, ...]:
+    def posted(self, publication: Publication) -> tuple[StoreEvent | Clear, ...]:
         """Return a publication's requests, changed so that they also append its event to the inboxes."""
         requests, publisher, publish = publication.requests, publication.publisher, publication.publish
         inbox, receipt = (publisher.receipts or {}).pop(publish.request, ("", 0))
-        table, news = self._ledger.tables.kept.inboxes[publisher.realm], News()
-        targets, forbidden = table.targets(publish.topic, news), set[str]()
+        table, changes = self._ledger.tables.kept.inboxes[publisher.realm], InboxChanges()
+        targets, forbidden = table.targets(publish.topic, changes), set[str]()
         if self.forbidden is not None and self.may_extend:
             forbidden.update(self.forbidden(table.realm, publish.topic, targets.values()))
         permitted = (each for each in targets.values() if each.name not in forbidden)
-        if requests and isinstance(last := requests[-1], Entrusted):
+        if requests and isinstance(last := requests[-1], StoreEvent):
             if weight(last.event) > table.limits.queue_bytes_max:
-                table.skip(permitted, news)  # the log's entry counts them
-            rings, key = tuple(map(ExtendedRing.of, last.rings)), getattr(last, "key", b"")
-            fields = (rings, key, inbox, receipt, *_withheld(targets, forbidden))
+                table.skip(permitted, changes)  # the log's entry counts them
+            specs, key = tuple(map(ExtendedHistorySpec.of, last.specs)), getattr(last, "key", b"")
+            fields = (specs, key, inbox, receipt, *_withheld(targets, forbidden))
             requests = (*requests[:-1], Posted(last.realm, last.event, last.retain, *fields))
         elif publication.outcome is UNSTORED:
-            table.skip(permitted, news)
-            self.report(news)
-        if news.dropped and publisher.features.publisher_retains_if_room:
+            table.skip(permitted, changes)
+            self.report(changes)
+        if changes.dropped and publisher.features.publisher_retains_if_room:
             publication.answer = NotRetained
         return requests
 
@@ -105,17 +105,17 @@ class Posting(Part):
             return Unavailable("The session has lost its inbox, so its event was not published. Connect again.")
         return None
 
-    def report(self, news: News) -> None:
+    def report(self, changes: InboxChanges) -> None:
         """Count the dropped events, and log them soon."""
         totals, unlogged = Counter[str](), self._unlogged
-        for realm, name, count, cause in news.dropped:
+        for realm, name, count, cause in changes.dropped:
             if (realm, cause) not in unlogged:
                 unlogged[realm, cause] = Counter()
             unlogged[realm, cause][name] += count
             totals[cause] += count
         for cause, count in totals.items():
             self._ports.counters.add(_COUNTERS.get(cause, "inbox_events_dropped"), count)
-        for realm, setting, count in news.cuts:
+        for realm, setting, count in changes.cuts:
             self._ports.counters.add_cut(Cut(realm, "durable sessions", setting), count)
         if not _LIMITS.isdisjoint(totals):
             self._ports.counters.problems.report("inbox_events_dropped", _DROPPED, for_s=_PROBLEM_S)

@@ -17,7 +17,7 @@ from wampha.names.uri import EXACT, PREFIX
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.work import Job
+from wampha.routing.runtime.work import Task
 from wampha.state.commands import Clear
 from wampha.state.retained_table import PART_TOPICS_MAX, RetainedTable
 
@@ -62,7 +62,7 @@ class RetainedClears(Part):
     def _start_soon(self) -> None:
         if self._waiting and not self._is_starting:
             self._is_starting = True
-            self._work.run(self, Job(self._start()))
+            self._work.run(self, Task(self._start()))
 
     def _start(self) -> Iterator[None]:
         """Start the waiting deletions while their total cost allows, since they may share a log entry."""
@@ -102,7 +102,7 @@ class RetainedClears(Part):
         if start is None:
             done()
         else:
-            self._work.run(self, Job(self._delete_batch(clear, start, index, done)))
+            self._work.run(self, Task(self._delete_batch(clear, start, index, done)))
 
     def _delete_batch(self, clear: Clear, start: str | None, index: int, done: Callable[[], None]) -> Iterator[None]:
         """Delete the next matching topics from the name `start` on. Skip those with only events after `index`."""

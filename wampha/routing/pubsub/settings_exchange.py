@@ -19,7 +19,7 @@ from wampha.problems import Problem
 from wampha.routing.ports import Ports
 from wampha.routing.store_settings import StoreSettings
 from wampha.routing.stores import OtherNode, keys_that_keep_more
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.ordering import Declaration
 
 ABSENT_S: Final = 600.0  # an absent voter counts for longer than a reboot, or the move of a pod from a dead machine
@@ -109,7 +109,7 @@ class SettingsExchange:
                 room -= len(settings.encoded)
         return _PREFIX + msgspec.msgpack.encode(_Declared(name, own.digest, voters, encoded))
 
-    def _count(self, declarations: Mapping[Owner, Declaration]) -> None:
+    def _count(self, declarations: Mapping[Incarnation, Declaration]) -> None:
         members = {owner.name: set[bytes]() for owner in declarations}
         passed_on: dict[str, set[bytes]] = {}
         encoded: dict[bytes, bytes] = {}

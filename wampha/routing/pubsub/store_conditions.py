@@ -16,7 +16,18 @@ import msgspec
 from wampha.names.uri import EXACT
 from wampha.routing.order.turns import HasTurn
 from wampha.state.apply_histories import first_with_key
-from wampha.state.commands import Clear, Command, Down, Entrusted, Expire, ExtendedEntrusted, Keep, Leave, Report, Up
+from wampha.state.commands import (
+    Clear,
+    Command,
+    Down,
+    Expire,
+    ExtendedStoreEvent,
+    Leave,
+    Report,
+    StoreBatch,
+    StoreEvent,
+    Up,
+)
 from wampha.state.event_table import EventTable
 from wampha.state.inbox_requests import AnyInboxRequest
 from wampha.state.retained_table import RetainedTable
@@ -24,7 +35,7 @@ from wampha.state.session_updates import Bequeath, Claim
 from wampha.state.stored_event import StoredEvent, weight, weights
 from wampha.state.tables import Tables
 
-StoreRequest = Entrusted | Clear | Expire | AnyInboxRequest
+StoreRequest = StoreEvent | Clear | Expire | AnyInboxRequest
 
 
 class Kept(msgspec.Struct, frozen=True, gc=False):
@@ -72,15 +83,15 @@ def skip_repeated_deletions(batch: Sequence[Write], kept: EventTable) -> None:
     keys: set[tuple[str, bytes]] = set()
     for place, write in enumerate(batch):
         request = write.request
-        if isinstance(request, ExtendedEntrusted) and request.key:
+        if isinstance(request, ExtendedStoreEvent) and request.key:
             is_known = (request.realm, request.key) in keys or _is_stored(request, kept)
             if is_known and place and batch[place - 1].condition is Condition.NEW_KEY:
                 batch[place - 1].skip()
             keys.add((request.realm, request.key))
 
 
-def _is_stored(request: Entrusted, kept: EventTable) -> bool:
-    if not isinstance(request, ExtendedEntrusted) or (archive := kept.of(request.realm)) is None:
+def _is_stored(request: StoreEvent, kept: EventTable) -> bool:
+    if not isinstance(request, ExtendedStoreEvent) or (archive := kept.of(request.realm)) is None:
         return False
     return bool(first_with_key(archive, request))
 
@@ -104,7 +115,7 @@ def skip_unsafe_deletions(batch: Sequence[Write], tables: Tables, unapplied: Ite
 
 
 def _retained_by(requests: Iterable[StoreRequest]) -> Iterator[str]:
-    return (each.event.topic for each in requests if isinstance(each, Entrusted) and each.retain)
+    return (each.event.topic for each in requests if isinstance(each, StoreEvent) and each.retain)
 
 
 def _may_be_retained_by(commands: Iterable[Command], tables: Tables) -> Iterator[str]:
@@ -112,8 +123,8 @@ def _may_be_retained_by(commands: Iterable[Command], tables: Tables) -> Iterator
     may_end_sessions = False
     for command in commands:
         may_end_sessions = may_end_sessions or isinstance(command, Report | Up | Down | Leave)
-        if isinstance(command, Keep):
-            yield from _retained_by(command.wishes)
+        if isinstance(command, StoreBatch):
+            yield from _retained_by(command.requests)
         elif isinstance(command, Report):
             added = (fact.testament for fact in command.facts if isinstance(fact, Bequeath | Claim))
             yield from (each.topic for each in added if each is not None)
@@ -151,7 +162,7 @@ class _Room:
 
 def fit(
     batch: Sequence[Write], kept: EventTable, *, topics_max: int, bytes_max: int
-) -> tuple[list[Write], list[Entrusted]]:
+) -> tuple[list[Write], list[StoreEvent]]:
     """Apply the limits on retained events here, for a command that has none.
 
     Return the new batch, and the requests that are only published. Each deletes the events that it would have replaced,
@@ -159,14 +170,14 @@ def fit(
     """
     rooms: dict[str, _Room] = {}
     fitted: list[Write] = []
-    unretained: list[Entrusted] = []
+    unretained: list[StoreEvent] = []
     for write in batch:
         request = write.request
         if (room := rooms.get(request.realm)) is None:
             room = rooms[request.realm] = _Room(_retained_in(kept, request.realm), topics_max, bytes_max)
         if isinstance(request, Clear) and request.match == EXACT:
             room.resize(request.topic, 0)
-        elif isinstance(request, Entrusted) and request.retain and not _is_stored(request, kept):
+        elif isinstance(request, StoreEvent) and request.retain and not _is_stored(request, kept):
             event = request.event
             if room.resize(event.topic, weight(event), adds=bool(event.lists)):
                 pass

@@ -79,7 +79,7 @@ class StoreRoom(Part):
     def _event_stores(self, realm: str, shown_name: str, archive: Archive) -> Iterator[Store]:
         in_effect = self._ports.stores.of(realm)
         yield Store(shown_name, "retained", archive.retained_bytes, self._ports.stores.limits.retained_bytes_max)
-        limits = {(ring.match, ring.topic): ring.bytes_max for ring in in_effect.histories}
+        limits = {(spec.match, spec.topic): spec.bytes_max for spec in in_effect.histories}
         for (match, uri), history in archive.event_histories().items():
             bytes_max = limits.get((match, uri), 0)
             yield Store(shown_name, f"history {match} {uri}", history.bytes, bytes_max, history.dropped)

@@ -119,12 +119,12 @@ class StoreUsers:
             size = max(archive.retained_bytes - archive.large_bytes, archive.large_bytes)  # each has its own budget
             of_count = len(archive.retained) / max(1, limits.retained_topics_max)
             yield Fill(StoreId(realm, RETAINED), size / max(1, limits.retained_bytes_max), of_count)
-        for ring in in_effect.histories:
-            history = archive.histories.get((ring.match, ring.topic))
+        for spec in in_effect.histories:
+            history = archive.histories.get((spec.match, spec.topic))
             if history is not None and history.events:
                 size = max(limited_bytes(self._stores, history), history.large_bytes)
-                store = StoreId(realm, HISTORY, ring.match, ring.topic)
-                yield Fill(store, size / ring.bytes_max, len(history.events) / ring.events_max)
+                store = StoreId(realm, HISTORY, spec.match, spec.topic)
+                yield Fill(store, size / spec.bytes_max, len(history.events) / spec.events_max)
         for name, bytes_max in {queue.name: queue.bytes_max for queue in in_effect.queues}.items():
             if size := queue_bytes(archive, name):
                 yield Fill(StoreId(realm, JOBS, name=name), size / bytes_max)

@@ -18,7 +18,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.pubsub.declarations import Declarations
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.realms.history_limits import Ages, contested_ages, cutoff_ms
-from wampha.routing.runtime.work import Job, Steps
+from wampha.routing.runtime.work import Steps, Task
 from wampha.state.commands import Expire
 from wampha.state.history import DROPS_MAX, History
 from wampha.state.stored_event import StoredEvent, expiry_ms
@@ -51,7 +51,7 @@ class _Expiry:
         if self._search is None and (now := self._ports.clock.now()) >= self._search_at and self._may_write():
             self._search = self._searching()
             self._search_at = now + _INTERVAL_S
-            self._ports.work.run(self, Job(self._steps(self._search)))
+            self._ports.work.run(self, Task(self._steps(self._search)))
 
     def reset(self) -> None:
         """Forget the pending deletions. Called when the cluster has declared this node dead."""
@@ -72,7 +72,7 @@ class _Expiry:
                 if search is not self._search or not self._may_write():
                     return
                 if write is not None:
-                    write(lambda: self._ports.work.run_later(self, Job(self._steps(search))))
+                    write(lambda: self._ports.work.run_later(self, Task(self._steps(search))))
                     is_writing = True
                     return
                 yield None
@@ -172,10 +172,10 @@ class HistoryExpiry(_Expiry):
             if not history.events or events_left <= 0:
                 continue
             setting: str | None
-            if ring := stores.history_index.get(*pattern):
-                before_ms = cutoff_ms(ring, self._ports.ledger.time)
+            if spec := stores.history_index.get(*pattern):
+                before_ms = cutoff_ms(spec, self._ports.ledger.time)
                 setting = "age_s" if self._had_longer_age(history.events[0], before_ms) else None
-                if contested := contested_ages(stores, ring, self._ports.ledger.time):
+                if contested := contested_ages(stores, spec, self._ports.ledger.time):
                     before_ms = contested.deletion_cutoff_ms(history)
             else:
                 before_ms = self._former_cutoff_ms(realm, pattern, history)

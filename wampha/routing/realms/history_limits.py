@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from wampha.names.patterns import matcher
 from wampha.routing.ports import Time
 from wampha.routing.stores import RealmStores
-from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.event_table import Archive
 from wampha.state.history import DROPS_MAX, History
 from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
@@ -24,15 +24,15 @@ NEVER: Final = -1  # the cutoff of events without an age limit
 _SAMPLED_TOPICS: Final = 100  # `is_blocked` assumes that one of more topics has an overdue event
 
 
-def cutoff_ms(ring: Ring, time: Time) -> int:
+def cutoff_ms(spec: HistorySpec, time: Time) -> int:
     """Return the time before which a history's events have expired, or `NEVER`."""
-    if isinstance(ring, ExtendedRing) and ring.age_ms:
-        return time.now_ms(ring.age_ms / 1000) - ring.age_ms
+    if isinstance(spec, ExtendedHistorySpec) and spec.age_ms:
+        return time.now_ms(spec.age_ms / 1000) - spec.age_ms
     return NEVER
 
 
 class _Age(NamedTuple):
-    ring: Ring
+    spec: HistorySpec
     matches: Callable[[str], object]
     cutoff_ms: int
 
@@ -40,11 +40,11 @@ class _Age(NamedTuple):
 class Ages:
     """The age limits that a realm's histories set, at one moment, for the events of former histories."""
 
-    def __init__(self, files: Iterable[Sequence[Ring]], time: Time) -> None:
+    def __init__(self, files: Iterable[Sequence[HistorySpec]], time: Time) -> None:
         """`files` has the realm's histories in each file."""
         self._cutoffs: Final[dict[str, int]] = {}  # topic -> its cached cutoff
         self._files: Final = [
-            [_Age(ring, matcher(ring.match, ring.topic), cutoff_ms(ring, time)) for ring in rings] for rings in files
+            [_Age(spec, matcher(spec.match, spec.topic), cutoff_ms(spec, time)) for spec in specs] for specs in files
         ]
 
     def is_overdue(self, stored: StoredEvent) -> bool:
@@ -66,10 +66,10 @@ class Ages:
 
     def is_blocked(self, former: History) -> bool:
         """Return True if a former history has overdue events. Call this only if `Expire` can delete none of them."""
-        for ring, _, cutoff in chain.from_iterable(self._files):
+        for spec, _, cutoff in chain.from_iterable(self._files):
             if former.events[0].event.time_ms >= cutoff:
                 continue
-            topics = former.matching_topics(ring.match, ring.topic, _SAMPLED_TOPICS)
+            topics = former.matching_topics(spec.match, spec.topic, _SAMPLED_TOPICS)
             if topics is None or any(self.is_overdue(former.topics[topic][0]) for topic in topics):
                 return True
         return False
@@ -84,10 +84,10 @@ def _cutoff_in(ages: Iterable[_Age], topic: str) -> int:
     return min((age.cutoff_ms for age in ages if age.matches(topic)), default=NEVER)
 
 
-def contested_ages(stores: RealmStores, ring: Ring, time: Time) -> Ages | None:
+def contested_ages(stores: RealmStores, spec: HistorySpec, time: Time) -> Ages | None:
     """Return the ages of a history in effect that some files have replaced by other patterns, or else None."""
-    replacing = stores.replacing((ring.match, ring.topic))
-    return Ages([[ring, *replacing]], time) if replacing else None
+    replacing = stores.replacing((spec.match, spec.topic))
+    return Ages([[spec, *replacing]], time) if replacing else None
 
 
 def count_deletions(archive: Archive, stores: RealmStores, time: Time) -> Iterator[int]:
@@ -96,8 +96,8 @@ def count_deletions(archive: Archive, stores: RealmStores, time: Time) -> Iterat
     The archive may change between two steps. An event counts once for each history that loses it.
     """
     for pattern, history in archive.event_histories().items():
-        if ring := stores.history_index.get(*pattern):
-            verdicts = _exceeding(history, ExtendedRing.of(ring), contested_ages(stores, ring, time), time)
+        if spec := stores.history_index.get(*pattern):
+            verdicts = _exceeding(history, ExtendedHistorySpec.of(spec), contested_ages(stores, spec, time), time)
         else:
             ages = Ages(stores.histories_by_file, time)
             verdicts = takewhile(bool, map(ages.is_overdue, history.copy_events()))
@@ -105,11 +105,11 @@ def count_deletions(archive: Archive, stores: RealmStores, time: Time) -> Iterat
             yield sum(step)
 
 
-def _exceeding(history: History, ring: ExtendedRing, contested: Ages | None, time: Time) -> Iterator[bool]:
+def _exceeding(history: History, spec: ExtendedHistorySpec, contested: Ages | None, time: Time) -> Iterator[bool]:
     """Yield True for each event beyond the limits, newest first, and False for the others. Skip a history that fits."""
-    cutoff = cutoff_ms(ring, time)
-    fits = len(history.events) <= ring.events_max and history.bytes <= ring.bytes_max
-    if fits and not ring.topic_events_max and not history.expired(cutoff, 1):
+    cutoff = cutoff_ms(spec, time)
+    fits = len(history.events) <= spec.events_max and history.bytes <= spec.bytes_max
+    if fits and not spec.topic_events_max and not history.expired(cutoff, 1):
         return
     count = 0
     topic_counts = Counter[str]()
@@ -117,7 +117,7 @@ def _exceeding(history: History, ring: ExtendedRing, contested: Ages | None, tim
     for stored in reversed(history.copy_events()):
         event = stored.event
         topic_counts[event.topic] += 1
-        if 0 < ring.topic_events_max < topic_counts[event.topic]:
+        if 0 < spec.topic_events_max < topic_counts[event.topic]:
             yield True
             continue
         count += 1
@@ -125,4 +125,4 @@ def _exceeding(history: History, ring: ExtendedRing, contested: Ages | None, tim
         is_large = size > LARGE_BYTES
         sizes[is_large] += size
         is_overdue = contested.is_overdue(stored) if contested else event.time_ms < cutoff
-        yield count > ring.events_max or sizes[is_large] > ring.bytes_max or is_overdue
+        yield count > spec.events_max or sizes[is_large] > spec.bytes_max or is_overdue

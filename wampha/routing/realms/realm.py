@@ -14,10 +14,10 @@ from wampha.messages.model import (
     Call,
     Cancel,
     Error,
+    InvalidPayload,
     Publish,
     Register,
     Subscribe,
-    Uncarried,
     Unregister,
     Unsubscribe,
     Yield,
@@ -36,10 +36,10 @@ from wampha.routing.pubsub.subscription_events import SubscriptionEvents
 from wampha.routing.pubsub.subscriptions import MetaEvents, Subscriptions
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.rpc.holders import Holders
+from wampha.routing.rpc.invalid_payloads import InvalidPayloadCalls
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.registrations import Offers
-from wampha.routing.rpc.uncarried import UncarriedCalls
+from wampha.routing.rpc.registrations import LocalRegistrations
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.rate_limit import RateLimiter
@@ -54,9 +54,9 @@ from wampha.routing.sessions.pending_requests import Adoption, PendingRequests
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import Session, audit_fields
-from wampha.routing.sessions.session_state import Followed, Offered, SessionState
+from wampha.routing.sessions.session_state import Followed, MovingRegistration, SessionState
 from wampha.routing.sessions.session_updates import SessionUpdates
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _URI_FIELDS: Final = ("topic", "procedure", "error")  # the message fields that hold a URI
 _ON_JOIN: Final = "wamp.session.on_join"
@@ -76,7 +76,7 @@ _KINDS: Final[Mapping[type, str]] = {
     Yield: ANSWER,
     Error: ANSWER,
     Cancel: ANSWER,
-    Uncarried: TRAFFIC,
+    InvalidPayload: TRAFFIC,
 }
 
 
@@ -139,16 +139,18 @@ class Realm:
         self.broker: Final = Broker(
             ports, scope, services.store, subscriptions=self.subscriptions, retention=self.retention
         )
-        self.offers: Final = Offers(ports, scope, holders=services.holders)
-        self.offers.reserve(rules.auth_procedures)
+        self.registrations: Final = LocalRegistrations(ports, scope, holders=services.holders)
+        self.registrations.reserve(rules.auth_procedures)
         self.procedures: Final = Procedures(ports, scope, calls=services.calls.calls, read_index=services.read_index)
-        self.dealer: Final = Dealer(ports, scope, services.calls, offers=self.offers, procedures=self.procedures)
-        self._uncarried: Final = UncarriedCalls(dealer=self.dealer, calls=services.calls.calls)
+        self.dealer: Final = Dealer(
+            ports, scope, services.calls, registrations=self.registrations, procedures=self.procedures
+        )
+        self._invalid_payloads: Final = InvalidPayloadCalls(dealer=self.dealer, calls=services.calls.calls)
         self._message_counts: Final[dict[type, int]] = {}  # message type -> count; see `received`
         self._handlers: Final = self._make_handlers()
-        self._behind: Final[Collection[Owner]] = ports.outbox.behind
+        self._behind: Final[Collection[Incarnation]] = ports.outbox.behind
         # Message type -> function that finds its target nodes. Other types carry no payload and are small.
-        self._destinations: Final[Mapping[type, Callable[[Session, Any], Iterable[Owner]]]] = {
+        self._destinations: Final[Mapping[type, Callable[[Session, Any], Iterable[Incarnation]]]] = {
             Publish: self.broker.destinations,
             Call: self.dealer.callee_nodes,
             Yield: self.dealer.callees.caller_nodes,
@@ -168,10 +170,10 @@ class Realm:
             Error: self._counted(Error, self.dealer.callees.failed),
             Register: self._counted(Register, self._register),
             Unregister: self._counted(
-                Unregister, partial(self.offers.unregister, self.dealer.delays, self.dealer.failovers.restarts)
+                Unregister, partial(self.registrations.unregister, self.dealer.delays, self.dealer.failovers.restarts)
             ),
             Cancel: self._counted(Cancel, self.dealer.cancel),
-            Uncarried: self._refuse_payload,
+            InvalidPayload: self._refuse_payload,
         }
 
     def handle_traffic_with(
@@ -203,8 +205,8 @@ class Realm:
             self._work.begin(NEW_RULES, in_steps(list(self.sessions), self._apply_limits, 200))
         self.uris.adapt(strict=rules.strict_uris)
         self.subscriptions.adapt(filtered=rules.filtered)
-        self.offers.finish_retiring()  # a reload does not recheck a draining session's retired registrations
-        self.offers.reserve(rules.auth_procedures)
+        self.registrations.finish_retiring()  # a reload does not recheck a draining session's retired registrations
+        self.registrations.reserve(rules.auth_procedures)
         self.retention.delayed_queues = rules.delayed_queues
         self.adapt_histories()
         self.dealer.timeout_unit_s = rules.timeout_unit_s
@@ -237,7 +239,7 @@ class Realm:
         self.procedures.release()
         self.broker.release()
         self.dealer.callees.release()
-        self.offers.release()
+        self.registrations.release()
 
     def enter(self, session: Session) -> None:
         """Add a session until `leave`, and apply its role's limits."""
@@ -261,7 +263,7 @@ class Realm:
         This includes pending requests. With None, yield those of all local sessions.
         """
         yield from self.subscriptions.entitlements(of)
-        yield from self.offers.entitlements(of)
+        yield from self.registrations.entitlements(of)
 
     def _limits_by_role(self, rules: RealmRules) -> dict[str, SessionLimits]:
         """Return the session limits by role. The empty name holds the default."""
@@ -321,7 +323,9 @@ class Realm:
             # Keep reading, to ask about the next messages too (rule 88). A guest keeps its own messages.
             reads_on = session.permissions.is_waiting and not session.features.subscriber_pulls_retained
             # The decision may also depend on the answers of an authorizer or authenticator (rule 85).
-            if isinstance(later, AwaitingAuthorization) and (reads_on or self.offers.has_auth_procedure(session)):
+            if isinstance(later, AwaitingAuthorization) and (
+                reads_on or self.registrations.has_auth_procedure(session)
+            ):
                 self._pipelines.of(session).queue(self._step(session, message, self.kind_of(message)))
                 return
             if rate_limiter is not None:
@@ -353,7 +357,7 @@ class Realm:
         if kind is Publish:
             return self.broker.kind_of(message)
         if kind is Register:
-            return self.offers.kind_of(message)
+            return self.registrations.kind_of(message)
         if kind is Unsubscribe:
             return self.subscriptions.kind_of_removal(message)
         return self.procedures.kind_of(message.procedure) if kind is Call else _KINDS[kind]
@@ -380,20 +384,20 @@ class Realm:
 
     # ---- refusals and counts
 
-    def _refuse_payload(self, session: Session, uncarried: Uncarried) -> None:
+    def _refuse_payload(self, session: Session, invalid: InvalidPayload) -> None:
         """Reject a message whose payload the router cannot pass on. If it is part of a call, the caller gets ERROR."""
-        message = uncarried.message
-        error = uncarried.error
+        message = invalid.message
+        error = invalid.error
         names = {name: getattr(message, name) for name in _URI_FIELDS if hasattr(message, name)}
         fields = {**audit_fields(session), "request": type(message).__name__.upper(), **names, "why": str(error)}
         self._audit.record("payload_refused", fields)
-        if not self._uncarried.end(session, uncarried):
+        if not self._invalid_payloads.end(session, invalid):
             self.refuse(session, message, error)
 
     def _register(self, session: Session, register: Register) -> None:
         match = check_match(register.options.get("match", EXACT))
         self.dealer.failovers.await_predecessor(self.name, match, register.procedure)
-        self.offers.register(session, register)
+        self.registrations.register(session, register)
 
     def _counted(self, kind: type, handle: Callable[[Session, Any], None]) -> Callable[[Session, Any], None]:
         """Wrap a handler so that it counts its messages. PUBLISH, CALL and YIELD are too frequent for this wrapper."""
@@ -425,7 +429,7 @@ class Realm:
                 raise NodeBehind(owner)
 
     def adopt(
-        self, session: Session, session_state: SessionState, former: Owner, decided: Callable[[int, bool], None]
+        self, session: Session, session_state: SessionState, former: Incarnation, decided: Callable[[int, bool], None]
     ) -> None:
         """Recreate the subscriptions and registrations of a session that migrates here from node `former`.
 
@@ -434,16 +438,16 @@ class Realm:
         """
         self.enter(session)
 
-        def adopt(row: Followed | Offered) -> None:
+        def adopt(row: Followed | MovingRegistration) -> None:
             if not session.open:
                 return
             adoption = Adoption(session, partial(decided, row.id))
             if isinstance(row, Followed):
                 self.subscriptions.adopt(session, row, adoption)
             else:
-                self.offers.adopt(session, row, former, adoption)
+                self.registrations.adopt(session, row, former, adoption)
 
-        rows: list[Followed | Offered] = [*session_state.subscriptions, *session_state.registrations]
+        rows: list[Followed | MovingRegistration] = [*session_state.subscriptions, *session_state.registrations]
         self._work.begin(Adoption, in_steps(rows, adopt))
 
     def retire(self, session: Session, within_s: float, kept: Collection[int]) -> bool:
@@ -453,8 +457,8 @@ class Realm:
         """
         failovers = self.dealer.failovers
         is_callee = session.registrations or session.pending_requests or failovers.drained_at(session.id) is not None
-        if is_callee and failovers.announce_drain(session.id, within_s, session in self.offers.drained):
-            self.offers.retire(session, self.dealer.delays.after_routed_calls, kept)
+        if is_callee and failovers.announce_drain(session.id, within_s, session in self.registrations.drained):
+            self.registrations.retire(session, self.dealer.delays.after_routed_calls, kept)
         return bool(is_callee)
 
     def migrate_out(self, session: Session, unsent: Iterable[int]) -> None:
@@ -472,7 +476,7 @@ class Realm:
             pending_request.withdraw()
         self.subscriptions.leave(session, moves=moves)
         is_hosted = session.registrations and session.grant.authmethod == COMPONENT
-        self.offers.leave(session, self.dealer.failovers.announce_component if is_hosted else None)
+        self.registrations.leave(session, self.dealer.failovers.announce_component if is_hosted else None)
         self.dealer.leave(session)
         self.sessions.pop(session, None)
         if not self.sessions:

@@ -294,7 +294,7 @@ class Realms(Part):
 
     def _reserve_for_components(self, realm: Realm) -> None:
         if realm.rules.auth_procedures and self.by_name.get(realm.name) is realm:
-            realm.offers.reserve_for_components()
+            realm.registrations.reserve_for_components()
 
     def _drop(self, realm: Realm) -> None:
         del self._empty[realm]

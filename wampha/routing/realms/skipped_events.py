@@ -41,14 +41,14 @@ def still_stored(tables: Tables, realm: str, after: int) -> Iterable[StoredEvent
 def missing_ordered(realm: Realm, tables: Tables, after: int) -> Iterator[Session]:
     """Yield the subscribers whose ordered history has lost a matching event after `after`, some repeatedly."""
     position = position_at(after)
-    for ring in realm.retention.ordered:
-        losses = tables.kept.losses_of(realm.name, ring)
+    for spec in realm.retention.ordered:
+        losses = tables.kept.losses_of(realm.name, spec)
         if losses.newest <= position:
             continue
         for subscription in realm.subscriptions.by_id.values():
             match = subscription.key.match
             topic = subscription.key.uri
-            if overlap(ring.match, ring.topic, match, topic) and losses.any_after(position, match, topic):
+            if overlap(spec.match, spec.topic, match, topic) and losses.any_after(position, match, topic):
                 yield from subscription.members
 
 

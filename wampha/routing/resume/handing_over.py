@@ -39,12 +39,12 @@ from wampha.routing.sessions.session_state import (
     write,
 )
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.session_updates import End
 
 _RETRY_S: Final = 0.1  # delay before asking nodes again that did not answer
 
-Nodes = tuple[Owner, ...]
+Nodes = tuple[Incarnation, ...]
 Flushed = Callable[[Nodes], None]
 
 
@@ -103,7 +103,7 @@ class _HandOff:
 
     resumption: Resumption
     used: Key
-    taker: Owner
+    taker: Incarnation
     session_state: SessionState
     stage: _Stage = _Stage.FROZEN
     out: bytearray = attrs.Factory(bytearray)  # encoded messages that the new node has not acknowledged
@@ -139,7 +139,8 @@ class HandOffs:
         self._coordinator: Final = coordinator
         self._session_updates: Final = services.session_updates
         self._hand_offs: Final[dict[int, _HandOff]] = {}  # by session id
-        self._moved: Final[dict[int, tuple[Owner, float]]] = {}  # session id -> its new node and when, oldest first
+        # session id -> its new node and when, oldest first
+        self._moved: Final[dict[int, tuple[Incarnation, float]]] = {}
         services.cluster_queries.answer(TakeSession, self._take, answers=TakeSessionAnswer)
         services.cluster_queries.answer(CutSession, self._cut, answers=bool)
         services.cluster_queries.answer(RestOfSession, self._rest, answers=WaitingPiece)
@@ -150,7 +151,7 @@ class HandOffs:
         """The number of unfinished migrations from this node."""
         return len(self._hand_offs)
 
-    def moved_to(self, session: int) -> Owner | None:
+    def moved_to(self, session: int) -> Incarnation | None:
         """Return the node that a session migrated to from here. None if none is recorded or that node is dead."""
         owner, moved_at = self._moved.get(session, (None, 0.0))
         if owner is None or self._ledger.tables.is_dead(owner):
@@ -161,7 +162,7 @@ class HandOffs:
         """Forget where a session went, because it has migrated back to this node."""
         self._moved.pop(session, None)
 
-    def node_gone(self, owner: Owner) -> None:
+    def node_gone(self, owner: Incarnation) -> None:
         for hand_off in (each for each in self._hand_offs.values() if each.taker == owner):
             self._restart_timer(hand_off, 0.0)  # its last entries may still revoke registrations
 
@@ -206,7 +207,7 @@ class HandOffs:
         return SessionState(
             grant=msgspec.structs.replace(session.grant.portable(), proved=None),
             subscriptions=realm.subscriptions.followed(session),
-            registrations=realm.offers.offered(session),
+            registrations=realm.registrations.to_move(session),
             invoked=min(unsent, default=session.invoked + 1) - 1,
             sent=session_outbox.sent - used.sent,
             dropped=session_outbox.dropped - used.dropped,
@@ -285,7 +286,7 @@ class HandOffs:
         self._resumptions.handed_over(hand_off.resumption)
         self._remember(session.id, hand_off.taker)
 
-    def _remember(self, session: int, taker: Owner) -> None:
+    def _remember(self, session: int, taker: Incarnation) -> None:
         self._counters.add("sessions_moved")
         if len(self._moved) >= _MOVED_MAX:
             del self._moved[next(iter(self._moved))]
@@ -312,12 +313,12 @@ class HandOffs:
             return
         if not session.open:
             return
-        if all(offered.id in session.registrations for offered in hand_off.session_state.registrations):
+        if all(moving.id in session.registrations for moving in hand_off.session_state.registrations):
             self._resumptions.unfreeze(resumption)
         else:
             self._coordinator.end(session, LOST_IN_MIGRATION)
 
-    def _end_if_lost(self, session: int, home: Owner) -> None:
+    def _end_if_lost(self, session: int, home: Incarnation) -> None:
         """End a session in the cluster's table if it left this node, but its new node never reported its arrival."""
         table = self._ledger.tables.session_table
         listed = session in table.owned(home) or session in table.killed(home)

@@ -30,7 +30,7 @@ from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.session_updates import OnMatched
 from wampha.state.changes import SessionsMatched
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.session_table import LostSession
 from wampha.state.session_updates import End, Revive
 from wampha.state.tables import DEAD_MAX
@@ -62,10 +62,10 @@ class Recoveries:
         self._cookies: Final = services.cookies
         self._realms: Final = services.realms
         self._coordinator: Final = coordinator
-        self._deaths: Final[dict[Owner, float]] = {}  # dead incarnation -> when this node learned of its death
+        self._deaths: Final[dict[Incarnation, float]] = {}  # dead incarnation -> when this node learned of its death
         services.session_updates.kill_lost = self._kill
 
-    def node_gone(self, owner: Owner) -> None:
+    def node_gone(self, owner: Incarnation) -> None:
         """Start the grace period in which a dead node's sessions can be resumed, unless it has started already."""
         if owner not in self._deaths and len(self._deaths) >= DEAD_MAX:
             del self._deaths[next(iter(self._deaths))]

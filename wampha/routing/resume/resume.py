@@ -33,7 +33,7 @@ from wampha.routing.sessions.details_like_crossbar import connection_details
 from wampha.routing.sessions.end_reasons import LOGGED_OUT, LOST, Ending
 from wampha.routing.sessions.kill import SessionEnder, SessionKiller
 from wampha.routing.sessions.session import Connection, Session, audit_fields
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.session_updates import Modify
 
 _INPUT_POLL_S: Final = 0.1  # between checks whether a replaced connection still has input
@@ -213,7 +213,7 @@ class ResumeCoordinator:
     def ended(self, session: Session) -> None:
         self._resumptions.ended(session)
 
-    def node_gone(self, owner: Owner) -> None:
+    def node_gone(self, owner: Incarnation) -> None:
         """Start the grace period in which clients can resume the resumable sessions of a dead node."""
         self._recoveries.node_gone(owner)
         self._hand_offs.node_gone(owner)

@@ -39,7 +39,7 @@ from wampha.routing.sessions.session_state import (
     WaitingReader,
 )
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _ARRIVALS_MAX: Final = 50  # concurrent takeovers; each may hold twice a session's buffer limit
 _HOPS_MAX: Final = 3  # nodes that are asked in sequence for one session
@@ -56,8 +56,8 @@ class Takeover:
     connection: Connection
     hello: Any
     realm: Realm
-    owner: Owner  # the node that is being asked for the session
-    moved_to: Owner | None  # the node that it once migrated to from here, unless that node was asked already
+    owner: Incarnation  # the node that is being asked for the session
+    moved_to: Incarnation | None  # the node that it once migrated to from here, unless that node was asked already
     resumption: Resumption = attrs.field(init=False)  # unset until the old node has described the session
     hops: int = 1
     waiting: int = 0  # subscriptions and registrations that the cluster has not decided yet
@@ -90,7 +90,7 @@ class Takeovers:
     def __contains__(self, session: int) -> bool:
         return session in self._takeovers
 
-    def begin(self, connection: Connection, hello: Any, realm: Realm, moved_to: Owner | None) -> None:
+    def begin(self, connection: Connection, hello: Any, realm: Realm, moved_to: Incarnation | None) -> None:
         """Start to fetch the session from its node. Raise SessionRefused now, or resume or refuse the client later."""
         owner = self._find_node(home := home_of(hello.resume_token))
         if owner in (None, self._ledger.owner):  # prefer the token's node: it is newer than `moved_to`
@@ -125,7 +125,7 @@ class Takeovers:
             self._unknown_since[name] = now
         return now < self._unknown_since[name] + UNKNOWN_S
 
-    def _find_node(self, name: str) -> Owner | None:
+    def _find_node(self, name: str) -> Incarnation | None:
         return next((owner for owner in reversed(self._ledger.tables.up) if owner.name == name), None)
 
     # ---- asking the old node
@@ -154,7 +154,7 @@ class Takeovers:
         else:
             self._follow(takeover, answer.elsewhere)
 
-    def _follow(self, takeover: Takeover, owner: Owner | None) -> None:
+    def _follow(self, takeover: Takeover, owner: Incarnation | None) -> None:
         """Ask another node for the session, because the node asked last does not have it.
 
         `owner` is the node to which it says the session has migrated. Without one, ask the node to which the session

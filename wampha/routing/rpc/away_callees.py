@@ -22,7 +22,7 @@ from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.apply_registrations import LAST
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
 _REPEAT_S: Final = 1.0  # between repetitions of a list, for nodes that missed it or joined later
@@ -35,7 +35,7 @@ class CalleesAway(Question, frozen=True, tag="CalleesAway"):
     The receiver then prefers other callees. Its answer arrives after all calls that it had already sent to these.
     """
 
-    owner: Owner
+    owner: Incarnation
     sessions: tuple[int, ...]
     unresponsive: frozenset[int] = frozenset()  # session ids
     long_calls: dict[int, dict[int, int]] = msgspec.field(
@@ -53,9 +53,11 @@ class AwayCallees(Part):
 
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries) -> None:
         self._local: Final[dict[int, tuple[Session, CallReturner]]] = {}  # by session id
-        self._remote: Final[dict[Owner, tuple[frozenset[int], float]]] = {}  # node -> session ids, end of validity
-        self._reports: Final[dict[Owner, CalleesAway]] = {}  # the same nodes -> their lists
-        self._remote_unresponsive: Final[dict[Owner, dict[int, float]]] = {}  # the same nodes -> session id -> since
+        # node -> session ids, end of validity
+        self._remote: Final[dict[Incarnation, tuple[frozenset[int], float]]] = {}
+        self._reports: Final[dict[Incarnation, CalleesAway]] = {}  # the same nodes -> their lists
+        # the same nodes -> session id -> since
+        self._remote_unresponsive: Final[dict[Incarnation, dict[int, float]]] = {}
         self._unresponsive: Final[dict[int, float]] = {}  # local session id -> since when
         self._long_calls: Final[dict[int, dict[int, int]]] = {}  # local session id -> registration id -> calls
         self._local_levels: Final[dict[int, int]] = {}  # local session id -> level of its full connection
@@ -168,7 +170,7 @@ class AwayCallees(Part):
         for owner in [owner for owner, (_, valid_until) in self._remote.items() if now >= valid_until]:
             self._forget(owner)
 
-    def _forget(self, owner: Owner) -> None:
+    def _forget(self, owner: Incarnation) -> None:
         self._remote.pop(owner, None)
         self._reports.pop(owner, None)
         self._remote_unresponsive.pop(owner, None)

@@ -18,7 +18,7 @@ from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import BaseCall, PendingCall, Session
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 LARGE_CALL_BYTES: Final = 4 * KIB  # `session_calls_max` limits the memory of smaller payloads
 FREED: Final = Payload(Family.JSON, 0, b"")  # stands in for a freed payload; compare it by identity
@@ -30,7 +30,7 @@ _Key = TypeVar("_Key")
 class CallsTaken(Question, frozen=True, tag="CallsTaken"):
     """Ask a node which of these forwarded calls it can never return. The answer has their numbers."""
 
-    source: Owner
+    source: Incarnation
     numbers: list[int]
 
 
@@ -65,7 +65,8 @@ class CallBytes(Part):
         self.kept_by_user: Final = Counter[CallingUser]()  # user -> bytes of its payloads in this node's memory
         self.kept_bytes = 0  # of all users
         self._kept: Final[dict[PendingCall, _Charge]] = {}
-        self._asked: Final[set[Owner]] = set()  # the nodes that owe an answer to `CallsTaken`, or lack that question
+        # The nodes that owe an answer to `CallsTaken`, or lack that question.
+        self._asked: Final[set[Incarnation]] = set()
         self._calls: Final = calls
         self._queries: Final = queries
         self._ledger: Final = ports.ledger
@@ -107,7 +108,7 @@ class CallBytes(Part):
     def _sweep(self) -> None:
         """Free the payloads that local callees have taken, and ask the other nodes about theirs."""
         self._timer = None
-        forwarded: dict[Owner, list[int]] = {}  # callee's node -> numbers of the calls
+        forwarded: dict[Incarnation, list[int]] = {}  # callee's node -> numbers of the calls
         for pending in list(self._kept):
             if pending.target is None or self._may_repeat(pending):
                 continue
@@ -138,7 +139,7 @@ class CallBytes(Part):
                 taken.append(number)
         answer(taken)
 
-    def _on_answered(self, owner: Owner, result: QueryResult) -> None:
+    def _on_answered(self, owner: Incarnation, result: QueryResult) -> None:
         is_older_release = bool(result.unable)
         if not is_older_release:
             self._asked.discard(owner)

@@ -87,12 +87,12 @@ class CallCounts:
         """Yield the calls that wait at one callee, and zeros for procedures that can queue. None allows a pause."""
         for name, realm in self._realms.copy().items():
             yield from (CallCount((name, EXACT, rule.uri)) for rule in realm.rules.procedures if rule.match == EXACT)
-            for batch in _batches(list(realm.offers.active.values())):
+            for batch in _batches(list(realm.registrations.active.values())):
                 wants_zeros = realm.rules.call_queue_max and len(counts) < _COUNTED_MAX
-                for offer in batch:
-                    if offer.slots and (offer.slots.queue or wants_zeros):
+                for local in batch:
+                    if local.slots and (local.slots.queue or wants_zeros):
                         yield self._queued(
-                            (name, offer.key.match, offer.key.uri), offer.slots.queue, _largest(offer.slots.queue)
+                            (name, local.key.match, local.key.uri), local.slots.queue, _largest(local.slots.queue)
                         )
                 yield None
 

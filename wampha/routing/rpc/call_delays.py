@@ -34,10 +34,10 @@ from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.largest_users import LargestUsers
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.work import Job, Steps
+from wampha.routing.runtime.work import Steps, Task
 from wampha.routing.sessions.session import PendingCall, Session
 from wampha.state.changes import RegistrationRemoved
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration
 
 _RETURN_S: Final = 2.0  # the longest wait for a node that lags behind; its lease has ended by then
@@ -77,7 +77,7 @@ class _ReturnWait:
     """The conditions under which no earlier call of a caller can come back any more."""
 
     deadline: float
-    awaited: dict[Owner, int] = attrs.Factory(dict)  # node that may return calls -> log index that it must reach
+    awaited: dict[Incarnation, int] = attrs.Factory(dict)  # node that may return calls -> log index that it must reach
     index: int = 0  # the log index that those nodes have reached, and this node must reach too
     until_tick: bool = False  # this node's table is outdated, so an immediate retry is useless
 
@@ -151,7 +151,7 @@ class CallDelays(Part):
         if not revoked:
             yield
             return
-        procedures: dict[tuple[Owner, int], set[tuple[str, str]]] = {}  # callee -> its revoked (match, URI) pairs
+        procedures: dict[tuple[Incarnation, int], set[tuple[str, str]]] = {}  # callee -> its revoked (match, URI) pairs
         for change in revoked:
             procedures.setdefault((change.owner, change.session), set()).add((change.match, change.procedure))
         for owner in dict.fromkeys(change.owner for change in revoked):
@@ -340,7 +340,7 @@ class CallDelays(Part):
         delayed = [delay.wait for delay in self.by_caller.values() if delay.wait is not None]
         return delayed + [wait for wait, _ in self._drains.values()]
 
-    def _may_lose_calls(self, owner: Owner) -> bool:
+    def _may_lose_calls(self, owner: Incarnation) -> bool:
         """Return True if calls to a node without a link are undecided, so that they may have to be repeated."""
         return owner in self._failovers.unlinked and bool(self._calls.outgoing(owner))
 
@@ -361,7 +361,7 @@ class CallDelays(Part):
         except Unavailable:
             self._asking = False
 
-    def _answered(self, waits: list[_ReturnWait], nodes: Iterable[Owner], result: QueryResult) -> None:
+    def _answered(self, waits: list[_ReturnWait], nodes: Iterable[Incarnation], result: QueryResult) -> None:
         """Stop waiting for the nodes that have applied the log far enough, or that gave no answer and have no calls.
 
         Then route the delayed calls that wait for nothing else.
@@ -386,10 +386,10 @@ class CallDelays(Part):
         if self._clock.now() < self._rested_at:
             self.release_soon()
         else:
-            self._work.run(self, Job(self._release()))
+            self._work.run(self, Task(self._release()))
 
     def _release(self) -> Steps:
-        yield None  # the portion comes last, so that the job has ended when `release` is called again
+        yield None  # the portion comes last, so that the task has ended when `release` is called again
         self._releasing = True
         try:
             rest_s, is_done = self._release_portion()

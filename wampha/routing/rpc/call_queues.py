@@ -22,7 +22,7 @@ from wampha.routing.rpc.free_slots import REST_S, CallsQueued, SlotFree, Waiting
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.turns import Turns
 from wampha.routing.sessions.session import IncomingCall, PendingCall
-from wampha.state.commands import FREE_SLOTS_SINCE, Owner
+from wampha.state.commands import FREE_SLOTS_SINCE, Incarnation
 from wampha.state.tables import Callee, Registration
 
 _AGES_MAX: Final = 32  # the calls and users of one queue that another node knows, and so can reserve slots for
@@ -60,9 +60,9 @@ class ProcedureQueue:
     bytes: int = 0  # of their payloads
     returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call that has just come back -> its full callee
     offers: list[tuple[Callee, SlotFree, Callable[[Waiting], None]]] = attrs.Factory(list)  # with the answer
-    informed: set[Owner] = attrs.Factory(set)  # the nodes that know that calls wait here
+    informed: set[Incarnation] = attrs.Factory(set)  # the nodes that know that calls wait here
     declined: set[int] = attrs.Factory(set)  # session ids of the callees that were announced as unwanted
-    awaited: set[Owner] = attrs.Factory(set)  # the nodes that may still return calls
+    awaited: set[Incarnation] = attrs.Factory(set)  # the nodes that may still return calls
     paused_until: float = 0.0
     is_advancing: bool = False
 
@@ -94,7 +94,7 @@ class ProcedureQueue:
 class CallQueues(Part):
     """The queued calls that this node's sessions have made to shared procedures, in all realms."""
 
-    def __init__(self, ports: Ports, queries: ClusterQueries, outages: Collection[Owner]) -> None:
+    def __init__(self, ports: Ports, queries: ClusterQueries, outages: Collection[Incarnation]) -> None:
         self.by_registration: Final[dict[int, ProcedureQueue]] = {}  # by its id
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -112,7 +112,9 @@ class CallQueues(Part):
             self._is_supported = self._ledger.tables.readable_by_members() >= FREE_SLOTS_SINCE
         return self._is_supported
 
-    def add(self, pending: PendingCall, row: Registration, router: QueuedCallRouter, awaited: Iterable[Owner]) -> None:
+    def add(
+        self, pending: PendingCall, row: Registration, router: QueuedCallRouter, awaited: Iterable[Incarnation]
+    ) -> None:
         """Queue a call. No call leaves the queue until the `awaited` nodes have returned those that they refuse."""
         now, attempts = self._clock.now(), pending.failed_attempts()
         queue = self.by_registration.get(row.id)
@@ -140,7 +142,7 @@ class CallQueues(Part):
         owners = dict.fromkeys(callee.owner for callee in queue.row.callees if callee.owner not in queue.informed)
         self._announce(queue, owners, is_paused=False)
 
-    def _announce(self, queue: ProcedureQueue, owners: Collection[Owner], *, is_paused: bool) -> None:
+    def _announce(self, queue: ProcedureQueue, owners: Collection[Incarnation], *, is_paused: bool) -> None:
         for owner in sorted(owners, key=lambda each: each != self._ledger.owner):  # a local slot saves the messages
             if not (queue.calls or is_paused):
                 return
@@ -151,7 +153,7 @@ class CallQueues(Part):
                 question, done, nodes=(owner,), extra_s=SLOW_LINK_S if is_paused else 0.0, is_limited=False
             )
 
-    def _on_announced(self, queue: ProcedureQueue, owner: Owner, is_paused: bool, _: QueryResult) -> None:
+    def _on_announced(self, queue: ProcedureQueue, owner: Incarnation, is_paused: bool, _: QueryResult) -> None:
         if is_paused:
             queue.awaited.discard(owner)
             self._advance(queue)

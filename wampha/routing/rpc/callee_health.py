@@ -19,7 +19,7 @@ from wampha.problems import PROBLEMS_MAX, Problem
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.invocation_policy import SPREADING
-from wampha.routing.rpc.registrations import Offer
+from wampha.routing.rpc.registrations import LocalRegistration
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, in_steps
 from wampha.routing.sessions.callee_record import MEMORY_S
@@ -41,11 +41,11 @@ class HealthHost(Protocol):
 class WatchedRealm(Protocol):
     """The `Callees` methods that describe a callee's registrations."""
 
-    def offers_of(self, session: Session) -> Sequence[Offer]: ...
+    def registrations_of(self, session: Session) -> Sequence[LocalRegistration]: ...
 
-    def silence_s(self, offer: Offer) -> float: ...
+    def silence_s(self, local: LocalRegistration) -> float: ...
 
-    def counts_calls(self, offer: Offer) -> bool: ...
+    def counts_calls(self, local: LocalRegistration) -> bool: ...
 
 
 @attrs.define(eq=False, repr=False)
@@ -70,11 +70,11 @@ class _Watch:
 
     def derive(self) -> int:
         """Read the settings of the callee's registrations again, and return their number."""
-        offers, self.is_derived = self.realm.offers_of(self.session), True
-        self.is_shared = any(offer.terms.policy in SPREADING for offer in offers)
-        self.limit_s = min(map(self.realm.silence_s, offers), default=math.inf)
-        self.counted = frozenset(offer.id for offer in offers if self.realm.counts_calls(offer))
-        return len(offers)
+        registrations, self.is_derived = self.realm.registrations_of(self.session), True
+        self.is_shared = any(local.terms.policy in SPREADING for local in registrations)
+        self.limit_s = min(map(self.realm.silence_s, registrations), default=math.inf)
+        self.counted = frozenset(local.id for local in registrations if self.realm.counts_calls(local))
+        return len(registrations)
 
 
 class CalleeHealth(Part):
@@ -101,12 +101,12 @@ class CalleeHealth(Part):
             session.client.on_input(partial(self.on_heard, session))
             self._schedule()
 
-    def revise(self, offer: Offer, realm: WatchedRealm) -> None:
+    def revise(self, local: LocalRegistration, realm: WatchedRealm) -> None:
         """Adapt to a registration that is new, has ended, or has new settings."""
-        if offer.session in self.watched:
-            self.watched[offer.session].is_derived = False
-        elif offer.id in offer.session.registrations and realm.silence_s(offer) < math.inf:
-            self.watch(offer.session, realm)
+        if local.session in self.watched:
+            self.watched[local.session].is_derived = False
+        elif local.id in local.session.registrations and realm.silence_s(local) < math.inf:
+            self.watch(local.session, realm)
 
     def leave(self, session: Session) -> None:
         self._unwatch(session)

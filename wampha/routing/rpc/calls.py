@@ -30,7 +30,7 @@ from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.call_timeouts import Timeouts
 from wampha.routing.sessions.session import BaseCall, IncomingCall, LastCalls, PendingCall, Session
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
 # CANCEL.Options.mode (advanced profile, "Call Canceling")
@@ -56,15 +56,18 @@ class Calls:
         self._durations: Final = ports.counters.distributions["call_duration_seconds"]
         self._outbox: Final = ports.outbox
         self._clock: Final = ports.clock
-        self._outgoing: Final[dict[Owner, dict[int, PendingCall]]] = {}  # callee's node -> number -> call
+        self._outgoing: Final[dict[Incarnation, dict[int, PendingCall]]] = {}  # callee's node -> number -> call
         self._loads: Final[dict[int, int]] = {}  # index of a remote callee -> pending calls from this node
-        self._incoming: Final[dict[Owner, dict[int, IncomingCall]]] = {}  # caller's node -> number -> call
-        self._unsent_from: Final[dict[Owner, float]] = {}  # unlinked node -> number of the first call that never left
+        self._incoming: Final[dict[Incarnation, dict[int, IncomingCall]]] = {}  # caller's node -> number -> call
+        # unlinked node -> number of the first call that never left
+        self._unsent_from: Final[dict[Incarnation, float]] = {}
         self.held: Final = HeldCalls(ports)
         self.outcomes: Final = CallOutcomes(ports)
         self.watchers: tuple[CallWatcher, ...] = ()  # only while an operator looks at the procedures, or traces
-        self.finished_jobs: Final[deque[tuple[Owner, str, Mark]]] = deque(maxlen=_FINISHED_JOBS_MAX)  # node, realm, job
-        self.keep_job_calls: Callable[[Owner], None] | None = None  # gets a dead node before its calls are dropped
+        # Node, realm, job.
+        self.finished_jobs: Final[deque[tuple[Incarnation, str, Mark]]] = deque(maxlen=_FINISHED_JOBS_MAX)
+        # Gets a dead node before its calls are dropped.
+        self.keep_job_calls: Callable[[Incarnation], None] | None = None
         self.is_closed = False  # this node stops, and has ended its sessions
         self._number = 0  # number of the last forwarded call; never reused
         self._opened = 0  # number of calls so far
@@ -223,7 +226,7 @@ class Calls:
             del unfinished[next(iter(unfinished))]
         unfinished[request] = None
 
-    def add_outgoing(self, pending: PendingCall, owner: Owner) -> int:
+    def add_outgoing(self, pending: PendingCall, owner: Incarnation) -> int:
         """Record a call that will be forwarded to node `owner`. Return the number that its replies will carry."""
         self._number += 1
         pending.number = self._number
@@ -233,7 +236,7 @@ class Calls:
             self._loads[target.index] = self._loads.get(target.index, 0) + 1
         return self._number
 
-    def outgoing(self, owner: Owner) -> Iterable[PendingCall]:
+    def outgoing(self, owner: Incarnation) -> Iterable[PendingCall]:
         """Return the pending calls that were forwarded to node `owner`."""
         return self._outgoing.get(owner, {}).values()
 
@@ -241,7 +244,7 @@ class Calls:
         """Count this node's pending calls to a remote callee. Return 0 if the callee has no concurrency limit."""
         return self._loads.get(callee.index, 0)
 
-    def pop_outgoing(self, source: Owner, number: int) -> PendingCall | None:
+    def pop_outgoing(self, source: Incarnation, number: int) -> PendingCall | None:
         """Remove and return the call that was forwarded to node `source` under this number.
 
         If the call has already ended, count a late answer in the metrics and return None.
@@ -261,7 +264,7 @@ class Calls:
         if not self._loads[target.index]:
             del self._loads[target.index]
 
-    def find_outgoing(self, source: Owner, number: int) -> PendingCall | None:
+    def find_outgoing(self, source: Incarnation, number: int) -> PendingCall | None:
         """Return the call that was forwarded to node `source` under this number, and keep it pending.
 
         If the call has already ended, count a late answer in the metrics and return None.
@@ -402,10 +405,10 @@ class Calls:
         if isinstance(work, IncomingCall):
             self._incoming.get(work.source, {}).pop(work.number, None)
 
-    def find_incoming(self, source: Owner, number: int) -> IncomingCall | None:
+    def find_incoming(self, source: Incarnation, number: int) -> IncomingCall | None:
         return self._incoming.get(source, {}).get(number)
 
-    def incoming_jobs(self, source: Owner) -> list[IncomingCall]:
+    def incoming_jobs(self, source: Incarnation) -> list[IncomingCall]:
         """Return the calls of jobs from node `source` that local workers are running."""
         calls = self._incoming.get(source, {}).values()
         return [each for each in calls if each.callee is not None and JOB in each.invocation_details]
@@ -423,7 +426,7 @@ class Calls:
         pending.parts = pending.attempts = 1
         return pending
 
-    def cancel_incoming(self, source: Owner, cancel: CancelInvoke) -> None:
+    def cancel_incoming(self, source: Incarnation, cancel: CancelInvoke) -> None:
         """Cancel a call that node `source` forwarded to a callee here.
 
         In mode `kill`, interrupt the callee and let its answer end the call. If the callee cannot be interrupted or has
@@ -455,7 +458,7 @@ class Calls:
         else:
             self._drop(work, mode, reason)
 
-    def reply_error(self, source: Owner, number: int, error: WampError) -> None:
+    def reply_error(self, source: Incarnation, number: int, error: WampError) -> None:
         """End a call from node `source` by sending the router's own ERROR to that node."""
         self._outbox.forward(source, Reply(number, CallEnd.ERROR, error.uri, NO_OPTIONS, error_payload(error)))
 
@@ -485,7 +488,7 @@ class Calls:
 
     # ---- other nodes
 
-    def cancel_outgoing(self, owner: Owner) -> None:
+    def cancel_outgoing(self, owner: Incarnation) -> None:
         """Ask node `owner` to cancel all calls forwarded to it, because its link has lost messages.
 
         Some of those calls may have reached that node, or may still reach it.
@@ -493,14 +496,14 @@ class Calls:
         for number in self._outgoing.get(owner, ()):
             self._outbox.forward(owner, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
 
-    def link_changed(self, owner: Owner, is_up: bool, unsent_from: int | None) -> None:
+    def link_changed(self, owner: Incarnation, is_up: bool, unsent_from: int | None) -> None:
         """Note which forwarded calls cannot have reached a node, until its link resumes (protocol rule 121)."""
         if is_up:
             self._unsent_from.pop(owner, None)
         elif unsent_from is not None and self._outgoing.get(owner):
             self._unsent_from[owner] = unsent_from
 
-    def node_lost(self, owner: Owner) -> list[tuple[PendingCall, NotTaken]]:
+    def node_lost(self, owner: Incarnation) -> list[tuple[PendingCall, NotTaken]]:
         """Drop the calls from a lost node, interrupting their callees. Remove and return the calls forwarded to it.
 
         Each has the reason LOST, or UNREACHABLE if it never left this node.
@@ -513,7 +516,7 @@ class Calls:
         self.held.discard_from(owner)
         return [(each, NotTaken.LOST if each.number < unsent_from else NotTaken.UNREACHABLE) for each in sent]
 
-    def nodes(self) -> list[Owner]:
+    def nodes(self) -> list[Incarnation]:
         """Return the nodes that have or had calls to or from this node. A node may appear repeatedly."""
         return [*self._outgoing, *self._incoming, *self.held.source_nodes()]
 

@@ -1,7 +1,7 @@
 """Route the calls of one realm: the caller's side, with CALL and CANCEL, and RESULT or ERROR to the caller.
 
 The replicated registration table lists the callees. `registrations.py` handles REGISTER and UNREGISTER, and
-`invocations.py` handles the callee's side of a call. `Dealer._way` shows where a call can wait.
+`invocations.py` handles the callee's side of a call. `Dealer._route_or_wait` shows where a call can wait.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from wampha.routing.rpc.job_calls import JOB, job_call_error
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.queue_policy import QueuePolicy
-from wampha.routing.rpc.registrations import Offer, Offers
+from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.rules.permissions import PLAIN
 from wampha.routing.sessions.call_attempts import NotTaken, candidates
@@ -48,7 +48,7 @@ from wampha.routing.sessions.details import call_details
 from wampha.routing.sessions.entitlement import may_serve
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import PendingCall, Session
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
 
@@ -56,7 +56,13 @@ class Dealer:
     """Routes the calls that this node's sessions make in one realm."""
 
     def __init__(
-        self, ports: Ports, scope: RealmScope, rpc: CallParts, *, offers: Offers, procedures: Procedures
+        self,
+        ports: Ports,
+        scope: RealmScope,
+        rpc: CallParts,
+        *,
+        registrations: LocalRegistrations,
+        procedures: Procedures,
     ) -> None:
         """Create the realm's dealer. `procedures` are the router's own, such as the meta API.
 
@@ -86,11 +92,13 @@ class Dealer:
         self._procedures: Final = procedures
         self._payload_checks: Final = scope.payload_checks
         self.timeout_unit_s = rules.timeout_unit_s
-        self._active: Final = offers.active
+        self._active: Final = registrations.active
         self._queues: Final = rpc.queues
         self.choice: Final = CalleeChoice(ports, realm=rules.name, away=rpc.away_callees, waits=self.waits)
-        self.callees: Final = Callees(ports, scope, rpc, offers=offers, dealer=self)
-        self._queueing: Final = QueuePolicy(ports, rpc, offers=offers, callees=self.callees, waits=self.waits)
+        self.callees: Final = Callees(ports, scope, rpc, registrations=registrations, dealer=self)
+        self._queueing: Final = QueuePolicy(
+            ports, rpc, registrations=registrations, callees=self.callees, waits=self.waits
+        )
         self.has_one_queue, self.is_full = self._queueing.has_one_queue, self._queueing.is_full
         self.unused_slots: Final = self._queueing.unused
         self._send: Final = self.callees.send
@@ -156,10 +164,10 @@ class Dealer:
         pending.registration = row.id
         if worker.owner != self._ledger.owner:
             reason = self._invoke_remote(pending, row, worker, waits=False)
-        elif (offer := self._active.get((row.id, worker.session))) is not None and offer.session.client.slow:
+        elif (local := self._active.get((row.id, worker.session))) is not None and local.session.client.slow:
             reason = NotTaken.FULL
         else:
-            reason = self._invoke_local(pending, offer, waits=False)
+            reason = self._invoke_local(pending, local, waits=False)
         if reason is not None:
             self._job_declined(pending, reason)
 
@@ -366,7 +374,7 @@ class Dealer:
         self._calls.time_out_unsent(caller, call, self.timeout_s(caller, call))
         self.refused(caller, call)
 
-    def callee_nodes(self, caller: Session, call: Call) -> Iterable[Owner]:
+    def callee_nodes(self, caller: Session, call: Call) -> Iterable[Incarnation]:
         """Return the node whose full send queue would make this CALL wait, or no node.
 
         A later part of a progressive call depends on its callee's node. A new call waits only if the queues for all of
@@ -443,14 +451,14 @@ class Dealer:
             callees = registration.callees
             target = callees[0]
             if len(callees) > 1 or pending.refusals is not None or target.concurrency:
-                self._way(pending, registration)
+                self._route_or_wait(pending, registration)
                 return
-            offer = self._active.get((registration.id, target.session))
-            if offer is not None and offer.is_direct and pending.caller.last_calls is None:
+            local = self._active.get((registration.id, target.session))
+            if local is not None and local.is_direct and pending.caller.last_calls is None:
                 pending.target = target
                 pending.attempts = 1
                 pending.registration = registration.id
-                reason = self._invoke_local(pending, offer, waits=False)
+                reason = self._invoke_local(pending, local, waits=False)
             elif (self._outages or registration.match != EXACT) and self._wait(pending, registration):
                 return
             else:
@@ -477,7 +485,7 @@ class Dealer:
         else:
             self._calls.refuse(pending, self.waits.error(pending))
 
-    def _way(self, pending: PendingCall, registration: Registration) -> None:
+    def _route_or_wait(self, pending: PendingCall, registration: Registration) -> None:
         """Lead a call to a callee. `_route` takes a shortcut for a first attempt at a single callee without a limit.
 
         A call can wait in these places, in this order. The first four are on the caller's node.
@@ -610,31 +618,31 @@ class Dealer:
         if waits:
             pending.failed_attempts().may_wait = True
         if target.owner == self._ledger.owner:
-            offer = self._active.get((registration.id, target.session))
-            if offer is None and _may_wait(pending):
-                offer = self.callees.unacknowledged(pending.call.procedure, target.session)
+            local = self._active.get((registration.id, target.session))
+            if local is None and _may_wait(pending):
+                local = self.callees.unacknowledged(pending.call.procedure, target.session)
             pending.registration = registration.id
-            if pending.attempts > 1 and offer is not None and not _may_take_rerouted(offer, pending):
+            if pending.attempts > 1 and local is not None and not _may_take_rerouted(local, pending):
                 return NotTaken.ABSENT
-            return self._invoke_local(pending, offer, waits)
+            return self._invoke_local(pending, local, waits)
         return self._invoke_remote(pending, registration, target, waits)
 
-    def _invoke_local(self, pending: PendingCall, offer: Offer | None, waits: bool) -> NotTaken | None:
-        if offer is None:
+    def _invoke_local(self, pending: PendingCall, local: LocalRegistration | None, waits: bool) -> NotTaken | None:
+        if local is None:
             return NotTaken.ABSENT
         details, payload = pending.details, pending.call.payload
-        if details or not offer.plain:
+        if details or not local.plain:
             try:
-                details = details_for_callee(details, offer, pending.caller.originator, pending.call.procedure)
+                details = details_for_callee(details, local, pending.caller.originator, pending.call.procedure)
             except FeatureNotSupported as error:
                 self._calls.refuse(pending, error)
                 return None
             if BINARY in details:
-                payload = payload.readable(takes_binary=offer.session.features.callee_takes_binary)
-        if offer.slots is None and offer.id and not self._early:
-            self._send(offer, pending, details, payload)
+                payload = payload.readable(takes_binary=local.session.features.callee_takes_binary)
+        if local.slots is None and local.id and not self._early:
+            self._send(local, pending, details, payload)
             return None
-        if self.callees.deliver(offer, pending, details, payload, waits=waits):
+        if self.callees.deliver(local, pending, details, payload, waits=waits):
             return None
         return NotTaken.QUEUE_FULL if waits else NotTaken.FULL
 
@@ -789,13 +797,13 @@ def _may_wait(pending: PendingCall) -> bool:
     return not pending.more and pending.parts == 1
 
 
-def _may_take_rerouted(offer: Offer, pending: PendingCall) -> bool:
+def _may_take_rerouted(local: LocalRegistration, pending: PendingCall) -> bool:
     """Return True unless the caller itself has registered this callee after the call, or the callee may not serve it.
 
     A reload that revoked the previous callee's permission may have revoked this callee's too.
     """
-    is_later = offer.session is pending.caller and pending.order <= offer.earlier_calls
-    return (not is_later or pending.failed_attempts().has_waited) and may_serve(offer.session, pending.call.procedure)
+    is_later = local.session is pending.caller and pending.order <= local.earlier_calls
+    return (not is_later or pending.failed_attempts().has_waited) and may_serve(local.session, pending.call.procedure)
 
 
 def _not_delivered(reason: str, may_wait: bool) -> NotTaken:

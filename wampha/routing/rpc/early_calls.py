@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from wampha.messages.model import Options
 from wampha.messages.payload import Payload
-from wampha.routing.rpc.registrations import Offer
+from wampha.routing.rpc.registrations import LocalRegistration
 from wampha.routing.sessions.session import IncomingCall, PendingCall
 
 _EARLY_BYTES_MAX: Final = 1024 * 1024  # for one session; the wait normally takes a few milliseconds
@@ -18,7 +18,7 @@ _OVERHEAD_BYTES: Final = 700  # approximate memory of a queued call without its 
 
 
 class EarlyCall(NamedTuple):
-    offer: Offer
+    local: LocalRegistration
     details: Options
     payload: Payload
     waits: bool  # it may be queued for a concurrency slot

@@ -25,7 +25,7 @@ from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.restarts import Restarts
 from wampha.routing.rules.procedure_rules import longest_wait_s
 from wampha.routing.runtime.parts import Part
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration, Tables
 from wampha.state.vacancies import Loss, Vacancy
 
@@ -68,8 +68,9 @@ class Failovers(Part):
 
     def __init__(self, ports: Ports, *, calls: Calls, cluster_queries: ClusterQueries, restarts: Restarts) -> None:
         self.restarts: Final = restarts
-        self.outages: Final[dict[Owner, _Outage]] = {}  # by node
-        self.unlinked: Final[set[Owner]] = set()  # the nodes among those that have no data link; others lack a lease
+        self.outages: Final[dict[Incarnation, _Outage]] = {}  # by node
+        # The nodes among those that have no data link; others lack a lease.
+        self.unlinked: Final[set[Incarnation]] = set()
         self.restarting: Final[set[int]] = set()  # the sessions of components that `announce_component` has delayed
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -81,7 +82,7 @@ class Failovers(Part):
         self._tables = ports.ledger.tables  # a snapshot or a new cluster replaces them
         self._tables.vacancies.on_left = restarts.note_left
         self._asking_since: float | None = None  # set while `VacantProcedures` is pending
-        self._served_as: Owner | None = None  # the last incarnation of this node that had a lease
+        self._served_as: Incarnation | None = None  # the last incarnation of this node that had a lease
         self._serving_since = -math.inf  # when this node last regained its lease
         self._announcing: Final[dict[int, float]] = {}  # local session id -> time until which its drain waits
         self._leaving: Final[dict[int, Callable[[], None]]] = {}  # component's session id -> removes its callees
@@ -146,7 +147,7 @@ class Failovers(Part):
 
     # ---- outages
 
-    def link_changed(self, owner: Owner, is_up: bool) -> None:
+    def link_changed(self, owner: Incarnation, is_up: bool) -> None:
         """Begin or end the outage of a node whose data link has broken or resumed. A link proves no lease."""
         if is_up and owner in self.outages and self.outages[owner].is_suspended:
             self.unlinked.discard(owner)
@@ -157,25 +158,25 @@ class Failovers(Part):
             self.unlinked.add(owner)
         self._remove_announced()
 
-    def give_up(self, owner: Owner) -> None:
+    def give_up(self, owner: Incarnation) -> None:
         """Note that the link to a node has lost messages."""
         if owner in self.outages:
             self.outages[owner].is_given_up = True
 
-    def suspended(self, owner: Owner) -> None:
+    def suspended(self, owner: Incarnation) -> None:
         """Begin the outage of a node that has sent a call back because it has no lease."""
         if owner != self._ledger.owner and owner in self._ledger.tables.up:
             self._begin_outage(owner)
             self.outages[owner].is_suspended = True
 
-    def _begin_outage(self, owner: Owner) -> None:
+    def _begin_outage(self, owner: Incarnation) -> None:
         self.outages.setdefault(owner, _Outage(self._clock.now(), self._ledger.safe))
 
-    def _end_outage(self, owner: Owner) -> None:
+    def _end_outage(self, owner: Incarnation) -> None:
         self.outages.pop(owner, None)
         self.unlinked.discard(owner)
 
-    def _ask_for_lease(self, owner: Owner, outage: _Outage) -> None:
+    def _ask_for_lease(self, owner: Incarnation, outage: _Outage) -> None:
         def answered(result: QueryResult) -> None:
             outage.is_asked = False
             if owner not in self.unlinked and (result.unable or result.answers.get(owner)):
@@ -197,7 +198,7 @@ class Failovers(Part):
         """Ask each node whose calls were returned for an answer. It follows the calls that were on their way."""
         returning = self._calls.held.returning
 
-        def answered(owner: Owner, _: QueryResult) -> None:
+        def answered(owner: Incarnation, _: QueryResult) -> None:
             returning.pop(owner, None)
 
         for owner in [owner for owner, is_asked in returning.items() if not is_asked]:
@@ -283,7 +284,7 @@ class Failovers(Part):
                 loss.since = now
         return True
 
-    def linked_nodes(self) -> list[Owner]:
+    def linked_nodes(self) -> list[Incarnation]:
         own = self._ledger.owner.name
         return [each for each in self._ledger.tables.up if each.name != own and self._node.is_linked(each.name)]
 

@@ -18,7 +18,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.turns import Turns
 from wampha.routing.sessions.session import ConcurrencySlots
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration
 
 REST_S: Final = 0.002  # between the periodic checks, for each queue; a check takes about a twentieth of that
@@ -37,7 +37,7 @@ class Waiting(msgspec.Struct, frozen=True, array_like=True):
 class CallsQueued(Question, frozen=True, tag="CallsQueued"):
     """Ask a node for its callees' free slots. The answer arrives after all calls that the node has refused so far."""
 
-    source: Owner
+    source: Incarnation
     realm: str
     registration: int
     waiting: Waiting
@@ -47,7 +47,7 @@ class CallsQueued(Question, frozen=True, tag="CallsQueued"):
 class SlotFree(Question, frozen=True, tag="SlotFree"):
     """Offer a node one slot of a callee. The node sends its next call first, and then answers with `Waiting`."""
 
-    owner: Owner
+    owner: Incarnation
     registration: int
     session: int
     spare: int  # further slots that are free but not reserved; without them, a busy queue would never run empty
@@ -71,7 +71,7 @@ class _Turn(NamedTuple):
 class _Demand:
     """The calls of a registration that wait on the node `source`."""
 
-    source: Owner
+    source: Incarnation
     realm: str
     line: Turns[_Turn]  # all demands of the registration share it
     users: list[str] = attrs.Factory(list)  # those that it has in the line
@@ -108,9 +108,9 @@ class FreeSlots(Part):
     """The nodes that wait for slots of this node's callees, in all realms."""
 
     def __init__(self, ports: Ports, queries: ClusterQueries, host: SlotHost) -> None:
-        self.demands: Final[dict[int, dict[Owner, _Demand]]] = {}  # registration id -> callers' node -> its calls
+        self.demands: Final[dict[int, dict[Incarnation, _Demand]]] = {}  # registration id -> callers' node -> its calls
         # (realm, registration id, callers' node) whose calls on their way must not overtake a refused one (rule 245)
-        self.refusing: set[tuple[str, int, Owner]] = set()
+        self.refusing: set[tuple[str, int, Incarnation]] = set()
         self._offering: Final[set[int]] = set()  # ids of the registrations for which `offer` is running
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock

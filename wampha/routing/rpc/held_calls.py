@@ -18,9 +18,9 @@ from wampha.messages.relayed import CallEnd, Invoke, Reply
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import ConcurrencySlots
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
-Deliver = Callable[[Owner, Invoke], None]
+Deliver = Callable[[Incarnation, Invoke], None]
 CALL_OVERHEAD_BYTES: Final = 700  # approximate memory of a held call without its strings and payload
 
 
@@ -39,9 +39,9 @@ class HeldCalls(Part):
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._calls: dict[tuple[Owner, int], HeldCall] = {}  # key: the caller's node, the call's number there
+        self._calls: dict[tuple[Incarnation, int], HeldCall] = {}  # key: the caller's node, the call's number there
         self._free_slots: dict[ConcurrencySlots, None] = {}  # slots to hand out as soon as this node serves again
-        self.returning: Final[dict[Owner, bool]] = {}  # node that may not know of a returned call -> it was asked
+        self.returning: Final[dict[Incarnation, bool]] = {}  # node that may not know of a returned call -> it was asked
         self.is_busy = False  # True if anything may be held, or any node may be in `returning`
         self._bytes = 0
         self._resume_reading: list[Callable[[], None]] = []  # one for each node that was paused by backpressure
@@ -51,10 +51,10 @@ class HeldCalls(Part):
     def has_calls(self) -> bool:
         return bool(self._calls)
 
-    def source_nodes(self) -> set[Owner]:
+    def source_nodes(self) -> set[Incarnation]:
         return {source for source, _ in self._calls}
 
-    def hold(self, source: Owner, invoke: Invoke, deliver: Deliver) -> None:
+    def hold(self, source: Incarnation, invoke: Invoke, deliver: Deliver) -> None:
         """Hold another node's call until this node has a lease again, then pass it to `deliver`.
 
         Once `call_held_s` has passed since the first call was held, all calls are refused. If the queue exceeds its
@@ -79,7 +79,7 @@ class HeldCalls(Part):
         self._free_slots[slots] = None
         self.is_busy = True
 
-    def decline(self, source: Owner, invoke: Invoke) -> None:
+    def decline(self, source: Incarnation, invoke: Invoke) -> None:
         """Return a call for lack of a lease. The calls on their way from that node must not overtake it (rule 2)."""
         self.returning.setdefault(source, False)
         self.is_busy = True
@@ -95,14 +95,14 @@ class HeldCalls(Part):
             deliver(source, invoke)
         self.is_busy |= bool(self.returning)
 
-    def discard(self, source: Owner, number: int) -> bool:
+    def discard(self, source: Incarnation, number: int) -> bool:
         """Remove a call whose caller has canceled it or left. Return False if it is not held."""
         entry = self._calls.pop((source, number), None)
         if entry is not None:
             self._bytes -= entry.size
         return entry is not None
 
-    def discard_from(self, owner: Owner) -> None:
+    def discard_from(self, owner: Incarnation) -> None:
         """Remove the held calls from node `owner`, which died or whose link lost messages."""
         for source, number in list(self._calls):
             if source == owner:
@@ -135,14 +135,14 @@ class HeldCalls(Part):
         self._free_slots = {}
         self._deadline = None
 
-    def _take_all(self) -> dict[tuple[Owner, int], HeldCall]:
+    def _take_all(self) -> dict[tuple[Incarnation, int], HeldCall]:
         calls, self._calls, self._bytes = self._calls, {}, 0
         paused, self._resume_reading = self._resume_reading, []
         for resume in paused:
             resume()
         return calls
 
-    def _refuse(self, source: Owner, invoke: Invoke) -> None:
+    def _refuse(self, source: Incarnation, invoke: Invoke) -> None:
         self._counters.add("calls_held_in_vain")
         self.decline(source, invoke)
 

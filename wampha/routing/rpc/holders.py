@@ -18,26 +18,26 @@ from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration
 
 # A registration with more callees is assumed to have a live one. This limits the probes for each REGISTER.
 _CALLEES_MAX: Final = 8
 _QUESTIONS_MAX: Final = 16  # pending requests; further probes are batched for `_BATCH_S`
 _BATCH_S: Final = 0.05
-_OFFERS_MAX: Final = 1000  # callees in one request, about 10 ms of work for their node
+_ASKED_CALLEES_MAX: Final = 1000  # callees in one request, about 10 ms of work for their node
 
-Offered = tuple[int, int]  # registration id, callee's session id
+CalleeId = tuple[int, int]  # registration id, callee's session id
 OnResult = Callable[[bool], None]
 
 
-class KeptOffers(Question, frozen=True, tag="KeptOffers"):
+class KeptCallees(Question, frozen=True, tag="KeptOffers"):
     """Ask a node to check the connections of these callees, and to return those that are still registered.
 
     The node ends the sessions that it finds disconnected, and answers once their registrations are removed.
     """
 
-    offers: tuple[Offered, ...]
+    callees: tuple[CalleeId, ...]
 
 
 class Holders(Part):
@@ -54,9 +54,9 @@ class Holders(Part):
         self._rows: Final = order.rows
         self._sessions: Final = sessions  # this node's sessions by id
         self._questions = 0  # pending requests
-        self._batch: dict[Owner, dict[Offered, list[OnResult]]] = {}  # callee's node -> probes not requested yet
+        self._batch: dict[Incarnation, dict[CalleeId, list[OnResult]]] = {}  # callee's node -> probes not requested yet
         self._batch_scheduled = False  # True while a timer will send the batch
-        queries.answer_later(KeptOffers, self._probe, answers=list[Offered])
+        queries.answer_later(KeptCallees, self._probe, answers=list[CalleeId])
 
     # ---- requesting probes
 
@@ -90,23 +90,27 @@ class Holders(Part):
     def _ask(self) -> None:
         self._batch_scheduled = False
         batch, self._batch = self._batch, {}
-        for node, offers in batch.items():
-            pairs = list(offers)
-            for at in range(0, len(pairs), _OFFERS_MAX):
-                self._ask_node(node, {pair: offers[pair] for pair in pairs[at : at + _OFFERS_MAX]})
+        for node, callees in batch.items():
+            pairs = list(callees)
+            for at in range(0, len(pairs), _ASKED_CALLEES_MAX):
+                self._ask_node(node, {pair: callees[pair] for pair in pairs[at : at + _ASKED_CALLEES_MAX]})
 
-    def _ask_node(self, node: Owner, offers: Mapping[Offered, list[OnResult]]) -> None:
+    def _ask_node(self, node: Incarnation, callees: Mapping[CalleeId, list[OnResult]]) -> None:
         self._questions += 1
         try:
-            self._cluster_queries.ask(KeptOffers(tuple(offers)), partial(self._answered, node, offers), nodes=(node,))
+            self._cluster_queries.ask(
+                KeptCallees(tuple(callees)), partial(self._answered, node, callees), nodes=(node,)
+            )
         except Unavailable:
-            self._answered(node, offers, QueryResult({}, (node.name,)))
+            self._answered(node, callees, QueryResult({}, (node.name,)))
 
-    def _answered(self, node: Owner, offers: Mapping[Offered, list[OnResult]], query_result: QueryResult) -> None:
+    def _answered(
+        self, node: Incarnation, callees: Mapping[CalleeId, list[OnResult]], query_result: QueryResult
+    ) -> None:
         self._questions -= 1
         # Callees count as alive if their node is too old for this request or does not answer, but not if it died.
-        kept = set(offers if query_result.missing else query_result.answers.get(node, ()))
-        for pair, waiting in offers.items():
+        kept = set(callees if query_result.missing else query_result.answers.get(node, ()))
+        for pair, waiting in callees.items():
             for found in waiting:
                 found(pair in kept)
 
@@ -117,20 +121,20 @@ class Holders(Part):
 
     # ---- probing this node's sessions
 
-    def _probe(self, question: KeptOffers, answer: Callable[[list[Offered]], None]) -> None:
-        unknown = len(question.offers)
+    def _probe(self, question: KeptCallees, answer: Callable[[list[CalleeId]], None]) -> None:
+        unknown = len(question.callees)
 
         def found() -> None:
             nonlocal unknown
             unknown -= 1
             if not unknown:
-                kept = [offered for offered in question.offers if self._holds(*offered)]
-                if len(kept) == len(question.offers):
+                kept = [pair for pair in question.callees if self._holds(*pair)]
+                if len(kept) == len(question.callees):
                     answer(kept)
                 else:
                     self._rows.after_removals(partial(answer, kept))
 
-        for registration, session in question.offers:
+        for registration, session in question.callees:
             if session in self.yielding and self._holds(registration, session):
                 self.yielding[session]([registration])
             if self._holds(registration, session):

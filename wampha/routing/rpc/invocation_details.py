@@ -6,11 +6,11 @@ from wampha.errors import FeatureNotSupported
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.relayed import Originator
 from wampha.names.uri import EXACT
-from wampha.routing.rpc.registrations import Offer
+from wampha.routing.rpc.registrations import LocalRegistration
 from wampha.routing.sessions.details import caller_of
 
 
-def details_for_callee(details: Options, offer: Offer, caller: Originator, procedure: str) -> Options:
+def details_for_callee(details: Options, local: LocalRegistration, caller: Originator, procedure: str) -> Options:
     """Return the INVOCATION details for one callee, based on the call's `details`.
 
     Add the caller's identity if the callee asked for it, and the called URI if it registered a pattern. Remove
@@ -18,7 +18,7 @@ def details_for_callee(details: Options, offer: Offer, caller: Originator, proce
 
     Raises FeatureNotSupported if that callee lacks a feature that the call needs.
     """
-    features = offer.session.features
+    features = local.session.features
     if "progress" in details and not features.callee_streams:
         raise FeatureNotSupported("The callee does not support progressive call invocations.")
     if details.get("ppt_scheme") and not features.callee_takes_passthru:
@@ -26,8 +26,8 @@ def details_for_callee(details: Options, offer: Offer, caller: Originator, proce
     adapted = dict(details)
     if not features.callee_progresses:
         adapted.pop("receive_progress", None)
-    if offer.discloses:
+    if local.discloses:
         adapted |= caller_of(caller)
-    if offer.key.match != EXACT:  # advanced profile, "Pattern-based Registrations": the concrete procedure called
+    if local.key.match != EXACT:  # advanced profile, "Pattern-based Registrations": the concrete procedure called
         adapted["procedure"] = procedure
     return adapted or NO_OPTIONS

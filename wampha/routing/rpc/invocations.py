@@ -35,13 +35,13 @@ from wampha.routing.rpc.invocation_details import details_for_callee
 from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.rpc.job_calls import JOB
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.registrations import Offer, Offers
+from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
 from wampha.state.apply_registrations import LAST, SINGLE
-from wampha.state.commands import JOB_RUNS_SINCE, Owner
+from wampha.state.commands import JOB_RUNS_SINCE, Incarnation
 from wampha.state.tables import Callee, Registration
 
 # The URI with which a node reports each reason for returning a call.
@@ -71,7 +71,9 @@ class LocalDealer(Protocol):
 class Callees:
     """Sends INVOCATIONs to this node's callees in one realm, and handles their answers."""
 
-    def __init__(self, ports: Ports, scope: RealmScope, rpc: CallParts, *, offers: Offers, dealer: LocalDealer) -> None:
+    def __init__(
+        self, ports: Ports, scope: RealmScope, rpc: CallParts, *, registrations: LocalRegistrations, dealer: LocalDealer
+    ) -> None:
         self._realm: Final = scope.rules.name
         self._uris: Final = scope.uris
         self._limits: Final = ports.limits
@@ -79,8 +81,8 @@ class Callees:
         self._counts: Final = ports.counters.values
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._active: Final = offers.active
-        self._offers: Final = offers
+        self._active: Final = registrations.active
+        self._registrations: Final = registrations
         self._calls: Final = rpc.calls
         self._away: Final = rpc.away_callees
         self._free_slots: Final = rpc.free_slots
@@ -90,12 +92,12 @@ class Callees:
         self._health: Final = rpc.health
         self._largest_users: Final = rpc.largest_users
         self._watched: Final = rpc.health.watched
-        self.offers_of: Final = offers.of
+        self.registrations_of: Final = registrations.of
         self.early: Final[dict[Session, EarlyCalls]] = {}  # by callee
-        self.unacknowledged: Final = offers.unacknowledged
+        self.unacknowledged: Final = registrations.unacknowledged
         self.queue_max = scope.rules.call_queue_max  # calls that may wait for one callee with a `concurrency` limit
         self._dealer = dealer
-        offers.attach(self)
+        registrations.attach(self)
 
     def release(self) -> None:
         """Break the reference cycle with the dealer. Called when the realm is dropped."""
@@ -104,22 +106,22 @@ class Callees:
     def adapt(self, queue_max: int) -> None:
         """Apply a reload, after the dealer has got its new `procedures`."""
         self.queue_max = queue_max
-        for offer in self._active.values():
-            self._health.revise(offer, self)
+        for local in self._active.values():
+            self._health.revise(local, self)
 
-    def silence_s(self, offer: Offer) -> float:
-        return self._dealer.waits.rules.silence_s(offer.key.match, offer.key.uri)
+    def silence_s(self, local: LocalRegistration) -> float:
+        return self._dealer.waits.rules.silence_s(local.key.match, local.key.uri)
 
-    def counts_calls(self, offer: Offer) -> bool:
+    def counts_calls(self, local: LocalRegistration) -> bool:
         """Return True if the choice of a callee depends on this registration's running calls."""
-        if offer.terms.policy not in SPREADING:
+        if local.terms.policy not in SPREADING:
             return False
-        rules = self._dealer.waits.rules.of_registration(offer.key.match, offer.key.uri)
-        return bool(offer.slots and self.queue_max) or any(rule.least_busy for rule in rules)
+        rules = self._dealer.waits.rules.of_registration(local.key.match, local.key.uri)
+        return bool(local.slots and self.queue_max) or any(rule.least_busy for rule in rules)
 
     # ---- INVOCATION
 
-    def invoke(self, source: Owner, invoke: Invoke) -> None:
+    def invoke(self, source: Incarnation, invoke: Invoke) -> None:
         """Deliver a call from another node to its local callee (protocol rule 3).
 
         If this node has no lease or the callee is at its concurrency limit, queue the call where allowed. Otherwise,
@@ -133,48 +135,48 @@ class Callees:
             if source in self._calls.held.returning:
                 self._calls.held.decline(source, invoke)
                 return
-        offer = self._active.get((invoke.registration, invoke.callee))
-        if offer is None and "progress" not in invoke.details:
-            offer = self.unacknowledged(invoke.procedure, invoke.callee)
-            offer = None if offer and self._is_replaced(offer, invoke.registration) else offer
-        if offer is None or not (self._owns(offer) or offer.retired or offer.is_pending()):
+        local = self._active.get((invoke.registration, invoke.callee))
+        if local is None and "progress" not in invoke.details:
+            local = self.unacknowledged(invoke.procedure, invoke.callee)
+            local = None if local and self._is_replaced(local, invoke.registration) else local
+        if local is None or not (self._owns(local) or local.retired or local.is_pending()):
             is_away = self._calls.is_closed or self._dealer.waits.is_killed_component(invoke.callee)
             self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri if is_away else ""))
             return
         details, payload = invoke.details, invoke.payload
-        if details or not offer.plain:
-            if JOB in details and offer.session.client.slow:  # the job can wait in its queue (rule 328)
+        if details or not local.plain:
+            if JOB in details and local.session.client.slow:  # the job can wait in its queue (rule 328)
                 self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
                 return
             try:
-                details = details_for_callee(details, offer, invoke.caller, invoke.procedure)
+                details = details_for_callee(details, local, invoke.caller, invoke.procedure)
             except FeatureNotSupported as error:
                 self._calls.reply_error(source, invoke.call, error)
                 return
             if BINARY in details:
-                payload = payload.readable(takes_binary=offer.session.features.callee_takes_binary)
+                payload = payload.readable(takes_binary=local.session.features.callee_takes_binary)
         served = IncomingCall(source, invoke.call, invoke.caller)
         served.registration = invoke.registration
-        is_refused = invoke.has_queue and self._refuses(source, invoke, offer)
-        if not is_refused and self.deliver(offer, served, details, payload, waits=invoke.waits or invoke.has_queue):
+        is_refused = invoke.has_queue and self._refuses(source, invoke, local)
+        if not is_refused and self.deliver(local, served, details, payload, waits=invoke.waits or invoke.has_queue):
             self._calls.add_incoming(served)
             return
         if invoke.has_queue:
             self._free_slots.refusing.add((self._realm, invoke.registration, source))
         self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
 
-    def _refuses(self, source: Owner, invoke: Invoke, offer: Offer) -> bool:
+    def _refuses(self, source: Incarnation, invoke: Invoke, local: LocalRegistration) -> bool:
         """Return True if a call must return to its procedure's queue: it has no slot, or follows a refused call."""
-        is_full = not invoke.waits and offer.slots is not None and offer.slots.full
+        is_full = not invoke.waits and local.slots is not None and local.slots.full
         return is_full or (self._realm, invoke.registration, source) in self._free_slots.refusing
 
-    def _queue_or_decline(self, source: Owner, invoke: Invoke) -> None:
+    def _queue_or_decline(self, source: Incarnation, invoke: Invoke) -> None:
         """While this node has no lease, queue a call to a procedure's only callee. Decline any other call.
 
         A progressive call invocation is never queued, because its later parts would have to be queued too.
         """
-        offer = self._active.get((invoke.registration, invoke.callee))
-        row = offer and self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
+        local = self._active.get((invoke.registration, invoke.callee))
+        row = local and self._ledger.tables.registration(self._realm, local.key.match, local.key.uri)
         if not row or len(row.callees) > 1 or "progress" in invoke.details:
             self._calls.held.decline(source, invoke)
         elif invoke.has_queue and (self._realm, invoke.registration, source) in self._free_slots.refusing:
@@ -182,50 +184,61 @@ class Callees:
         else:
             self._calls.held.hold(source, invoke, self.invoke)
 
-    def _owns(self, offer: Offer) -> bool:
+    def _owns(self, local: LocalRegistration) -> bool:
         """Return True if the replicated table still lists this local callee under its registration id.
 
         Table rows are immutable, so the search among the callees is skipped while the row is the same object.
         """
-        row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
-        if row is None or row.id != offer.id:
+        row = self._ledger.tables.registration(self._realm, local.key.match, local.key.uri)
+        if row is None or row.id != local.id:
             return False
-        if row is not offer.row:
-            if row.callee(self._ledger.owner, offer.session.id) is None:
+        if row is not local.row:
+            if row.callee(self._ledger.owner, local.session.id) is None:
                 return False
-            offer.row = row
+            local.row = row
         return True
 
     def deliver(
-        self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload, *, waits: bool
+        self,
+        local: LocalRegistration,
+        work: PendingCall | IncomingCall,
+        details: Options,
+        payload: Payload,
+        *,
+        waits: bool,
     ) -> bool:
         """Send the INVOCATION, or queue it. Return False if the callee can take the call neither now nor later.
 
         The call is queued while the callee awaits its REGISTERED. At the callee's concurrency limit, it is queued only
         if `waits` is set, the queue has room, and the call is not sent in parts.
         """
-        if (self.early or not offer.id) and self._queue_early(offer, work, EarlyCall(offer, details, payload, waits)):
+        if (self.early or not local.id) and self._queue_early(local, work, EarlyCall(local, details, payload, waits)):
             return True
-        return self._deliver_registered(offer, work, details, payload, waits)
+        return self._deliver_registered(local, work, details, payload, waits)
 
     def _deliver_registered(
-        self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload, waits: bool
+        self,
+        local: LocalRegistration,
+        work: PendingCall | IncomingCall,
+        details: Options,
+        payload: Payload,
+        waits: bool,
     ) -> bool:
-        slots = offer.slots
+        slots = local.slots
         if slots is not None and slots.queue:
-            self.fill_slots(offer)  # queued calls arrived before this one
+            self.fill_slots(local)  # queued calls arrived before this one
         if slots is not None and (slots.full or slots.queue):
             # Queueing a progressive call would queue its later parts too, without a memory limit.
             if not waits or "progress" in details:
                 self._counters.add("callees_full")
                 return False
-            return self._queue(offer, slots, work, details, payload)
-        self.send(offer, work, details, payload)
+            return self._queue(local, slots, work, details, payload)
+        self.send(local, work, details, payload)
         return True
 
     def _queue(
         self,
-        offer: Offer,
+        local: LocalRegistration,
         slots: ConcurrencySlots,
         work: PendingCall | IncomingCall,
         details: Options,
@@ -233,9 +246,9 @@ class Callees:
     ) -> bool:
         """Queue a call for a slot. A full queue returns its largest user's last call, or else False (rule 390)."""
         displaced = None
-        if not self._has_room(offer, slots, details):
+        if not self._has_room(local, slots, details):
             self._counters.add("callees_full")
-            self._largest_users.report_queue(self._realm, offer.key.uri, slots.queue)
+            self._largest_users.report_queue(self._realm, local.key.uri, slots.queue)
             displaced = slots.queue.to_displace(work.owner)
             if displaced is None:
                 return False
@@ -249,7 +262,7 @@ class Callees:
             self._reroute(displaced, NotTaken.QUEUE_FULL)
         return True
 
-    def _has_room(self, offer: Offer, slots: ConcurrencySlots, details: Options) -> bool:
+    def _has_room(self, local: LocalRegistration, slots: ConcurrencySlots, details: Options) -> bool:
         """Return True if another call may wait for a slot.
 
         After a failover, the calls that have waited arrive in a burst. The queue may then grow to the limits for those.
@@ -257,26 +270,28 @@ class Callees:
         if len(slots.queue) < self.queue_max + slots.offered:
             return True
         limits, vacancies = self._limits, self._ledger.tables.vacancies.by_realm.get(self._realm)
-        has_failed_over = vacancies is not None and vacancies.get(offer.key.match, offer.key.uri) is not None
+        has_failed_over = vacancies is not None and vacancies.get(local.key.match, local.key.uri) is not None
         is_small = len(slots.queue) < limits.calls_waiting_max and slots.bytes < limits.calls_waiting_bytes_max
         return is_small and (
-            has_failed_over or self._dealer.waits.is_restarting(details.get("procedure", offer.key.uri))
+            has_failed_over or self._dealer.waits.is_restarting(details.get("procedure", local.key.uri))
         )
 
-    def send(self, offer: Offer, work: PendingCall | IncomingCall, details: Options, payload: Payload) -> None:
+    def send(
+        self, local: LocalRegistration, work: PendingCall | IncomingCall, details: Options, payload: Payload
+    ) -> None:
         """Send the INVOCATION. If the callee has a concurrency limit, one of its slots must be free."""
-        session = offer.session
+        session = local.session
         if session not in self._watched:
             self._health.watch(session, self)
-        request = self._calls.add_invocation(session, work, offer.id, details)
-        if offer.slots is not None:
-            offer.slots.take(session, request)
-        session.client.send(Invocation(request, offer.id, details, payload))
+        request = self._calls.add_invocation(session, work, local.id, details)
+        if local.slots is not None:
+            local.slots.take(session, request)
+        session.client.send(Invocation(request, local.id, details, payload))
 
-    def fill_slots(self, offer: Offer) -> None:
+    def fill_slots(self, local: LocalRegistration) -> None:
         """Deliver queued calls in turns, up to the callee's concurrency limit, once this node has a lease (rule 2)."""
-        slots = offer.slots
-        assert slots is not None, "only an offer with a concurrency limit has a queue"
+        slots = local.slots
+        assert slots is not None, "only a registration with a concurrency limit has a queue"
         while slots.queue and not slots.full:
             if not self._ledger.serving():
                 self._calls.held.queue_slots(slots)
@@ -284,9 +299,9 @@ class Callees:
             work = slots.queue.first()
             slots.queue.end_turn(work)
             details, payload = slots.dequeue(work)
-            self.send(offer, work, details, payload)
-        if offer.id in self._free_slots.demands:
-            self._free_slots.offer(offer.id)
+            self.send(local, work, details, payload)
+        if local.id in self._free_slots.demands:
+            self._free_slots.offer(local.id)
 
     def free_slots(self, row: Registration) -> list[FreeCallee]:
         """Return the local callees that should get a queued call now, best first."""
@@ -296,11 +311,11 @@ class Callees:
             callees = self._connections.emptiest(row, callees)
         responsive = {callee.session for callee in self._away.responsive(row, callees)}
         for callee in callees:
-            offer = self._active.get((row.id, callee.session))
-            if not (offer and offer.slots) or offer.slots.full or offer.slots.queue or offer.session in self.early:
+            local = self._active.get((row.id, callee.session))
+            if not (local and local.slots) or local.slots.full or local.slots.queue or local.session in self.early:
                 continue
-            if callee.session in responsive or self._health.may_be_busy(offer.session):
-                free.append((callee.session, offer.slots, self.queue_max))
+            if callee.session in responsive or self._health.may_be_busy(local.session):
+                free.append((callee.session, local.slots, self.queue_max))
         if row.policy in SPREADING:
             free.sort(key=lambda each: -each[1].free)
         return free[::-1] if row.policy == LAST else free
@@ -318,16 +333,16 @@ class Callees:
                 return True
         return False
 
-    def has_substitute(self, offer: Offer) -> bool:
+    def has_substitute(self, local: LocalRegistration) -> bool:
         """Return True if the procedure has another callee that is connected, reachable and not draining."""
         tables = self._ledger.tables
-        row = tables.registered(self._realm, offer.id)
+        row = tables.registered(self._realm, local.id)
         if row is None:
             return False
         for callee in self._reachable(self._away.present(row)):
-            local = self._active.get((offer.id, callee.session))
-            is_departing = local is not None and local.session.departure is not None
-            if not (local is offer or is_departing or callee.session in tables.vacancies.drained):
+            other = self._active.get((local.id, callee.session))
+            is_departing = other is not None and other.session.departure is not None
+            if not (other is local or is_departing or callee.session in tables.vacancies.drained):
                 return True
         return False
 
@@ -336,54 +351,54 @@ class Callees:
         vacancies = self._ledger.tables.vacancies.matching(self._realm, procedure)
         if not vacancies:
             return None
-        for offer in self._offers.retired(session):
-            if (offer.key.match, offer.key.uri) == (vacancies[0].match, vacancies[0].procedure):
-                return offer.former_row
+        for local in self._registrations.retired(session):
+            if (local.key.match, local.key.uri) == (vacancies[0].match, vacancies[0].procedure):
+                return local.former_row
         return None
 
-    def _queue_early(self, offer: Offer, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
+    def _queue_early(self, local: LocalRegistration, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
         """Queue the call and return True if it must wait until the callee has been sent a REGISTERED.
 
         That is so if its own registration is pending, or if earlier calls to the same session are waiting. If the queue
         is full or the call is sent in parts, the waiting calls are rerouted first.
         """
-        early = self.early.get(offer.session)
+        early = self.early.get(local.session)
         if early is not None and (early.full or "progress" in call.details):  # it cannot wait behind the others
-            del self.early[offer.session]
+            del self.early[local.session]
             for each in list(early.queue):
                 early.dequeue(each)
                 self._reroute(each)
-        if not (offer.is_pending() or offer.session in self.early):
+        if not (local.is_pending() or local.session in self.early):
             return False
-        self.early.setdefault(offer.session, EarlyCalls()).enqueue(work, call)
+        self.early.setdefault(local.session, EarlyCalls()).enqueue(work, call)
         return True
 
-    def _is_replaced(self, offer: Offer, registration: int) -> bool:
-        """Return True if the offer's procedure has a newer registration than the one with this id.
+    def _is_replaced(self, local: LocalRegistration, registration: int) -> bool:
+        """Return True if the procedure of `local` has a newer registration than the one with this id.
 
         Ids grow with the log index, but those from a node's time as a standalone node are far higher.
         """
-        row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
+        row = self._ledger.tables.registration(self._realm, local.key.match, local.key.uri)
         return row is not None and 0 < row.id - registration < self._ledger.applied
 
     def return_replaced_calls(self, callee: int) -> None:
         """Reroute the calls of a callee that was replaced before its REGISTERED, before later ones pass (rule 38)."""
         for session, early in [each for each in self.early.items() if each[0].id == callee]:
             for work, call in list(early.queue.items()):
-                if call.offer.is_pending() and self._is_replaced(call.offer, work.registration):
+                if call.local.is_pending() and self._is_replaced(call.local, work.registration):
                     early.dequeue(work)
                     self._reroute(work)
             self._deliver_early(session)
 
-    def offer_decided(self, offer: Offer) -> None:
+    def registration_decided(self, local: LocalRegistration) -> None:
         """Deliver the calls that waited for the callee's REGISTERED, or reroute them if the registration failed.
 
         Called when the registration is acknowledged or has ended.
         """
-        self._deliver_early(offer.session)
-        if self._active.get((offer.id, offer.session.id)) is offer:
-            self._free_slots.offer(offer.id)
-        self._health.revise(offer, self)
+        self._deliver_early(local.session)
+        if self._active.get((local.id, local.session.id)) is local:
+            self._free_slots.offer(local.id)
+        self._health.revise(local, self)
 
     def _deliver_early(self, session: Session) -> None:
         while (early := self.early.get(session)) is not None:
@@ -391,8 +406,8 @@ class Callees:
             if work is None:
                 del self.early[session]
                 return
-            waited_for = early.queue[work].offer
-            if waited_for.is_pending() and self._offers.has(waited_for):
+            waited_for = early.queue[work].local
+            if waited_for.is_pending() and self._registrations.has(waited_for):
                 return
             _, details, payload, waits = early.dequeue(work)
             if self._active.get((work.registration, session.id)) is not waited_for or not self._ledger.serving():
@@ -400,19 +415,19 @@ class Callees:
             elif not self._deliver_registered(waited_for, work, details, payload, waits):
                 self._reroute(work, NotTaken.FULL)
 
-    def offer_ended(self, offer: Offer) -> None:
+    def registration_ended(self, local: LocalRegistration) -> None:
         """Reroute the calls that are queued for a registration that has ended.
 
         INVOCATIONs in a resumable session's outbox are rerouted only if the cluster gave the registration to another
         session or node. After UNREGISTER, for example, the session still gets them.
         """
-        self._return_waiting(offer, NotTaken.ABSENT, recall=offer.replaced)
-        self.offer_decided(offer)
+        self._return_waiting(local, NotTaken.ABSENT, recall=local.replaced)
+        self.registration_decided(local)
 
     def mark_away(self, session: Session) -> None:
         """Prefer other callees for the shared procedures of a resumable session that is disconnected or drained."""
         may_keep_serving = session.departure is not None and bool(session.invocations)  # but it must get no new job
-        if may_keep_serving or any(offer.terms.policy != SINGLE for offer in self._offers.of(session)):
+        if may_keep_serving or any(local.terms.policy != SINGLE for local in self._registrations.of(session)):
             self._away.add(session, self)
 
     def mark_present(self, session: Session) -> None:
@@ -428,22 +443,22 @@ class Callees:
         is_serving = session.departure is None and session.connection is not None
         if resumes_soon or is_serving or not session.invocations:
             return
-        for offer in self._offers.of(session):
-            row = self._ledger.tables.registration(self._realm, offer.key.match, offer.key.uri)
+        for local in self._registrations.of(session):
+            row = self._ledger.tables.registration(self._realm, local.key.match, local.key.uri)
             if row is not None and self._away.present(row):
-                self._return_waiting(offer, NotTaken.SUSPENDED, recall=True)
+                self._return_waiting(local, NotTaken.SUSPENDED, recall=True)
 
-    def _return_waiting(self, offer: Offer, reason: NotTaken, *, recall: bool) -> None:
+    def _return_waiting(self, local: LocalRegistration, reason: NotTaken, *, recall: bool) -> None:
         """Reroute, in their original order, the calls that wait for a concurrency slot of this registration.
 
         With `recall`, also reroute its INVOCATIONs that a resumable session's outbox has not sent yet.
         """
-        session, slots = offer.session, offer.slots
+        session, slots = local.session, local.slots
         queued = [] if slots is None else list(slots.queue)
         if slots is not None:
             for work in queued:
                 slots.dequeue(work)
-        unsent = self._recall(offer) if recall else []
+        unsent = self._recall(local) if recall else []
         for work in unsent:
             del session.invocations[work.invocation]
             session.release_slot(work.invocation)
@@ -451,13 +466,13 @@ class Callees:
             self._reroute(work, reason)
 
     @staticmethod
-    def _recall(offer: Offer) -> list[PendingCall | IncomingCall]:
+    def _recall(local: LocalRegistration) -> list[PendingCall | IncomingCall]:
         """Remove a registration's queued INVOCATIONs from a resumable session's outbox, and return their calls."""
-        session, recalled = offer.session, list[PendingCall | IncomingCall]()
+        session, recalled = local.session, list[PendingCall | IncomingCall]()
 
         def unwanted(header: Header) -> bool:
             work = session.invocations.get(header.request)
-            if work is None or header.id != offer.id or "progress" in work.invocation_details:
+            if work is None or header.id != local.id or "progress" in work.invocation_details:
                 return False
             recalled.append(work)
             return True
@@ -512,7 +527,7 @@ class Callees:
         if callee.slots:
             callee.release_slot(result.request)
 
-    def caller_nodes(self, callee: Session, answer: Yield | Error) -> Iterable[Owner]:
+    def caller_nodes(self, callee: Session, answer: Yield | Error) -> Iterable[Incarnation]:
         """Return the caller's node if this answer must be forwarded, so that its send queue can be checked first."""
         work = callee.invocations.get(answer.request)
         return (work.source,) if isinstance(work, IncomingCall) else ()
@@ -606,10 +621,10 @@ class Callees:
         That is so if one of its procedures has no other callee, because new jobs would wait for the whole drain.
         """
         tables = self._ledger.tables
-        if session not in self._offers.joining_workers or tables.readable_by_members() < JOB_RUNS_SINCE:
+        if session not in self._registrations.joining_workers or tables.readable_by_members() < JOB_RUNS_SINCE:
             return False
         has_other_node = len({node_of(owner.name) for owner in tables.up}) > 1
-        return has_other_node and not all(map(self.has_substitute, self._offers.of(session)))
+        return has_other_node and not all(map(self.has_substitute, self._registrations.of(session)))
 
     def let_jobs_move(self, session: Session) -> None:
         """Report a worker's jobs as lost without interrupting them, unless it has other calls that a drain awaits."""

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.sessions.callee_record import DOUBT_S, CalleeRecord, Pace, ProcedureNorm, RunningCall
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
 # A local callee keeps up while a call takes at most this multiple of its time at the quickest callee, plus the margin.
@@ -81,7 +81,7 @@ class LocalPreference:
         return self._compare(row, local, now, local[0].owner)[1]
 
     def _compare(
-        self, row: Registration, callees: Sequence[Callee], now: float, own: Owner
+        self, row: Registration, callees: Sequence[Callee], now: float, own: Incarnation
     ) -> tuple[float, list[Callee]]:
         """Return the shortest expected duration, and the callees that have it."""
         least_s = math.inf

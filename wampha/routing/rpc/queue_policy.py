@@ -10,12 +10,12 @@ from wampha.routing.rpc.calls import is_overtaken
 from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.registrations import Offers
+from wampha.routing.rpc.registrations import LocalRegistrations
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.session import PendingCall
 from wampha.state.apply_registrations import SINGLE
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
 _PASSING: Final = (None, NotTaken.SUSPENDED, NotTaken.UNREACHABLE, NotTaken.FULL)  # an offer shows that these are over
@@ -24,12 +24,14 @@ _PASSING: Final = (None, NotTaken.SUSPENDED, NotTaken.UNREACHABLE, NotTaken.FULL
 class QueuePolicy:
     """The dealer's view of its callees' concurrency slots."""
 
-    def __init__(self, ports: Ports, rpc: CallParts, *, offers: Offers, callees: Callees, waits: WaitPolicy) -> None:
+    def __init__(
+        self, ports: Ports, rpc: CallParts, *, registrations: LocalRegistrations, callees: Callees, waits: WaitPolicy
+    ) -> None:
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._rpc: Final = rpc
-        self._offers: Final = offers
+        self._registrations: Final = registrations
         self._callees: Final = callees
         self._waits: Final = waits
 
@@ -51,7 +53,7 @@ class QueuePolicy:
             return True
         for callee in row.callees:
             reason = attempts.reason(callee)
-            has_left = reason is NotTaken.ABSENT and (row.id, callee.session) not in self._offers.active
+            has_left = reason is NotTaken.ABSENT and (row.id, callee.session) not in self._registrations.active
             if not (reason in _PASSING or has_left):
                 return False
         return bool(attempts.queueable(row.callees)) and not is_overtaken(pending, row, row.callees)
@@ -60,11 +62,11 @@ class QueuePolicy:
         """Return True if the callee is at its concurrency limit. For a remote callee, only this node's calls count."""
         if callee.owner != self._ledger.owner:
             return self._rpc.calls.load(callee) >= callee.concurrency
-        offer = self._offers.active.get((row.id, callee.session))
-        if offer is not None:
-            return offer.slots is not None and offer.slots.full
+        local = self._registrations.active.get((row.id, callee.session))
+        if local is not None:
+            return local.slots is not None and local.slots.full
         early = (calls.queue.values() for session, calls in self._callees.early.items() if session.id == callee.session)
-        return sum(call.offer.key.uri == row.procedure for call in next(early, ())) >= callee.concurrency
+        return sum(call.local.key.uri == row.procedure for call in next(early, ())) >= callee.concurrency
 
     def make_room(self, pending: PendingCall, row: Registration) -> bool:
         """Return True if the queue takes the call. If it is full, refuse a larger user's last call first (rule 390)."""
@@ -98,12 +100,12 @@ class QueuePolicy:
 
     def unused(self, row: Registration, callee: Callee) -> int:
         """Count the callee's free slots. For a remote callee, only this node's calls count."""
-        offer = self._offers.active.get((row.id, callee.session))
-        if offer and offer.slots:
-            return offer.slots.free + offer.slots.offered
+        local = self._registrations.active.get((row.id, callee.session))
+        if local and local.slots:
+            return local.slots.free + local.slots.offered
         return max(0, callee.concurrency - self._rpc.calls.load(callee))
 
-    def undecided_node(self, pending: PendingCall, row: Registration) -> Owner | None:
+    def undecided_node(self, pending: PendingCall, row: Registration) -> Incarnation | None:
         """Return the node that is likely to refuse the caller's previous call, which this one should not overtake.
 
         That is so for a callee with a single slot, and for one that its node has recently reported as full.
@@ -114,7 +116,7 @@ class QueuePolicy:
             return None
         return callee.owner if callee.concurrency <= max(1, self._rpc.away_callees.long_calls(row, callee)) else None
 
-    def awaited_nodes(self, row: Registration, returning: Owner | None) -> Iterable[Owner]:
+    def awaited_nodes(self, row: Registration, returning: Incarnation | None) -> Iterable[Incarnation]:
         """Return the nodes for which the queue pauses if the node `returning` may refuse calls: all that may do so.
 
         With `first` or `last`, it awaits the offers of all nodes, so that the policy can choose among them.

@@ -13,7 +13,7 @@ from typing import Final
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Clock
 from wampha.routing.rpc.invocations import Callees
-from wampha.routing.rpc.registrations import Offer, Offers
+from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
 from wampha.routing.sessions.session import BaseCall, Session
 
 SHORT_S: Final = 2.0  # a call that runs longer is *long*; the last calls of a drain get this time
@@ -46,13 +46,15 @@ class RunningCalls:
 class Retirement:
     """The state of one callee's drain. The drain calls `keep` or `keeps_all` several times a second."""
 
-    def __init__(self, clock: Clock, session: Session, *, offers: Offers, callees: Callees, deadline: float) -> None:
+    def __init__(
+        self, clock: Clock, session: Session, *, registrations: LocalRegistrations, callees: Callees, deadline: float
+    ) -> None:
         """`deadline` is the time at which the drain stops waiting for the session's calls."""
         self._kept: set[int] = set()  # registration ids; new calls of these do not prolong the drain
         self._slow: Final[set[int]] = set()  # the ids of the registrations that have had a long call
         self._clock: Final = clock
         self._session: Final = session
-        self._offers: Final = offers
+        self._registrations: Final = registrations
         self._callees: Final = callees
         self._calls: Final = RunningCalls(clock, session)
         self._keeps_until = deadline - SHORT_S
@@ -107,7 +109,7 @@ class Retirement:
         return self._has_awaited(running)
 
     def _has_awaited(self, running: list[BaseCall]) -> bool:
-        return self._session in self._offers.busy or any(map(self._is_awaited, running))
+        return self._session in self._registrations.busy or any(map(self._is_awaited, running))
 
     def _is_awaited(self, call: BaseCall) -> bool:
         if call.registration not in self._kept or not self._calls.is_new(call):
@@ -116,15 +118,15 @@ class Retirement:
 
     def _shows_slow_procedure(self, call: BaseCall, is_whole: bool) -> bool:
         """Return True if the next calls of this call's registration should wait for the successor."""
-        offer = self._offers.active.get((call.registration, self._session.id))
-        if offer is None or not self._calls.is_long(call) or self._offers.is_auth_procedure(offer):
+        local = self._registrations.active.get((call.registration, self._session.id))
+        if local is None or not self._calls.is_long(call) or self._registrations.is_auth_procedure(local):
             return False  # a login cannot wait for the end of a drain
-        affects_others = is_whole or offer.key.match != EXACT  # one old call says little about other procedures
-        return self._calls.is_new(call) or _is_full(offer) or not affects_others
+        affects_others = is_whole or local.key.match != EXACT  # one old call says little about other procedures
+        return self._calls.is_new(call) or _is_full(local) or not affects_others
 
     def _irreplaceable(self) -> set[int]:
-        return {offer.id for offer in self._offers.of(self._session) if not self._callees.has_substitute(offer)}
+        return {local.id for local in self._registrations.of(self._session) if not self._callees.has_substitute(local)}
 
 
-def _is_full(offer: Offer) -> bool:
-    return offer.slots is not None and offer.slots.full
+def _is_full(local: LocalRegistration) -> bool:
+    return local.slots is not None and local.slots.full

@@ -81,7 +81,7 @@ class Rights(Protocol):
         """
 
     @property
-    def edition(self) -> object:
+    def version(self) -> object:
         """An object that is replaced whenever the answers to `ask_ahead` are discarded."""
 
     def may_receive(self, topic: str) -> bool:
@@ -102,7 +102,7 @@ class Permissions:
     __slots__ = ("_any_pattern", "_by_pattern", "_depth", "_everywhere", "_filtered", "_index", "_role", "_verdicts")
 
     is_waiting = False
-    edition = None
+    version = None
 
     def __init__(
         self, permissions: Iterable[Permission], *, role: str = "", filtered: bool = False, any_pattern: bool = False

@@ -12,7 +12,7 @@ from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.store_settings import EventLimit, Pattern, QueueRule, Section
-from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class RealmRules:
     timeout_unit_s: float | None = 0.001  # None: the unit that the client's library uses
     undeclared: Undeclared = Undeclared.REFUSED
     call_queue_max: int = 0  # calls that may queue for a callee with limited `concurrency`
-    histories: tuple[Ring, ...] = ()  # the topics that have an event history
+    histories: tuple[HistorySpec, ...] = ()  # the topics that have an event history
     event_limits: tuple[EventLimit, ...] = ()
     history_as_list: bool = False  # return histories in Crossbar's format
     sessions_like_crossbar: bool = False  # `wamp.session.*` uses Crossbar's format
@@ -69,5 +69,5 @@ def sections_of(realms: Sequence[RealmRules], templates: Sequence[RealmTemplate]
 
 
 def _section(rules: RealmRules, pattern: Pattern | None) -> Section:
-    histories = tuple(map(ExtendedRing.of, rules.histories))
+    histories = tuple(map(ExtendedHistorySpec.of, rules.histories))
     return Section(rules.name, pattern, histories, rules.queues, rules.event_limits)

@@ -1,7 +1,7 @@
 """A node's one scheduler. It runs long work in short slices, so that no event-loop iteration is long (rule 210).
 
-A job is an iterator that yields after each small step. All jobs share one budget. So a thousand cheap requests at once
-are sliced like one expensive request, and so are a thousand sessions with a thousand subscriptions each.
+A task is an iterator that yields after each small step. All tasks share one budget. So a thousand cheap requests at
+once are sliced like one expensive request, and so are a thousand sessions with a thousand subscriptions each.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from wampha.state.disposal import DISPOSAL
 SLICE_S: Final = 0.01  # of work; the step that exceeds it is the last one before a pause
 _TURN_S: Final = 0.002  # a lane's part of a slice, before the next lane runs
 _PAUSE_MAX_S: Final = 0.02
-_SWEEP_JOBS: Final = 1000  # a lane drops its unwanted jobs each time its length reaches a multiple of this
+_SWEEP_TASKS: Final = 1000  # a lane drops its unwanted tasks each time its length reaches a multiple of this
 
 # A step may yield the seconds of work that it causes later. Sockets, for example, are written when the iteration ends.
 Steps = Iterator[float | None]
@@ -35,7 +35,7 @@ def in_steps(items: Iterable[_Item], handle: Callable[[_Item], int | None], size
     count = 0
     failure = None
     for item in items:
-        if count >= size:  # never after the last item, so that a short job ends in its first step
+        if count >= size:  # never after the last item, so that a short task ends in its first step
             count = 0
             yield None
         try:
@@ -47,12 +47,12 @@ def in_steps(items: Iterable[_Item], handle: Callable[[_Item], int | None], size
         raise failure
 
 
-class Job(NamedTuple):
+class Task(NamedTuple):
     steps: Steps
-    wanted: Callable[[], bool] = lambda: True  # the job is dropped once this returns False
+    wanted: Callable[[], bool] = lambda: True  # the task is dropped once this returns False
     failed: Callable[[], None] | None = None  # called instead of raising an exception of `steps`
     needs_lease: bool = True  # it answers clients (rule 1); otherwise it also outlives a fence, and runs during a stop
-    takes_turns: bool = False  # after each turn, it waits behind the other jobs of its lane
+    takes_turns: bool = False  # after each turn, it waits behind the other tasks of its lane
 
 
 class _Timers(Protocol):
@@ -66,89 +66,89 @@ class _Lease(Protocol):
 
 
 class Work(Part):
-    """A node's jobs. Those of one *lane* run one after the other, and the lanes take turns.
+    """A node's tasks. Those of one *lane* run one after the other, and the lanes take turns.
 
     A lane's name is any hashable value but None. Each lane gets the same share, so use one for each kind of work.
     """
 
     def __init__(self, clock: _Timers, ledger: _Lease) -> None:
-        self._lanes: Final[dict[Hashable, deque[Job]]] = {}  # name -> its jobs; the next lane to run comes first
+        self._lanes: Final[dict[Hashable, deque[Task]]] = {}  # name -> its tasks; the next lane to run comes first
         self._clock: Final = clock
         self._ledger: Final = ledger
         self._spent_s = 0.0  # of the current slice
-        self._measured_at = 0.0  # while a job runs, `_spent_s` includes the time up to here
+        self._measured_at = 0.0  # while a task runs, `_spent_s` includes the time up to here
         self._is_running = False
         self._pause_s: float | None = None  # set while a timer waits to start the next slice
 
     def __repr__(self) -> str:
-        return f"<Work jobs={sum(map(len, self._lanes.values()))}>"
+        return f"<Work tasks={sum(map(len, self._lanes.values()))}>"
 
     def __contains__(self, lane: Hashable) -> bool:
-        """Return True if the lane has a job that has not ended."""
+        """Return True if the lane has a task that has not ended."""
         return lane in self._lanes
 
-    def run(self, lane: Hashable, job: Job) -> None:
-        """Add a job to a lane. A short job ends before this returns, unless the lane is busy or the slice is used up.
+    def run(self, lane: Hashable, task: Task) -> None:
+        """Add a task to a lane. A short task ends before this returns, unless the lane is busy or the slice is used up.
 
-        No other lane runs during this call. A job that another job adds runs after the current step.
+        No other lane runs during this call. A task that another task adds runs after the current step.
         """
         try:
-            if self._add(lane, job) == 1 and not self._is_running:
+            if self._add(lane, task) == 1 and not self._is_running:
                 self._take_turn(lane, SLICE_S)
         finally:
             self._plan()
 
-    def run_later(self, lane: Hashable, job: Job) -> None:
-        """Add a job to a lane, but never start it during this call."""
-        self._add(lane, job)
+    def run_later(self, lane: Hashable, task: Task) -> None:
+        """Add a task to a lane, but never start it during this call."""
+        self._add(lane, task)
         self._plan()
 
     def begin(self, lane: Hashable, steps: Steps, *, takes_turns: bool = False) -> None:
         """Do the first step at once, and further steps while the slice lasts. Add the rest to a lane.
 
-        The job needs no lease. Its start overtakes the lane's jobs, and also works inside another job.
+        The task needs no lease. Its start overtakes the lane's tasks, and also works inside another task.
         """
-        job = Job(steps, needs_lease=False, takes_turns=takes_turns)
+        task = Task(steps, needs_lease=False, takes_turns=takes_turns)
         try:
-            if not self._advance(job, SLICE_S):
-                self._add(lane, job)
+            if not self._advance(task, SLICE_S):
+                self._add(lane, task)
         finally:
             self._plan()
 
     def call(self, lane: Hashable, callback: Callable[[], None]) -> None:
-        """Add a call to a lane, as a job that needs no lease and never starts during this call."""
-        self.run_later(lane, Job(in_steps([callback], lambda call: call()), needs_lease=False))
+        """Add a call to a lane, as a task that needs no lease and never starts during this call."""
+        self.run_later(lane, Task(in_steps([callback], lambda call: call()), needs_lease=False))
 
     def after(self, lane: Hashable, callback: Callable[[], None]) -> None:
-        """Call `callback` once the lane's present jobs have ended, which may be at once. This needs no lease."""
+        """Call `callback` once the lane's present tasks have ended, which may be at once. This needs no lease."""
         if lane in self._lanes:
             self.call(lane, callback)
         else:
             callback()
 
     def drop(self, lane: Hashable) -> None:
-        """Drop a lane's jobs."""
+        """Drop a lane's tasks."""
         self._lanes.pop(lane, deque()).clear()
 
     def resume(self) -> None:
-        """Run jobs until the slice is used up. Call this when the lease returns."""
+        """Run tasks until the slice is used up. Call this when the lease returns."""
         try:
             while not self._is_running and self._spent_s < SLICE_S and (lane := self._next_lane()) is not None:
                 self._take_turn(lane, min(self._spent_s + _TURN_S, SLICE_S))
-        finally:  # a bug in one job must not stop the others
+        finally:  # a bug in one task must not stop the others
             self._plan()
 
     def ticked(self) -> None:
-        """Start to free the tables that were dropped, and continue the jobs that waited for the lease."""
+        """Start to free the tables that were dropped, and continue the tasks that waited for the lease."""
         if DISPOSAL and DISPOSAL not in self:
-            self._add(DISPOSAL, Job(DISPOSAL.steps(), needs_lease=False))
+            self._add(DISPOSAL, Task(DISPOSAL.steps(), needs_lease=False))
         self._plan()
 
     def reset(self) -> None:
-        """Drop the jobs that need the lease. Called when the cluster has declared this node dead, and at shutdown."""
-        for lane, jobs in list(self._lanes.items()):
-            kept = [job for job in jobs if not job.needs_lease]
-            if len(kept) < len(jobs):
+        """Drop the tasks that need the lease. Called when the cluster has declared this node dead, and at shutdown."""
+        for lane, tasks in list(self._lanes.items()):
+            kept = [task for task in tasks if not task.needs_lease]
+            if len(kept) < len(tasks):
                 self.drop(lane)
                 if kept:
                     self._lanes[lane] = deque(kept)
@@ -156,22 +156,22 @@ class Work(Part):
 
     stop = reset
 
-    def _add(self, lane: Hashable, job: Job) -> int:
-        """Append a job to a lane, and return the lane's length."""
-        jobs = self._lanes.setdefault(lane, deque())
-        if jobs and not (len(jobs) + 1) % _SWEEP_JOBS and not self._is_running:
-            jobs = self._lanes[lane] = deque(each for each in jobs if each.wanted())
-        jobs.append(job)
-        return len(jobs)
+    def _add(self, lane: Hashable, task: Task) -> int:
+        """Append a task to a lane, and return the lane's length."""
+        tasks = self._lanes.setdefault(lane, deque())
+        if tasks and not (len(tasks) + 1) % _SWEEP_TASKS and not self._is_running:
+            tasks = self._lanes[lane] = deque(each for each in tasks if each.wanted())
+        tasks.append(task)
+        return len(tasks)
 
-    def _may_run(self, job: Job) -> bool:
-        return not job.needs_lease or self._ledger.serving()
+    def _may_run(self, task: Task) -> bool:
+        return not task.needs_lease or self._ledger.serving()
 
     def _next_lane(self) -> Hashable | None:
-        return next((lane for lane, jobs in self._lanes.items() if self._may_run(jobs[0])), None)
+        return next((lane for lane, tasks in self._lanes.items() if self._may_run(tasks[0])), None)
 
     def _plan(self) -> None:
-        """Set the timer for the next slice, if there are jobs for it, or if this slice has been used noticeably."""
+        """Set the timer for the next slice, if there are tasks for it, or if this slice has been used noticeably."""
         if self._pause_s is not None or self._is_running:
             return
         if self._spent_s >= _TURN_S or self._next_lane() is not None:
@@ -186,35 +186,35 @@ class Work(Part):
         self.resume()
 
     def _take_turn(self, lane: Hashable, until_s: float) -> None:
-        """Run a lane's jobs until `until_s` of the slice are spent. The lane then waits behind the others."""
-        jobs = self._lanes[lane] = self._lanes.pop(lane)
-        while jobs and self._spent_s < until_s and self._may_run(jobs[0]):
+        """Run a lane's tasks until `until_s` of the slice are spent. The lane then waits behind the others."""
+        tasks = self._lanes[lane] = self._lanes.pop(lane)
+        while tasks and self._spent_s < until_s and self._may_run(tasks[0]):
             has_ended = True
             try:
-                has_ended = self._advance(jobs[0], until_s)
+                has_ended = self._advance(tasks[0], until_s)
             finally:
-                if has_ended and jobs:  # the job may have dropped its own lane
-                    jobs.popleft()
-                    if not jobs:
+                if has_ended and tasks:  # the task may have dropped its own lane
+                    tasks.popleft()
+                    if not tasks:
                         del self._lanes[lane]
-                elif jobs and jobs[0].takes_turns:
-                    jobs.rotate(-1)
+                elif tasks and tasks[0].takes_turns:
+                    tasks.rotate(-1)
 
-    def _advance(self, job: Job, until_s: float) -> bool:
-        """Run at least one step of a job, and stop once `until_s` of the slice are spent. Return True if it ended."""
+    def _advance(self, task: Task, until_s: float) -> bool:
+        """Run at least one step of a task, and stop once `until_s` of the slice are spent. Return True if it ended."""
         was_running = self._is_running
         self._is_running = True
         if not was_running:
             self._measured_at = self._clock.now()
         try:
-            if job.wanted():
-                for cost_s in job.steps:
+            if task.wanted():
+                for cost_s in task.steps:
                     if self._spend(cost_s) >= until_s:
                         return False
         except Exception:
-            if job.failed is None:
+            if task.failed is None:
                 raise
-            job.failed()
+            task.failed()
         finally:
             self._is_running = was_running
             self._spend(None)

@@ -20,7 +20,7 @@ from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 _Round = dict[tuple[Session, str], Step]  # (session, kind) -> the step that its later messages wait for
 
@@ -32,7 +32,7 @@ class EventsPublished(AtIndex, frozen=True, tag="EventsPublished"):
 class MetaEventQueue(Protocol):
     """The `MetaApis` methods that `Announcements` needs."""
 
-    def subscriber_nodes(self, realm: str) -> Iterable[Owner]: ...
+    def subscriber_nodes(self, realm: str) -> Iterable[Incarnation]: ...
 
     def after_queued_events(self, callback: Callable[[], None]) -> None: ...
 

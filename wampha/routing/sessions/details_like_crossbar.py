@@ -11,7 +11,7 @@ from wampha.auth.steps import Grant, LoginRequest, portable_authextra
 from wampha.messages.model import Options, TextMap
 from wampha.names.peer import ClientAddress
 from wampha.names.workers import node_of, number_of
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.session_table import SessionRow
 
 _AUTHEXTRA: Final = "authextra"
@@ -25,14 +25,14 @@ _ABOVE_PROCESS_IDS: Final = 2**22
 _FAKE_PROCESS_IDS: Final = 2**30
 
 
-def welcome_authextra(authextra: Options, owner: Owner, peer: ClientAddress) -> Options:
+def welcome_authextra(authextra: Options, owner: Incarnation, peer: ClientAddress) -> Options:
     """Add the node's identity and the client's address to WELCOME's `authextra`."""
     added = TextMap(_router(owner), x_cb_peer=peer.endpoint)
     return {**authextra, **added} if authextra else added
 
 
 @lru_cache(maxsize=1)
-def _router(owner: Owner) -> Options:
+def _router(owner: Incarnation) -> Options:
     return {
         "x_cb_node": node_of(owner.name),
         "x_cb_worker": f"worker{number_of(owner.name):03}",

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from wampha.errors import ProcedureAlreadyExists, ProtocolViolation, Unavailable, WampError
-from wampha.messages.model import Call, Error, Options, Publish, Register, Subscribe, Uncarried
+from wampha.messages.model import Call, Error, InvalidPayload, Options, Publish, Register, Subscribe
 from wampha.messages.payload import NOTHING, Payload
 from wampha.names.uri import EXACT, OPEN_PROCEDURES, UriRules, check_match, check_not_reserved
 from wampha.routing.order import kinds
@@ -65,7 +65,7 @@ class MessageStep(Step):
         self._session: Final = session
         self._message = message  # None for a started SUBSCRIBE or REGISTER, which the session's limits count
         self._in_turn_only = False
-        self._asked_in: object = None  # the edition of the session's permissions at `ask_ahead`
+        self._asked_in: object = None  # the version of the session's permissions at `ask_ahead`
 
     def run(self) -> None:
         try:
@@ -86,14 +86,14 @@ class MessageStep(Step):
         message = self._message
         if message is None:
             return 0
-        message = message.message if type(message) is Uncarried else message
+        message = message.message if type(message) is InvalidPayload else message
         options = getattr(message, _OPTIONS.get(type(message), "options"), None)
         payload = getattr(message, "payload", NOTHING)
         return weight_of(getattr(message, _URIS.get(type(message), "topic"), ""), options, payload)
 
     def ask_ahead(self) -> bool:
         message, rights = self._message, self._session.permissions
-        if self._asked_in is rights.edition or (action := _ACTIONS.get(type(message))) is None:
+        if self._asked_in is rights.version or (action := _ACTIONS.get(type(message))) is None:
             return True
         with suppress(WampError):  # the message is refused in its turn
             uri, options = getattr(message, _URIS.get(type(message), "topic")), message.options
@@ -105,7 +105,7 @@ class MessageStep(Step):
                 check_not_reserved(uri)
             if not rights.ask_ahead(action, match, uri, options):
                 return False
-        self._asked_in = rights.edition
+        self._asked_in = rights.version
         return True
 
     def starts_past(self) -> Kinds | None:

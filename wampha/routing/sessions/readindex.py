@@ -23,7 +23,7 @@ from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 Read = Callable[[tuple[str, ...]], None]  # gets the names of the nodes whose changes may be missing
 
@@ -37,8 +37,8 @@ class _Round:
     """A round of requests for every node's log index, and the reads of the tables that wait for the answers."""
 
     readers: list[Read]
-    asked: set[Owner] = attrs.Factory(set)
-    indexes: dict[Owner, int] = attrs.Factory(dict)
+    asked: set[Incarnation] = attrs.Factory(set)
+    indexes: dict[Incarnation, int] = attrs.Factory(dict)
     missing: dict[str, None] = attrs.Factory(dict)
     timer: StallTolerantTimer | None = None  # limits the wait for this node's log
 

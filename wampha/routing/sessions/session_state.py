@@ -32,7 +32,7 @@ from wampha.messages.model import (
     Unsubscribed,
 )
 from wampha.routing.cluster_queries import Question
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.session_updates import Evidence
 
 
@@ -42,7 +42,7 @@ class TakeSession(Question, frozen=True, tag="TakeSession"):
     realm: str
     session: int
     digest: bytes  # of its token
-    taker: Owner
+    taker: Incarnation
 
 
 class CutSession(Question, frozen=True, tag="CutSession"):
@@ -76,7 +76,7 @@ class Followed(msgspec.Struct, frozen=True, array_like=True):
     point: int  # log index up to which it has received retained events; 0 if it asked for none
 
 
-class Offered(msgspec.Struct, frozen=True, array_like=True):
+class MovingRegistration(msgspec.Struct, frozen=True, array_like=True):
     """A registration of a migrating session."""
 
     match: str
@@ -93,7 +93,7 @@ class SessionState(msgspec.Struct, frozen=True, array_like=True):
 
     grant: PortableGrant
     subscriptions: list[Followed]
-    registrations: list[Offered]
+    registrations: list[MovingRegistration]
     invoked: int  # the id of the last INVOCATION that was sent
     sent: int  # messages since the token was issued
     dropped: int  # events dropped since then
@@ -107,7 +107,7 @@ class TakeSessionAnswer(msgspec.Struct, frozen=True, array_like=True):
     """
 
     session_state: SessionState | None = None
-    elsewhere: Owner | None = None  # the node that the session has migrated to
+    elsewhere: Incarnation | None = None  # the node that the session has migrated to
     busy: bool = False  # the session is migrating, or the node does not serve
     finishing: bool = False  # with `busy`: its earlier messages or calls are not done yet, so ask again soon
 

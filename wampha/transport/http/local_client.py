@@ -14,7 +14,7 @@ from autobahn.wamp.role import RoleCallerFeatures, RolePublisherFeatures
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.errors import RetryLater
-from wampha.messages.model import Abort, Cancel, Error, Goodbye, Published, Result, Subscribed, Uncarried
+from wampha.messages.model import Abort, Cancel, Error, Goodbye, InvalidPayload, Published, Result, Subscribed
 from wampha.names.peer import ClientAddress
 from wampha.routing.ports import Clock
 from wampha.routing.sessions.end_reasons import Ending, EndReason
@@ -74,7 +74,7 @@ class LocalClient(Unconnected):
             # Without a reason, the lease expired after the caller checked it. The session opens when the lease returns.
             on_reply(self.ended or self.SUSPENDED)
             return
-        request = message.message.request if isinstance(message, Uncarried) else message.request
+        request = message.message.request if isinstance(message, InvalidPayload) else message.request
         self._pending[request] = on_reply
         try:
             self._handler.receive(message)

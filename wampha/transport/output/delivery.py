@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from wampha.errors import WamphaError
 from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import Backpressure, Reactor
 from wampha.transport.output.frames import FrameGroup
@@ -29,10 +29,10 @@ class DataLinks(Protocol):
     """The data links to other nodes (`cluster.links.Links`)."""
 
     @property
-    def forward(self) -> Callable[[Owner, Relayed], bool]: ...
+    def forward(self) -> Callable[[Incarnation, Relayed], bool]: ...
 
     @property
-    def behind(self) -> Collection[Owner]:
+    def behind(self) -> Collection[Incarnation]:
         """Return the self-updating set of nodes with long send queues. Call `Delivery.unblock` when one leaves it."""
 
 
@@ -50,23 +50,23 @@ class Delivery:
         self.backpressure: Final = Backpressure(counters)
         self.pause_source: Final = self.write_batcher.pause_source
         self.reached: Final = self.write_batcher.reached
-        self._notify: Callable[[Owner, Relayed], None] | None = None
+        self._notify: Callable[[Incarnation, Relayed], None] | None = None
         self.use_links(links)
         self._counters: Final = counters
         self._problem: Exception = WamphaError()  # the latest framing error
 
     def use_links(self, links: DataLinks | None) -> None:
         """Forward messages over `links` from now on. Without links, `forward` returns False."""
-        self._forward: Callable[[Owner, Relayed], bool] = links.forward if links else lambda *_: False
+        self._forward: Callable[[Incarnation, Relayed], bool] = links.forward if links else lambda *_: False
         self.behind = links.behind if links else ()
         self.before_forward(self._notify)
 
-    def before_forward(self, notify: Callable[[Owner, Relayed], None] | None) -> None:
+    def before_forward(self, notify: Callable[[Incarnation, Relayed], None] | None) -> None:
         """Call `notify` before each `forward`, until this is called with None. Without it, `forward` costs no call."""
         self._notify = notify
         self.forward = self._forward if notify is None else self._notify_and_forward
 
-    def _notify_and_forward(self, owner: Owner, relayed: Relayed) -> bool:
+    def _notify_and_forward(self, owner: Incarnation, relayed: Relayed) -> bool:
         if self._notify is not None:
             self._notify(owner, relayed)
         return self._forward(owner, relayed)

@@ -15,7 +15,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.config.paths import BridgePath
 from wampha.errors import ProtocolViolation, RetryLater
 from wampha.messages import trace_context
-from wampha.messages.model import Call, Error, Publish, Uncarried
+from wampha.messages.model import Call, Error, InvalidPayload, Publish
 from wampha.messages.payload import Family, Payload, Transcoder, Untranscodable
 from wampha.messages.serializers import JsonSerializer
 from wampha.messages.writing import JsonWriter
@@ -108,7 +108,7 @@ class Bridge(JsonPost):
         for exchange in self._exchanges:
             self.service.clock.call_later(0, exchange.try_send)
 
-    def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | Uncarried:
+    def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | InvalidPayload:
         """Build the WAMP message for a request body. Raises Refused if the body is invalid."""
         try:
             document = _decode(body)
@@ -139,7 +139,7 @@ class Bridge(JsonPost):
 
     def compose(
         self, request_id: int, uri: str, options: Mapping[str, Any], args: bytes, kwargs: bytes = b""
-    ) -> Publish | Call | Uncarried:
+    ) -> Publish | Call | InvalidPayload:
         """Build a PUBLISH or CALL as JSON and parse it, so that the limits and rules for WebSocket clients apply."""
         header = msgspec.json.encode([self.CODE, request_id, options, uri])[:-1]
         payload = []
@@ -148,10 +148,10 @@ class Bridge(JsonPost):
         if kwargs:
             payload.append(kwargs)
         try:
-            message: Publish | Call | Uncarried = self._serializer.parse(b",".join([header, *payload]) + b"]")
+            message: Publish | Call | InvalidPayload = self._serializer.parse(b",".join([header, *payload]) + b"]")
         except ProtocolViolation as violation:
             raise Refused(HTTPStatus.BAD_REQUEST, f"{violation}.") from None
-        if isinstance(message, Uncarried) and message.wrong_argument:
+        if isinstance(message, InvalidPayload) and message.wrong_argument:
             raise Refused(HTTPStatus.BAD_REQUEST, message.error.message)
         return message
 
@@ -172,7 +172,9 @@ class Exchange:
 
     blocked = False  # set by `Backpressure` while the message waits
 
-    def __init__(self, bridge: Bridge, message: Publish | Call | Uncarried, request_id: int, http_request: Any) -> None:
+    def __init__(
+        self, bridge: Bridge, message: Publish | Call | InvalidPayload, request_id: int, http_request: Any
+    ) -> None:
         """`bridge.complete` is called once, in a later event-loop iteration, unless `end` is called first."""
         self.http_request: Final = http_request
         self._bridge: Final = bridge

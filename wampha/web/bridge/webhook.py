@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from wampha.config.paths import WebhookPath
-from wampha.messages.model import Call, Publish, Published, Uncarried
+from wampha.messages.model import Call, InvalidPayload, Publish, Published
 from wampha.transport.http.local_client import Reply
 from wampha.web.bridge.json_post import is_from_browser
 from wampha.web.bridge.publisher import Publisher
@@ -29,7 +29,7 @@ class Webhook(Publisher):
         if is_from_browser(request):
             super().check_content_type(request)
 
-    def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | Uncarried:
+    def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | InvalidPayload:
         """Check the GitHub signature, if configured, and build the PUBLISH. The body cannot set topic or options."""
         if self.settings.github_secret is not None:
             _check_github(request, self.settings.github_secret.encode(), body)

@@ -20,7 +20,7 @@ from wampha.routing.pubsub.erasures import Target
 from wampha.routing.pubsub.retention import details_of
 from wampha.routing.rules.permissions import Permissions
 from wampha.state import apply_testaments
-from wampha.state.commands import InboxKeep, Ring, UseInboxes, decode
+from wampha.state.commands import HistorySpec, InboxStoreBatch, UseInboxes, decode
 from wampha.state.inbox_requests import Filter, InboxLimits
 from wampha.state.inbox_table import Inbox
 
@@ -78,7 +78,11 @@ def test_only_events_for_an_inbox_take_the_log_and_only_after_a_first_inbox(flee
     fleet.run()
     assert max(entry[0] for entry in fleet.log.entries) < 5
     fleet.open("b", "d", "dev.cmd")
-    assert [type(decode(entry)) for entry in fleet.log.entries if entry[0] == 5] == [UseInboxes, InboxKeep, InboxKeep]
+    assert [type(decode(entry)) for entry in fleet.log.entries if entry[0] == 5] == [
+        UseInboxes,
+        InboxStoreBatch,
+        InboxStoreBatch,
+    ]
     length = len(fleet.log.entries)
     post(publisher, 2, "dev.other")
     fleet.run()
@@ -86,7 +90,7 @@ def test_only_events_for_an_inbox_take_the_log_and_only_after_a_first_inbox(flee
 
 
 def test_a_stored_event_also_enters_inboxes_and_a_refused_one_does_not() -> None:
-    fleet = Fleet(histories=[Ring("prefix", "dev.", 10, 10_000)])
+    fleet = Fleet(histories=[HistorySpec("prefix", "dev.", 10, 10_000)])
     for node in fleet.nodes.values():
         object.__setattr__(node.router.stores.limits, "retained_topics_max", 1)
     holder, publisher = fleet.open("b", "d", "dev.#"), fleet["a"].join()
@@ -347,8 +351,8 @@ def test_no_request_exceeds_a_log_entry(fleet: Fleet) -> None:
 
 def test_many_small_filters_share_a_request_because_each_request_copies_all_filters(fleet: Fleet) -> None:
     holder = fleet.open("b", "d", *(f"dev.{number}" for number in range(1000)))
-    batches = [each for each in map(decode, fleet.log.entries) if isinstance(each, InboxKeep)]
-    assert len(holder.held.filters) == 1000 and sum(len(each.wishes) for each in batches) < 5
+    batches = [each for each in map(decode, fleet.log.entries) if isinstance(each, InboxStoreBatch)]
+    assert len(holder.held.filters) == 1000 and sum(len(each.requests) for each in batches) < 5
 
 
 @pytest.mark.parametrize(("count", "queued_bytes"), [(50_000, 0), (1500, LIMITS.inbox_bytes_max)])
@@ -363,7 +367,7 @@ def test_a_batch_ends_at_the_limit_of_references_and_sooner_for_full_queues(
     for number in range(5):
         post(publisher, number)
     fleet["a"].clock.advance(0)
-    assert [len(each.wishes) for each, _ in fleet["a"].ledger.queue if isinstance(each, InboxKeep)] == [2]
+    assert [len(each.requests) for each, _ in fleet["a"].ledger.queue if isinstance(each, InboxStoreBatch)] == [2]
 
 
 @pytest.mark.limit("_AHEAD_BYTES_MAX")  # inboxes: the next batch waits for the slowest node

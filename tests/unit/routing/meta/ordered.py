@@ -11,22 +11,22 @@ from wampha.messages.model import Error, Published, Result
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 
 RESUME, POSITION = "wampha.history.resume", "wampha.history.position"
-DOCS = ExtendedRing("prefix", "doc.", 100, 10**6, ordered=True)
-PLAIN = Ring("prefix", "log.", 100, 10**6)
+DOCS = ExtendedHistorySpec("prefix", "doc.", 100, 10**6, ordered=True)
+PLAIN = HistorySpec("prefix", "log.", 100, 10**6)
 
 
-def docs(**changes: Any) -> ExtendedRing:
+def docs(**changes: Any) -> ExtendedHistorySpec:
     return msgspec.structs.replace(DOCS, **changes)
 
 
 class Place:
     """A publisher on node a, and a subscriber on node b."""
 
-    def __init__(self, *rings: Ring, **options: Any) -> None:
-        self.cluster = Cluster("a", "b", histories=rings or (DOCS, PLAIN), **options)
+    def __init__(self, *specs: HistorySpec, **options: Any) -> None:
+        self.cluster = Cluster("a", "b", histories=specs or (DOCS, PLAIN), **options)
         self.run()
         self.publisher, self.client = self.cluster["a"].join(), self.cluster["b"].join()
 
@@ -36,8 +36,8 @@ class Place:
                 node.tick(seconds)
             self.cluster.settle()
 
-    def configure(self, name: str, *rings: Ring) -> None:
-        self.cluster[name].router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL])}, histories=rings)])
+    def configure(self, name: str, *specs: HistorySpec) -> None:
+        self.cluster[name].router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL])}, histories=specs)])
         self.run()
 
     def publish(self, value: Any, topic: str = "doc.1", peer: Peer | None = None, **options: Any) -> Any:

@@ -14,7 +14,7 @@ from wampha.routing.pubsub.erasures import Target
 from wampha.routing.realms.expiry import HistoryExpiry
 from wampha.routing.realms.history_limits import Ages, count_deletions
 from wampha.routing.store_settings import Section
-from wampha.state.commands import ExtendedRing, Ring
+from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.stored_event import weight
 
 MINUTE = {"age_ms": 60_000}
@@ -35,13 +35,13 @@ class Filled(Place):
         self.archive = self.leader.ledger.tables.kept.archives["realm1"]
         self.history = self.archive.histories["prefix", "doc."]
 
-    def change(self, *rings: Ring) -> None:
+    def change(self, *specs: HistorySpec) -> None:
         for name in "ab":
-            self.configure(name, *rings)
+            self.configure(name, *specs)
         self.run(3, 0.5)
 
-    def predicted(self, *rings: Ring, alone: bool = True) -> int:
-        sections = (Section("realm1", None, tuple(map(ExtendedRing.of, rings)), ()),)
+    def predicted(self, *specs: HistorySpec, alone: bool = True) -> int:
+        sections = (Section("realm1", None, tuple(map(ExtendedHistorySpec.of, specs)), ()),)
         future = self.leader.router.stores.preview(sections, alone=alone)
         return sum(count_deletions(self.archive, future.of("realm1"), self.leader.ledger.time))
 
@@ -59,7 +59,7 @@ class Filled(Place):
 
 
 @pytest.mark.parametrize(
-    ("rings", "deleted"),
+    ("specs", "deleted"),
     [
         ([docs(topic="do", **MINUTE)], 3),
         ([docs(topic="doc.eu.", **MINUTE)], 3),
@@ -70,9 +70,9 @@ class Filled(Place):
     ],
     ids=["widened", "narrowed", "other match", "removed", "one has no age", "one has a longer age"],
 )
-def test_a_former_history_follows_the_longest_matching_age(rings: list[Ring], deleted: int) -> None:
+def test_a_former_history_follows_the_longest_matching_age(specs: list[HistorySpec], deleted: int) -> None:
     place = Filled(["doc.eu.1"] * 3, **MINUTE)
-    place.change(*rings)
+    place.change(*specs)
     place.run(5, 10)
     assert len(place.history.events) == 3
     place.run(10, 1)
@@ -92,7 +92,7 @@ def test_a_former_history_follows_the_longest_matching_age(rings: list[Ring], de
     ids=["widened", "narrowed", "removed"],
 )
 def test_one_file_expires_no_event_that_another_keeps_under_a_former_pattern(
-    current: Ring, other: Ring, outdated: str
+    current: HistorySpec, other: HistorySpec, outdated: str
 ) -> None:
     place = Filled(["doc.eu.1"] * 3, **MINUTE)
     place.change(current)
@@ -110,7 +110,7 @@ def test_one_file_expires_no_event_that_another_keeps_under_a_former_pattern(
 
 
 @pytest.mark.parametrize("other", [docs(topic="other."), docs(topic="doc.us."), docs(topic="do", age_ms=70_000)])
-def test_a_history_that_one_file_lacks_still_expires(other: Ring) -> None:
+def test_a_history_that_one_file_lacks_still_expires(other: HistorySpec) -> None:
     place = Filled(["doc.eu.1"] * 3, **MINUTE)
     place.configure("b", other)
     place.run(9, 10)

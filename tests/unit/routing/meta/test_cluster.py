@@ -7,7 +7,7 @@ from typing import Any
 from tests.support.core import Cluster, Node
 from wampha.messages.model import Event
 from wampha.names.workers import socket_address
-from wampha.state.commands import VERSION, Down, Leave, Owner, Up
+from wampha.state.commands import VERSION, Down, Incarnation, Leave, Up
 
 UP, DOWN = "wampha.cluster.on_node_up", "wampha.cluster.on_node_down"
 
@@ -35,8 +35,8 @@ def test_every_node_gives_the_same_list_of_nodes(cluster: Cluster) -> None:
 
 def test_workers_appear_as_one_node_with_the_address_of_the_first() -> None:
     cluster = Cluster("a", "worker-2.b")
-    cluster.log.append(Up(Owner("b", 6), (), "127.0.0.1:6", "0", VERSION))
-    cluster.log.append(Up(Owner("worker-2.c", 7), (), socket_address(2), "0", VERSION))
+    cluster.log.append(Up(Incarnation("b", 6), (), "127.0.0.1:6", "0", VERSION))
+    cluster.log.append(Up(Incarnation("worker-2.c", 7), (), socket_address(2), "0", VERSION))
     cluster.settle()
     (nodes,) = answer(cluster, "a", "wampha.cluster.nodes").args()
     assert [(node["name"], node["address"]) for node in nodes] == [
@@ -97,12 +97,12 @@ def test_workers_join_and_leave_as_one_node_and_a_restart_publishes_down_and_up(
         watcher.subscribe(topic)
         cluster.settle()
     watcher.take()
-    younger = Owner("b", 6)
+    younger = Incarnation("b", 6)
     cluster.log.append(Down(cluster["b"].owner, 1))
     cluster.log.append(Up(younger, (), "x:1", "0", VERSION))
     cluster.log.append(Down(younger, 1))
     cluster.log.append(Down(cluster["worker-2.b"].owner, 1))
-    cluster.log.append(Up(Owner("c", 7), (cluster["c"].owner.incarnation,), "x:2", "0", VERSION))
+    cluster.log.append(Up(Incarnation("c", 7), (cluster["c"].owner.incarnation,), "x:2", "0", VERSION))
     cluster["a"].ledger.apply()
     told = [(event.payload.args(), event.payload.kwargs().get("reason")) for event in watcher.take()]
     assert told == [(["b"], "down"), (["c"], "succeeded"), (["c"], None)]

@@ -17,19 +17,19 @@ from wampha.routing.meta.history_search import Search
 from wampha.routing.rules.permissions import ACTIONS, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import Down, Ring
+from wampha.state.commands import Down, HistorySpec
 from wampha.state.stored_event import StoredEvent
 
 GET_EVENTS = "wamp.subscription.get_events"
-LOG = Ring("prefix", "com.log", 100, 10**6)
+LOG = HistorySpec("prefix", "com.log", 100, 10**6)
 ALL = Permission("", "prefix", frozenset(ACTIONS))
 
 
 class Place:
     """A publisher on node a, and a caller on a or b."""
 
-    def __init__(self, asked_on: str, *rings: Ring, **options: Any) -> None:
-        self.cluster = Cluster("a", "b", histories=rings or (LOG,), **options)
+    def __init__(self, asked_on: str, *specs: HistorySpec, **options: Any) -> None:
+        self.cluster = Cluster("a", "b", histories=specs or (LOG,), **options)
         self.publisher = self.cluster["a"].join()
         self.home = self.cluster[asked_on]
         self.asker = self.home.join()
@@ -114,7 +114,7 @@ def test_each_subscription_has_the_history_of_what_it_matches(place: Place) -> N
 
 
 def test_events_of_several_histories_come_once_and_in_order() -> None:
-    place = Place("b", LOG, Ring("exact", "com.log.auth", 2, 10**6), Ring("exact", "com.audit", 9, 10**6))
+    place = Place("b", LOG, HistorySpec("exact", "com.log.auth", 2, 10**6), HistorySpec("exact", "com.audit", 9, 10**6))
     for number in range(6):
         place.publish(number, topic="com.audit" if number % 2 else "com.log.auth")
     assert place.events(place.subscribed("com.", match="prefix")) == list(range(6))
@@ -122,15 +122,15 @@ def test_events_of_several_histories_come_once_and_in_order() -> None:
 
 
 def test_events_of_a_removed_history_are_hidden_unless_their_topic_still_has_a_history() -> None:
-    last, audit = Ring("exact", "com.log.auth", 1, 10**6), Ring("exact", "com.audit", 9, 10**6)
+    last, audit = HistorySpec("exact", "com.log.auth", 1, 10**6), HistorySpec("exact", "com.audit", 9, 10**6)
     place = Place("b", LOG, last, audit)
     place.publish(1, 2)
     place.publish(3, topic="com.audit")
     exact, prefix = place.subscribed(), place.subscribed("com.", match="prefix")
-    wider = Ring("prefix", "com.", 9, 10**6)
-    for rings, of_prefix in [((last,), [1, 2]), ((LOG, audit), [1, 2, 3]), ((wider,), [1, 2, 3])]:
+    wider = HistorySpec("prefix", "com.", 9, 10**6)
+    for specs, of_prefix in [((last,), [1, 2]), ((LOG, audit), [1, 2, 3]), ((wider,), [1, 2, 3])]:
         for node in place.cluster.nodes.values():
-            node.router.reconfigure([RealmRules("realm1", {"user": Permissions((ALL,))}, histories=rings)])
+            node.router.reconfigure([RealmRules("realm1", {"user": Permissions((ALL,))}, histories=specs)])
         place.cluster.settle()
         assert (place.events(exact), place.events(prefix)) == ([1, 2], of_prefix)
 
@@ -285,7 +285,7 @@ def test_retained_events_and_history_go_together(place: Place) -> None:
 
 
 def test_a_history_is_limited_in_events_and_the_oldest_go_first() -> None:
-    place = Place("b", Ring("prefix", "com.log", 3, 10**6))
+    place = Place("b", HistorySpec("prefix", "com.log", 3, 10**6))
     ids = place.publish(*range(5))
     subscription = place.subscribed()
     assert place.events(subscription) == [2, 3, 4]
@@ -294,7 +294,7 @@ def test_a_history_is_limited_in_events_and_the_oldest_go_first() -> None:
 
 
 def test_a_history_is_limited_in_bytes() -> None:
-    place = Place("b", Ring("prefix", "com.log", 100, 150_000))
+    place = Place("b", HistorySpec("prefix", "com.log", 100, 150_000))
     place.publish(*("x" * 60_000 for _ in range(5)))
     assert len(place.events(place.subscribed())) == 2
 
@@ -377,7 +377,7 @@ def test_a_realm_without_history_keeps_nothing() -> None:
 
 
 def test_a_long_history_is_checked_only_as_far_as_it_is_returned(monkeypatch: pytest.MonkeyPatch) -> None:
-    place = Place("a", Ring("prefix", "com.log", 1000, 10**6), limits=Limits(history_events_answered_max=20))
+    place = Place("a", HistorySpec("prefix", "com.log", 1000, 10**6), limits=Limits(history_events_answered_max=20))
     place.publish(*range(100))
     subscription = place.subscribed("com.log", match="prefix")
     judged = []

@@ -18,21 +18,21 @@ from wampha.routing.pubsub.erasures import Target
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state import apply_erasures
-from wampha.state.commands import Identity, Outcome, RememberCookie, Ring
+from wampha.state.commands import HistorySpec, Identity, Outcome, RememberCookie
 from wampha.state.cookie_table import BINDING
 from wampha.state.machine import Machine
 from wampha.state.tables import NodeRow
 
 DELETE = "wampha.history.delete"
 MEANT = Permission("wampha.", "prefix", frozenset({"call"}))
-RINGS = (Ring("prefix", "com.", 100, 10**6), Ring("wildcard", "..chat", 100, 10**6))
+SPECS = (HistorySpec("prefix", "com.", 100, 10**6), HistorySpec("wildcard", "..chat", 100, 10**6))
 
 
 class Place:
     """A publisher on node a, and an operator on node b."""
 
     def __init__(self, *permissions: Permission) -> None:
-        self.cluster = Cluster("a", "b", permissions=permissions or (ALL, MEANT), histories=RINGS)
+        self.cluster = Cluster("a", "b", permissions=permissions or (ALL, MEANT), histories=SPECS)
         self.node = self.cluster["b"]
         self.publisher, self.operator = self.cluster["a"].join(), self.node.join()
         for topic in ("com.ann.chat", "com.bob.chat", "com.ann.chat", "com.state"):

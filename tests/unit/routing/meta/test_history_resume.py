@@ -23,7 +23,16 @@ from wampha.routing.pubsub.event_keys import key_of
 from wampha.routing.realms import expiry
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
-from wampha.state.commands import VERSION, DeclareOrdered, ExtendedRing, Lead, Leave, Owner, Ring, Up
+from wampha.state.commands import (
+    VERSION,
+    DeclareOrdered,
+    ExtendedHistorySpec,
+    HistorySpec,
+    Incarnation,
+    Lead,
+    Leave,
+    Up,
+)
 from wampha.state.tables import Tables
 
 
@@ -86,9 +95,9 @@ def test_the_position_follows_all_earlier_events(place: Place) -> None:
     assert all(each.publication > position for each in messages[at + 1 :])
 
 
-@pytest.mark.parametrize("ring", [docs(events_max=5), docs(topic_events_max=5), docs(bytes_max=2000)])
-def test_only_a_topic_that_lost_events_has_missed_them(ring: ExtendedRing) -> None:
-    place = Place(ring)
+@pytest.mark.parametrize("spec", [docs(events_max=5), docs(topic_events_max=5), docs(bytes_max=2000)])
+def test_only_a_topic_that_lost_events_has_missed_them(spec: ExtendedHistorySpec) -> None:
+    place = Place(spec)
     busy, quiet, both = place.subscribed("doc.busy"), place.subscribed(), place.subscribed("doc.", match="prefix")
     place.publish("seen")
     start = place.ask(POSITION)
@@ -109,8 +118,8 @@ def test_a_busy_topic_does_not_displace_a_quiet_one_with_a_limit_per_topic() -> 
 
 
 @pytest.mark.limit("_EXCESS_MAX")
-@pytest.mark.parametrize("lowered", [Ring("prefix", "log.", 2, 10**6), Ring("prefix", "log.", 100, 700)])
-def test_a_much_lower_limit_takes_effect_in_steps(lowered: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("lowered", [HistorySpec("prefix", "log.", 2, 10**6), HistorySpec("prefix", "log.", 100, 700)])
+def test_a_much_lower_limit_takes_effect_in_steps(lowered: HistorySpec, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lowered_limits, "_EXCESS_MAX", 10)
     place, sizes = Place(PLAIN), []
     for number in range(30):
@@ -127,7 +136,7 @@ def test_a_much_lower_limit_takes_effect_in_steps(lowered: Ring, monkeypatch: py
 def test_a_quiet_history_expires_on_all_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(expiry, "DROPS_MAX", 2)
     monkeypatch.setattr(expiry, "_HISTORIES_MAX", 1)
-    place = Place(docs(age_ms=60_000), ExtendedRing("exact", "unordered", 9, 10**6, age_ms=60_000))
+    place = Place(docs(age_ms=60_000), ExtendedHistorySpec("exact", "unordered", 9, 10**6, age_ms=60_000))
     subscription, start = place.subscribed(), place.ask(POSITION)
     for number in range(5):
         place.publish(number)
@@ -401,7 +410,7 @@ def test_an_event_that_is_dropped_during_a_search_counts_as_missed(place: Place,
 
 def test_a_time_in_which_a_node_of_an_earlier_release_did_not_order_the_topic_counts_as_missed(place: Place) -> None:
     start = place.ask(RESUME, place.subscribed())
-    old = Owner("old", 1)
+    old = Incarnation("old", 1)
     place.cluster.log.append(Up(old, (), "", "0.10.0", VERSION))
     place.cluster.log.append(DeclareOrdered(old, 1, (), "epoch"))
     place.cluster.settle()
@@ -568,11 +577,13 @@ def test_a_client_is_told_that_it_has_missed_deleted_events(place: Place, target
 PLAIN_BEAT, BEAT = Payload(Family.JSON, 1, b'["wampha.heartbeat",{"match":"exact"}]'), Payload(Family.JSON, 0, b"")
 
 
-@pytest.mark.parametrize("rings", [(PLAIN,), (DOCS,), (docs(topic=""),)], ids=["no", "some", "all topics are ordered"])
+@pytest.mark.parametrize("specs", [(PLAIN,), (DOCS,), (docs(topic=""),)], ids=["no", "some", "all topics are ordered"])
 @pytest.mark.parametrize("beat", [PLAIN_BEAT, BEAT], ids=["with a topic", "without"])
 @pytest.mark.parametrize("is_revoked", [False, True])
-def test_the_shortcut_for_heartbeats_changes_no_answer(rings: tuple[Ring], beat: Payload, is_revoked: bool) -> None:
-    place = Place(*rings)
+def test_the_shortcut_for_heartbeats_changes_no_answer(
+    specs: tuple[HistorySpec], beat: Payload, is_revoked: bool
+) -> None:
+    place = Place(*specs)
     place.publish(1)
     session = place.client.client_handler.session
     session.has_revocation = session.was_unsubscribed = is_revoked

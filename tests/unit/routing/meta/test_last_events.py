@@ -7,7 +7,7 @@ import pytest
 from tests.support.core import Peer
 from tests.unit.routing.meta.session_place import ON_LEAVE, Leaving, Place
 from wampha.messages.relayed import SessionsReported
-from wampha.state.commands import Down, Lead, Owner
+from wampha.state.commands import Down, Incarnation, Lead
 
 
 @pytest.fixture
@@ -62,7 +62,7 @@ def test_marks_of_other_nodes_do_not_extend_the_wait(leaving: Leaving) -> None:
     place = leaving.place
     for number in range(1, 5):
         place.a.tick(0.3)
-        place.a.router.relayed(Owner("c", 3), SessionsReported(number))
+        place.a.router.relayed(Incarnation("c", 3), SessionsReported(number))
     assert leaving.told() == ["last", leaving.session]
 
 

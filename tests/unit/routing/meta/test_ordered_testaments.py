@@ -14,10 +14,10 @@ from wampha.routing.meta import ordered_testaments
 from wampha.routing.pubsub.retention import payload_of
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.state.commands import ExtendedRing, Keep, Leave, decode, version_of
+from wampha.state.commands import ExtendedHistorySpec, Leave, StoreBatch, decode, version_of
 
-HISTORY = ExtendedRing("prefix", "dev.", 100, 10**6, ordered=True)
-TINY = ExtendedRing("prefix", "dev.", 1, 10**6, ordered=True)  # it forgets a key with the next event
+HISTORY = ExtendedHistorySpec("prefix", "dev.", 100, 10**6, ordered=True)
+TINY = ExtendedHistorySpec("prefix", "dev.", 1, 10**6, ordered=True)  # it forgets a key with the next event
 
 
 def cluster(*histories):
@@ -128,7 +128,7 @@ def test_the_death_of_its_proposer_neither_loses_nor_repeats_it(is_committed):
     devices.die("a")
     devices["b"].clock.advance(0)
     devices.hear("b")
-    proposed = [[each for each, _ in devices[node].ledger.queue if isinstance(each, Keep)] for node in "bc"]
+    proposed = [[each for each, _ in devices[node].ledger.queue if isinstance(each, StoreBatch)] for node in "bc"]
     assert [*map(len, proposed)] == [1, 0]
     if is_committed:
         devices["b"].ledger.commit()
@@ -215,7 +215,7 @@ def test_its_options_apply(devices):
 
 
 def test_one_that_the_history_cannot_store_is_refused():
-    devices = cluster(ExtendedRing("prefix", "dev.", 100, 1000, ordered=True))
+    devices = cluster(ExtendedHistorySpec("prefix", "dev.", 100, 1000, ordered=True))
     assert devices.bequeath(devices["a"].join(), 900 * "x") == "wamp.error.unavailable"
 
 

@@ -12,7 +12,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Published
 from wampha.messages.payload import Family, Payload
 from wampha.routing.order.last_events import MARK_TIMEOUT_S
-from wampha.state.commands import Keep, Leave, Owner, Ring, Up
+from wampha.state.commands import HistorySpec, Incarnation, Leave, StoreBatch, Up
 from wampha.state.stored_event import PLACES
 
 
@@ -36,7 +36,7 @@ def test_it_is_retained_and_delivered_once_however_the_session_ends(devices: Dev
         devices.die("a")
     else:
         gone = devices.nodes.pop("a").owner
-        devices.log.append(Leave(gone) if how == "left" else Up(Owner("a", 1), (gone.incarnation,), "", "", 4))
+        devices.log.append(Leave(gone) if how == "left" else Up(Incarnation("a", 1), (gone.incarnation,), "", "", 4))
     devices.run()
     assert [texts(each) for each in watchers] == [["online", "offline"]] * 2
     assert devices.retained() == ["offline"]
@@ -187,7 +187,7 @@ def test_a_node_that_skips_the_entry_by_a_snapshot_delivers_each_testament_once(
 
 
 def test_a_clearing_event_is_delivered_in_its_turn_and_deletes_the_retained_one() -> None:
-    devices = Devices(histories=(Ring("exact", STATUS, 10, 10_000),))
+    devices = Devices(histories=(HistorySpec("exact", STATUS, 10, 10_000),))
     watcher, peer = devices.watch("b"), devices["a"].join()
     says(peer, "1", retain=True)
     says(peer, "2")
@@ -214,7 +214,7 @@ def test_a_clearing_event_shares_its_log_entry_with_the_deletion() -> None:
     for _ in range(6):
         node.ledger.commit()
         node.tick()
-    assert [len(each.wishes) for each in node.ledger.proposed if isinstance(each, Keep)] == [2, 1, 2, 2, 2]
+    assert [len(each.requests) for each in node.ledger.proposed if isinstance(each, StoreBatch)] == [2, 1, 2, 2, 2]
 
 
 def test_a_clearing_testament_deletes_the_retained_event(devices: Devices) -> None:

@@ -22,7 +22,7 @@ from wampha.routing.meta.session_keys import CLAIM, KEY_BYTES_MAX
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.sessions import kill
 from wampha.routing.sessions.end_reasons import LOST, REPLACED
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 from wampha.state.session_table import NAME_KIND, SessionRow
 from wampha.state.session_updates import Transport
 
@@ -179,7 +179,7 @@ def test_clients_can_neither_see_nor_change_the_kind_of_a_name(devices: Devices)
 @pytest.mark.parametrize("login", [*LOGINS])
 def test_each_client_continues_the_session_that_it_has_at_a_node_of_release_0_8(login: str) -> None:
     grant = LOGINS[login]
-    row = SessionRow(1, "realm1", Owner("a", 1), *msgspec.structs.astuple(grant)[:4], Transport())
+    row = SessionRow(1, "realm1", Incarnation("a", 1), *msgspec.structs.astuple(grant)[:4], Transport())
     user = User.of(grant)
     assert user.is_same(user.holder(row))
 

@@ -12,7 +12,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Result, Subscribed, SubscriptionRevoked
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.state.commands import Owner, Report
+from wampha.state.commands import Incarnation, Report
 
 CREATED = "2001-09-09T01:46:40.000Z"
 
@@ -417,7 +417,7 @@ def test_a_new_incarnation_reports_nothing_of_the_dead_one() -> None:
     place.subscribed(peer, "t")
     place.rest()
     heard(watcher)
-    place.home.ledger.owner = Owner("b", 7)
+    place.home.ledger.owner = Incarnation("b", 7)
     place.home.router.fenced("it was declared dead")
     place.home.tick()
     assert not [command for command in place.home.ledger.queue if isinstance(command[0], Report)]

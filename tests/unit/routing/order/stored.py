@@ -7,14 +7,14 @@ from typing import Any
 from tests.support.core import Cluster, Peer
 from tests.unit.routing.steps import run
 from wampha.messages.payload import Payload
-from wampha.state.commands import Ring
+from wampha.state.commands import HistorySpec
 
 STORED, PLAIN = "t.stored", "t.plain"
-HISTORY = Ring("exact", STORED, 100, 10**6)
+HISTORY = HistorySpec("exact", STORED, 100, 10**6)
 
 
-def make(*rings: Ring, **options: Any) -> Cluster:
-    cluster = Cluster("a", "b", "c", histories=rings or (HISTORY,), **options)
+def make(*specs: HistorySpec, **options: Any) -> Cluster:
+    cluster = Cluster("a", "b", "c", histories=specs or (HISTORY,), **options)
     run(cluster, 0.03)
     for node in cluster.nodes.values():
         node.router._order.link_order.confirm(node.ledger.tables.up, lambda: None)

@@ -12,9 +12,9 @@ from wampha.errors import Unavailable
 from wampha.metrics import Counters
 from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.confirmations import AtIndex, Confirmations, LogWaits
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
-A, B, C = (Owner(name, 1) for name in "abc")
+A, B, C = (Incarnation(name, 1) for name in "abc")
 
 
 class Asker:
@@ -38,7 +38,7 @@ class Asker:
     def answer_later(self, _kind: type, handler: Callable[..., None], answers: type) -> None:
         self.be_asked = handler
 
-    def ask(self, _question: AtIndex, done: Callable[[QueryResult], None], *, nodes: list[Owner]) -> None:
+    def ask(self, _question: AtIndex, done: Callable[[QueryResult], None], *, nodes: list[Incarnation]) -> None:
         if self.is_full:
             raise Unavailable("too many queries")
         done(QueryResult(dict.fromkeys(nodes, True), ()))

@@ -16,7 +16,7 @@ from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.disk_waits import DiskWaits, SyncJournal
-from wampha.state.commands import Owner
+from wampha.state.commands import Incarnation
 
 TIMEOUT_S = 10
 
@@ -56,7 +56,7 @@ class Disks:
         self.clock = node.clock
         counters = Counters(node.clock)  # problems must expire by the test's clock
         self.problems = counters.problems
-        self.owners = {name: Owner(name, 1) for name in f"o{voters}"}
+        self.owners = {name: Incarnation(name, 1) for name in f"o{voters}"}
         tables = SimpleNamespace(up=list(self.owners.values()))
         self.ledger = SimpleNamespace(voters=tuple(voters), tables=tables, journal=Journal(tables), applied=0)
         self.questions: dict[str, Question] = {}
@@ -68,7 +68,9 @@ class Disks:
     def answer_later(self, _kind: type, handler: Callable[..., None], answers: type) -> None:
         self._handler = handler
 
-    def ask(self, question: SyncJournal, done: Callable[..., None], *, nodes: list[Owner], is_limited: bool) -> None:
+    def ask(
+        self, question: SyncJournal, done: Callable[..., None], *, nodes: list[Incarnation], is_limited: bool
+    ) -> None:
         (voter,) = nodes
         assert voter.name not in self.questions, "a voter owes one answer at a time"
         assert not is_limited, "meta API calls must not use up the room for these questions"

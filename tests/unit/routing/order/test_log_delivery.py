@@ -18,7 +18,7 @@ from wampha.routing.order import log_delivery
 from wampha.routing.resume.session_outbox import WaitingMessages
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import ID_TAKEN
-from wampha.state.commands import ExtendedRing, Keep, Leave, Owner, Up
+from wampha.state.commands import ExtendedHistorySpec, Incarnation, Leave, StoreBatch, Up
 
 
 @pytest.fixture
@@ -83,7 +83,7 @@ def test_the_receiver_lists_apply(cluster: Cluster) -> None:
 
 def test_an_older_node_in_the_log_changes_nothing(cluster: Cluster) -> None:
     """A cluster that was upgraded without a stop still has such entries in its log and its snapshots."""
-    peer, publisher, old = subscriber(cluster, "b"), cluster["a"].join(), Owner("old", 1)
+    peer, publisher, old = subscriber(cluster, "b"), cluster["a"].join(), Incarnation("old", 1)
     cluster.log.append(Up(old, (), "", "", 2))
     cluster.log.append(Leave(old))
     publish(publisher, 1)
@@ -222,7 +222,7 @@ def alternating(cluster: Cluster) -> tuple[Peer, Peer]:
 
 def test_alternating_events_share_a_log_entry_and_keep_their_order(cluster: Cluster) -> None:
     near, far = alternating(cluster)
-    assert sum(type(each) is Keep for each in cluster["a"].ledger.proposed) == 2
+    assert sum(type(each) is StoreBatch for each in cluster["a"].ledger.proposed) == 2
     assert (got(near), got(far)) == ([0, 1, 2, 3, 4], [0])
     cluster.carry("a", "b")
     assert got(far) == [1, 2, 3, 4]
@@ -249,7 +249,7 @@ def test_a_node_that_has_rejoined_lets_events_wait_for_their_turn(cluster: Clust
     b = cluster["b"]
     current, up = b.ledger.owner, b.ledger.tables.up
     if gap == "of the former incarnation":
-        b.ledger.owner = Owner("b", 999)
+        b.ledger.owner = Incarnation("b", 999)
         up[b.ledger.owner] = up[current]
     since = up.pop(current)
     b.router.node_lost(cluster["a"].owner)
@@ -277,7 +277,7 @@ def test_no_event_starts_early_while_a_link_is_down(cluster: Cluster) -> None:
     _, far = alternating(cluster)
     cluster.settle()
     assert got(far) == [0, 1, 2, 3, 4]
-    assert [len(each.wishes) for each in cluster["a"].ledger.proposed if type(each) is Keep] == [1, 1, 1]
+    assert [len(each.requests) for each in cluster["a"].ledger.proposed if type(each) is StoreBatch] == [1, 1, 1]
 
 
 def test_a_killed_sessions_early_event_delays_no_other(cluster: Cluster) -> None:
@@ -370,7 +370,7 @@ def test_a_node_that_delivers_too_slowly_makes_all_publishers_pause(
     publish(publisher, 4)
     assert (list(a.ledger.queue), b.counters["stored_events_slowed"]) == ([], 1)
     a.clock.advance(0.31)
-    assert [type(command) for command, _ in a.ledger.queue] == [Keep]
+    assert [type(command) for command, _ in a.ledger.queue] == [StoreBatch]
 
 
 @pytest.mark.limit("_BACKLOG_ENTRIES_MAX")
@@ -410,7 +410,7 @@ def test_after_a_snapshot_a_node_reports_a_gap_and_delivers_what_is_still_stored
 
 
 def test_a_snapshot_disconnects_only_the_subscribers_that_lost_ordered_events() -> None:
-    cluster = make(ExtendedRing("prefix", "t.", 100, 10**6, ordered=True, topic_events_max=2))
+    cluster = make(ExtendedHistorySpec("prefix", "t.", 100, 10**6, ordered=True, topic_events_max=2))
     busy, quiet = cluster.subscribed("b", "t.busy"), cluster.subscribed("b", "t.quiet")
     skip(cluster, ("t.quiet", {}), *[("t.busy", {})] * 3)
     assert (got(busy), got(quiet)) == ([Reconnect], [0])

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.support.core import Node, Peer
 from tests.unit.routing.order.stored import STORED, make, publish
-from wampha.state.commands import ExtendedRing
+from wampha.state.commands import ExtendedHistorySpec
 
-ORDERED = ExtendedRing("exact", STORED, 100, 10**6, ordered=True)
+ORDERED = ExtendedHistorySpec("exact", STORED, 100, 10**6, ordered=True)
 
 
 def burst(node: Node, publisher: Peer) -> int:

@@ -25,7 +25,7 @@ from wampha.messages.model import (
 from wampha.messages.payload import Payload
 from wampha.routing.order.pipeline import Step
 from wampha.routing.rules.permissions import Permission
-from wampha.state.commands import AddRegistration, AddRoute, Keep, Ring
+from wampha.state.commands import AddRegistration, AddRoute, HistorySpec, StoreBatch
 
 SECRET = Permission("secret", "exact", frozenset())
 
@@ -101,15 +101,15 @@ def test_stored_events_between_results_share_log_entries(cluster: Cluster) -> No
         callee.result(invocation.request)
     cluster.settle()
     assert kinds(caller) == [Event, Result] * 20
-    assert sum(isinstance(each, Keep) for each in cluster["a"].ledger.proposed) <= 2
+    assert sum(isinstance(each, StoreBatch) for each in cluster["a"].ledger.proposed) <= 2
 
 
 def test_an_event_is_stored_only_after_the_earlier_subscribe() -> None:
-    cluster = Cluster("a", "b", histories=[Ring("exact", "t", 10, 10_000)])
+    cluster = Cluster("a", "b", histories=[HistorySpec("exact", "t", 10, 10_000)])
     peer = cluster["a"].join()
     peer.subscribe("t", get_retained=True)
     peer.publish("t", exclude_me=False)
-    assert proposed(cluster["a"], Keep) == 0
+    assert proposed(cluster["a"], StoreBatch) == 0
     cluster.settle()
     assert kinds(peer) == [Subscribed, Event]
 
@@ -170,7 +170,7 @@ def test_a_call_falls_back_to_a_pattern_when_its_local_callee_has_just_left(clus
 
 def test_a_revoked_callee_reaches_the_pattern_behind_its_own_procedure(cluster: Cluster) -> None:
     exact, pattern = callee_of(cluster, "a", "p.x"), callee_of(cluster, "b", "p.", match="prefix")
-    cluster["a"].router._realms["realm1"].offers.remove(exact.registration, exact.session, "")
+    cluster["a"].router._realms["realm1"].registrations.remove(exact.registration, exact.session, "")
     exact.call("p.x")
     cluster.report_sessions()
     assert kinds(pattern) == [Invocation]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error, Uncarried, Yield
+from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error, InvalidPayload, Yield
 from wampha.routing.replies import CALL, INVOCATION, error_payload, refusal
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.dealer import Dealer
@@ -12,17 +12,17 @@ from wampha.routing.sessions.session import Session
 
 
 @attrs.define(eq=False, repr=False)
-class UncarriedCalls:
+class InvalidPayloadCalls:
     _dealer: Dealer
     _calls: Calls
 
-    def end(self, session: Session, uncarried: Uncarried) -> bool:
+    def end(self, session: Session, invalid: InvalidPayload) -> bool:
         """End the call that a YIELD, ERROR, CANCEL or later CALL part with an unusable payload belongs to.
 
         Return False for other messages. Raises ProtocolViolation if the message would also violate the protocol with a
         valid payload.
         """
-        message, error = uncarried.message, uncarried.error
+        message, error = invalid.message, invalid.error
         if isinstance(message, Cancel):  # WAMP has no ERROR for CANCEL, so cancel in the default mode
             self._dealer.cancel(session, message)
             return True

@@ -124,3 +124,16 @@ def test_no_compared_section_has_a_new_key_without_its_mark() -> None:
     """The digest is that of release 0.6.0."""
     made = public_digest(fingerprint(Settings.model_validate(EVERY_SECTION)))
     assert made == "b209fe1af56aacd7", "Mark a new key as Added (wampha/marks.py)."
+
+
+LATER_SECTIONS = {
+    "realms": [{"name": "r", "queues": [{"name": "q", "uri": "jobs.q", "call": "do.q"}], "presence": [{"uri": "a"}]}],
+    "tokens": {"t": {"issuer": "https://login.example", "audience": "a", "role": "u"}},
+    "listeners": [{"endpoint": "tcp:1", "auth": {"ticket": {"tokens": ["t"]}}}],
+}
+
+
+def test_no_later_section_has_a_new_key_without_its_mark() -> None:
+    """The digest is that of release 0.10.0."""
+    made = public_digest(fingerprint(Settings.model_validate(LATER_SECTIONS)))
+    assert made == "874880a461e78e06", "Mark a new key as Added (wampha/marks.py)."

@@ -72,11 +72,15 @@ class Visit:
             await self.attempt(request())
             await asyncio.sleep(0.01)
 
-    def end(self) -> None:
-        for request in self._requests:
-            request.cancel()
-        for session in self._sessions:
-            session.abort()
+    async def run(self, careless: Careless) -> None:
+        """Let the client act, for at least a second. Then end its requests and connections."""
+        try:
+            await asyncio.gather(careless.act(self), asyncio.sleep(1))
+        finally:
+            for request in self._requests:
+                request.cancel()
+            for session in self._sessions:
+                session.abort()
 
 
 # ---- calls
@@ -252,8 +256,8 @@ async def retained_topics(visit: Visit) -> None:
 
 async def random_client_ids(visit: Visit) -> None:
     """Leave more kept MQTT sessions than the realm can store. Another device must still get one."""
-    for number in range(round(KEPT_SESSIONS * visit.seconds / 9)):
-        await visit.attempt(visit.doors.keep_mqtt_session(CARELESS_DEVICE, f"random{number}"))
+    for _ in range(round(KEPT_SESSIONS * visit.seconds / 45)):
+        await visit.at_once(visit.doors.keep_mqtt_session(CARELESS_DEVICE, f"id{next(_numbers)}") for _ in range(5))
     try:
         await visit.doors.keep_mqtt_session(DEVICE, DEVICE)
     except Failed as error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import os
@@ -56,6 +55,7 @@ class CarelessClients(Feature):
             with cluster.clients.inside():
                 stack.enter_context(self._backends.running())
                 self._loop = stack.enter_context(contextlib.closing(EventLoop()))
+                self._careless_loop = stack.enter_context(contextlib.closing(EventLoop()))  # its bursts delay no user
             self._loop.run(self._users.arrive())
             self._first_mb = {node.name: _resident_mb(_pids(cluster, node)) for node in cluster}
             yield
@@ -80,10 +80,7 @@ class CarelessClients(Feature):
 
     async def _act(self, case: str, visit: Visit) -> None:
         """Let the careless client act. Then kill its sessions, whose unread messages would disturb the next case."""
-        try:
-            await asyncio.gather(CARELESS[case].act(visit), asyncio.sleep(1))
-        finally:
-            visit.end()
+        await self._careless_loop.run_for_other_loop(visit.run(CARELESS[case]))
         for name in (CARELESS_USER, CARELESS_DEVICE):
             await self._users.backend.call("wamp.session.kill_by_authid", name)
 

@@ -41,6 +41,7 @@ class CarelessClients(Feature):
 
     def __init__(self, seconds: float) -> None:
         self._seconds: Final = seconds
+        self._record_mb = 0.0  # the largest growth that a case was blamed for
 
     def prepare(self, cluster: FeatureCluster) -> None:
         checklist.apply(cluster)
@@ -100,7 +101,8 @@ class CarelessClients(Feature):
         in_all_mb = max(max(sizes) - self._first_mb[name] for name, sizes in sizes_mb.items())
         trial.most("largest growth of a node, in this case", in_case_mb, "MB")
         trial.most("largest growth of a node, since the first case", in_all_mb, "MB")
-        if in_all_mb > GROWTH_MB_MAX:
+        if in_all_mb > max(GROWTH_MB_MAX, self._record_mb):
+            self._record_mb = in_all_mb
             trial.broken(f"a node has grown by {in_all_mb:.0f} MB")
 
 

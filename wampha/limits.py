@@ -217,12 +217,12 @@ class Limits(BaseModel):
         description="total payload of one session's pending calls, in bytes, at which its next call waits. Only calls "
         "of over 4 KiB count and wait. 0: no limit, because a single session may be the node's main workload",
     )
-    calls_bytes_max: Live[PerNode[Divided[int]]] = Field(
-        128 * MIB,
+    calls_bytes_max: Live[PerNode[Divided[int | None]]] = Field(
+        None,
         ge=1 * MIB,
         description="total payload that this node keeps for pending calls, in bytes, at which the next calls of its "
         "largest users wait. Only calls of over 4 KiB count and wait. Calls that others may depend on can take twice "
-        "as much",
+        "as much. Without a value: 128 MiB in each process, but only calls that would join a queue wait",
     )
     session_messages_per_s: Live[float] = Field(
         0.0,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Any
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from tests.support.core import Cluster, Node, Peer, refusal
 from wampha.errors import RetryLater
 from wampha.limits import KIB, MIB, Limits, LiveLimits, RoleLimits
-from wampha.messages.model import Invocation, Result
+from wampha.messages.model import Interrupt, Invocation, Result
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Query
 from wampha.routing.replies import CALL
@@ -142,7 +143,8 @@ def test_a_full_node_slows_only_its_largest_user_and_names_it() -> None:
     assert accepted(greedy, 1, payload=SMALL) == 1
     assert sum(accepted(same_user(node, greedy), 5) for _ in range(100)) == 6, "first calls may double the limit"
     (note,) = notes(node)
-    assert f"The largest user is {greedy.authid!r} in realm 'realm1'" in note
+    assert "calls_bytes_max" in note
+    assert greedy.authid not in note, "the status is public"
     assert [fields["largest_user"] for kind, fields in node.audit if kind == "caller_slowed"] == [greedy.authid]
 
 
@@ -166,6 +168,42 @@ def test_a_waiting_caller_gets_a_sign_of_life_every_second() -> None:
     accepted(caller, 2)
     stall(cluster, caller, 10)
     assert 7 <= len(pings) <= 10
+
+
+def test_a_library_that_overlooks_pings_gets_a_message_instead() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
+    serve(cluster, "a", features=REROUTES)
+    caller = cluster["a"].join()
+    session = caller.client_handler.session
+    session.features = dataclasses.replace(session.features, overlooks_pings=True)
+    accepted(caller, 2)
+    stall(cluster, caller, 3)
+    assert caller.take() == [Interrupt(0, {})] * 2
+
+
+@PLACES
+def test_without_a_value_running_calls_make_no_caller_wait(home: str) -> None:
+    """The callee may answer only when it has all pieces."""
+    cluster = Cluster("a", "b")
+    serve(cluster, home, features=REROUTES)
+    caller = cluster["a"].join()
+    for _ in range(60):
+        assert accepted(caller, 10) == 10
+        cluster.settle()
+    assert kept_bytes(caller) > 256 * MIB
+
+
+def test_without_a_value_only_calls_that_would_join_a_queue_wait() -> None:
+    cluster = Cluster("a", call_queue_max=1000)
+    serve(cluster, "a", features=REROUTES, concurrency=1)
+    serve(cluster, "a", "free")
+    caller = serve(cluster, "a", "nesting")
+    assert accepted(caller, 300) == 256
+    assert accepted(caller, 3, "free") == 3
+    stall(cluster, caller, 2 * STALL_S)
+    cluster["a"].join().call("nesting")
+    assert accepted(caller, 300) == 300, "a caller that owes an answer never waits"
+    assert [type(each) for each in caller.take()] == [Invocation]
 
 
 @pytest.mark.parametrize("end", ["cancel", "leave", "callee leaves"])
@@ -278,7 +316,7 @@ def test_a_full_callee_slows_the_uploader_but_not_an_ordinary_user(home: str) ->
     assert accepted(uploader, 10, "other") == 10
     assert accepted(ordinary, 20, payload=SMALL) == 20
     assert accepted(ordinary, 1000, payload=SMALL) < 200, "a flood of small calls waits too"
-    assert uploader.authid in notes(cluster["a"])[0]
+    assert [fields["authid"] for kind, fields in cluster["a"].audit if kind == "caller_slowed"] == [uploader.authid]
     run(cluster, 2.25)
     assert accepted(uploader, 10) == 1, "a connection that stays full starves no user"
     fill(cluster, callee, 32 * MIB)
@@ -297,6 +335,17 @@ def test_a_caller_that_owes_answers_may_fill_a_connection_twice(home: str) -> No
     assert accepted(caller, 5) == 5
     fill(cluster, callee, 32 * MIB)
     stall(cluster, caller, STALL_S)
+    assert accepted(caller, 5) == 5
+
+
+def test_a_blocked_backend_is_read_on_long_before_it_counts_as_not_reading() -> None:
+    cluster = Cluster("a", limits=Limits(ping_timeout_s=4))
+    callee = serve(cluster, "a")
+    caller = serve(cluster, "a", "other")
+    cluster["a"].join().call("other")
+    fill(cluster, callee, 32 * MIB)
+    assert accepted(caller, 5) == 1
+    stall(cluster, caller, 1)
     assert accepted(caller, 5) == 5
 
 

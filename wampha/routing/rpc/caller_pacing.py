@@ -13,8 +13,8 @@ from typing import Final, NoReturn
 import attrs
 
 from wampha.errors import RetryLater, Unavailable
-from wampha.limits import KIB
-from wampha.messages.model import Call
+from wampha.limits import KIB, MIB
+from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser
 from wampha.routing.rpc.full_connections import FULL, OVERFULL, FullConnections
@@ -22,7 +22,10 @@ from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
 from wampha.state.tables import Callee
 
-STALL_S: Final = 5.0  # without any room; well below the default time after which a callee counts as not reading
+STALL_S: Final = 5.0  # without any room
+_STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not reading; a blocked sender reads nothing
+_DEFAULT_BYTES: Final = 128 * MIB  # in place of `calls_bytes_max`, for the calls that would join a queue
+_NO_INVOCATION: Final = Interrupt(0, NO_OPTIONS)  # a message without any effect
 _RESERVE: Final = 2  # the multiple of a limit for the calls that other calls may depend on
 _ALLOWANCE_BYTES: Final = 16 * KIB  # each user may add this much to a full connection, so ordinary calls don't wait
 _RENEWAL_S: Final = 2.0  # of the allowances, so that callers with a reserve cannot starve the others
@@ -81,7 +84,6 @@ class CallerPacing(Part):
         self._outbox: Final = ports.outbox
         self._counters: Final = ports.counters
         self._audit: Final = ports.audit
-        self._stores: Final = ports.stores
         self._timer: Cancellable | None = None
 
     def admit(self, caller: Session, call: Call, callee: Callee | None, timeout_s: float) -> None:
@@ -117,7 +119,7 @@ class CallerPacing(Part):
             return None
         if self._exceeds_own_limit(caller):
             return Cause.SESSION
-        if self._exceeds_share(caller):
+        if self._exceeds_node_limit(caller, call):
             return Cause.NODE
         return None
 
@@ -134,12 +136,21 @@ class CallerPacing(Part):
             limit *= _RESERVE
         return 0 < limit <= self._bytes.pending_by_session[caller]
 
-    def _exceeds_share(self, caller: Session) -> bool:
-        """Return True if the node is full, and the caller's user has at least an equal share of its limit."""
+    def _exceeds_node_limit(self, caller: Session, call: Call) -> bool:
+        """Return True if `calls_bytes_max` makes the call wait.
+
+        Without a value, only a call that would wait anyway does. Running calls may depend on any other.
+        """
         limit = self._limits.calls_bytes_max
+        if limit is None:
+            return not caller.invocations and self._exceeds_share(caller, _DEFAULT_BYTES) and _would_queue(caller, call)
         is_first_call = caller not in self._bytes.pending_by_session  # such as from a handler's second session
         if caller.invocations or is_first_call:
             limit *= _RESERVE
+        return self._exceeds_share(caller, limit)
+
+    def _exceeds_share(self, caller: Session, limit: int) -> bool:
+        """Return True if the node keeps `limit` bytes, and the caller's user has at least an equal share of those."""
         if self._bytes.kept_bytes < limit:
             return False
         users = self._bytes.kept_by_user
@@ -159,16 +170,22 @@ class CallerPacing(Part):
         wait.retried_at = None
         if now >= wait.pinged_at + _PING_S:
             wait.pinged_at = now
-            caller.client.ping()
+            _show_life(caller)
         self._report(caller, call, cause)
         waited_s = now - wait.since
-        if waited_s < timeout_s and (waited_s < STALL_S or not _must_read_on(caller, cause)):
+        is_stalled = waited_s >= self._stall_s(cause) and _must_read_on(caller, cause)
+        if waited_s < timeout_s and not is_stalled:
             raise RetryLater(caller)
         self._counters.add("calls_refused_for_bytes")
         raise Unavailable(
             f"The call was not delivered, because {_EXPLANATIONS[cause]}, and there was no room for {waited_s:.0f} s. "
             f"Send fewer large calls at once, or raise `limits.{cause.value}`."
         )
+
+    def _stall_s(self, cause: Cause) -> float:
+        if cause is Cause.CALLEE:
+            return min(STALL_S, _STALL_SHARE * self._limits.ping_timeout_s)
+        return STALL_S
 
     def _end_wait(self, caller: Session, call: Call) -> None:
         wait = self._waits.get(caller)
@@ -214,19 +231,34 @@ class CallerPacing(Part):
         largest = CallingUser.of(caller)
         if cause is Cause.NODE:
             largest = self._bytes.kept_by_user.most_common(1)[0][0]
-        fields = {"procedure": call.procedure, "limit": cause.value, "largest_user": largest.authid}
+        fields = {
+            "procedure": call.procedure,
+            "limit": cause.value,
+            "largest_user": largest.authid,
+            "largest_realm": largest.realm,
+        }
         self._audit.record("caller_slowed", {**audit_fields(caller), **fields})
-        message = (
-            f"calls of {call.procedure!r} by {self._describe(CallingUser.of(caller))} are slowed down, because "
-            f"{_EXPLANATIONS[cause]} (`limits.{cause.value}`)"
+        message = (  # the status is public, so it names nobody
+            f"callers are slowed down, because {_EXPLANATIONS[cause]} (`limits.{cause.value}`); "
+            "the log names them and the largest user in `caller_slowed`"
         )
-        if cause is Cause.NODE:
-            kept = self._bytes.kept_by_user[largest]
-            message += f". The largest user is {self._describe(largest)}, with {kept} of {self._bytes.kept_bytes} bytes"
         self._counters.problems.report("callers_slowed", message, cause.value, for_s=2 * _REPORT_S)
 
-    def _describe(self, user: CallingUser) -> str:
-        return f"{user.authid!r} in realm {self._stores.public_name(user.realm)!r}"
+
+def _would_queue(caller: Session, call: Call) -> bool:
+    """Return True if the caller's last pending call of the same procedure is queued on this node."""
+    for pending in reversed(caller.calls.values()):
+        if pending.call.procedure == call.procedure:
+            return pending.queued_in is not None
+    return False
+
+
+def _show_life(caller: Session) -> None:
+    """Keep a waiting caller from taking the node for dead."""
+    if caller.features.overlooks_pings:
+        caller.client.send(_NO_INVOCATION)
+    else:
+        caller.client.ping()
 
 
 def _must_read_on(caller: Session, cause: Cause) -> bool:

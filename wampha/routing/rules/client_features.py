@@ -51,6 +51,7 @@ class ClientFeatures:
     caller_forgets: bool = False
     caller_counts_seconds: bool = False
     misses_end_of_stream: bool = False
+    overlooks_pings: bool = False  # only a message shows it that the node lives; it ignores an unknown INTERRUPT
     library: str = field(default="", compare=False)  # HELLO's `agent`, or the library that its features identify
 
     @classmethod
@@ -103,6 +104,7 @@ def _derive_features(
         caller_forgets=javascript,
         caller_counts_seconds=python,
         misses_end_of_stream=javascript,
+        overlooks_pings=cancels and (python or agent == _JAVASCRIPT_PACKAGE),
     )
     if agent:
         return replace(shared, library=agent)
@@ -120,6 +122,7 @@ def _shared(**flags: Any) -> ClientFeatures:
 
 # ---- client libraries
 
+_JAVASCRIPT_PACKAGE: Final = "wampha-client (JavaScript)"  # its `agent`
 # Autobahn|JS, 18.10.2 to at least 26.3.1 (`WAMP_FEATURES` in lib/session.js). Earlier versions cannot cancel.
 _AUTOBAHN_JS: Final = {
     "caller": frozenset(("caller_identification", "call_canceling", "progressive_call_results")),

@@ -22,7 +22,7 @@ class Timeout(Generic[_Call]):
     __slots__ = ("deadline", "open", "pending", "seconds")
 
     def __init__(self, pending: _Call, seconds: float, now: float) -> None:
-        self.pending: Final = pending
+        self.pending = pending  # deleted at the end, or a reference cycle would keep the call's payload
         self.seconds: Final = seconds
         self.deadline = now + seconds
         self.open = True
@@ -63,6 +63,7 @@ class Timeouts(Generic[_Call]):
         if not timeout.open:
             return
         timeout.open = False
+        del timeout.pending
         self._open -= 1
         if len(self._heap) > 2 * self._open + _SPARE or not self._open:
             self._heap = [entry for entry in self._heap if entry[2].open]
@@ -102,4 +103,5 @@ class Timeouts(Generic[_Call]):
             timeout.open = False
             self._open -= 1
             self._expired(timeout.pending)
+            del timeout.pending
         self._arm()

@@ -247,3 +247,10 @@ def test_only_some_libraries_get_abort_for_a_temporary_refusal(details: Mapping[
     node = Node()
     node.router.drain(spread_s=0.0, answer_s=0.0, done=lambda: None)
     assert [type(each) for each in Library(node, details).opening] == [told]
+
+
+def test_only_libraries_that_ignore_an_unknown_interrupt_count_as_overlooking_pings() -> None:
+    package = {"agent": "wampha-client (JavaScript)", "roles": {"callee": {"features": {"call_canceling": True}}}}
+    other = {**package, "agent": "another library"}
+    libraries = (AUTOBAHN_PYTHON, package, AUTOBAHN_JS, other)
+    assert [features_of(each).overlooks_pings for each in libraries] == [True, True, False, False]

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import Cluster, Node, Peer, refusal
+from tests.unit.routing.resuming import RULES, joined
 from wampha.errors import RetryLater
 from wampha.limits import KIB, MIB, Limits, LiveLimits, RoleLimits
 from wampha.messages.model import Interrupt, Invocation, Result
@@ -159,6 +160,16 @@ def test_the_node_s_limit_refuses_only_after_the_call_s_timeout() -> None:
     assert refusal(caller.one(), CALL, request) == "wamp.error.unavailable"
 
 
+def test_a_stalled_caller_that_has_closed_its_connection_is_read_to_its_end() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
+    serve(cluster, "a", features=REROUTES)
+    caller = cluster["a"].join()
+    accepted(caller, 2)
+    stall(cluster, caller, STALL_S)
+    caller.client.left = True
+    assert accepted(caller, 3) == 3
+
+
 def test_a_waiting_caller_gets_a_sign_of_life_every_second() -> None:
     cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
     serve(cluster, "a", features=REROUTES)
@@ -271,6 +282,16 @@ def test_a_payload_that_may_be_needed_is_kept(home: str, why: str) -> None:
     assert kept_bytes(caller) == len(PIECE.data)
 
 
+def test_the_payload_for_a_resumable_callee_is_kept() -> None:
+    cluster = Cluster("a", resumption=RULES)
+    joined(cluster["a"]).register("work")
+    cluster.settle()
+    caller = cluster["a"].join()
+    caller.call("work", PIECE)
+    run(cluster)
+    assert kept_bytes(caller) == len(PIECE.data)
+
+
 def declare_repeatable(caller: Peer) -> None:
     caller.client_handler._realm.dealer.waits.adapt([ProcedureRule("exact", "work", wait_s=None, repeatable=True)])
 
@@ -336,6 +357,14 @@ def test_a_caller_that_owes_answers_may_fill_a_connection_twice(home: str) -> No
     fill(cluster, callee, 32 * MIB)
     stall(cluster, caller, STALL_S)
     assert accepted(caller, 5) == 5
+
+
+def test_a_standby_with_room_does_not_hide_a_full_callee() -> None:
+    cluster = Cluster("a")
+    active = serve(cluster, "a", invoke="first")
+    serve(cluster, "a", invoke="first")
+    fill(cluster, active)
+    assert accepted(cluster["a"].join(), 10) == 1
 
 
 def test_a_blocked_backend_is_read_on_long_before_it_counts_as_not_reading() -> None:

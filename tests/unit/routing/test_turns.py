@@ -248,11 +248,10 @@ class Guarded:
         raise AssertionError("the user is still waiting")
 
 
-@pytest.mark.parametrize(("sessions", "rooms"), [(1, 300), (100, 5)])
-def test_a_user_with_many_rooms_hardly_delays_others_at_a_blocking_authorizer(sessions, rooms):
+def test_a_page_with_many_rooms_hardly_delays_others_at_a_blocking_authorizer():
     guarded = Guarded()
-    guarded.open_rooms("careless", sessions, rooms)
-    for _ in range(100):  # the answers show that it blocks
+    guarded.open_rooms("careless", rooms=300)
+    for _ in range(100):
         assert guarded.work()
     assert guarded.rounds_to_enter() <= 5
 
@@ -279,6 +278,17 @@ def test_a_user_with_many_sessions_may_use_all_of_an_authorizer_that_does_not_bl
     assert guarded.work(1000) == 60
     guarded.open_rooms("fleet", 200, 1)
     assert guarded.work(1000) == 200
+
+
+def test_a_gateway_keeps_all_of_an_asynchronous_authorizer_that_has_become_slower():
+    guarded = Guarded()
+    guarded.open_rooms("gateway")
+    assert guarded.work() == 1
+    guarded.open_rooms("gateway", sessions=8)
+    guarded.node.tick(0.12)
+    assert guarded.work(1000) == 8
+    guarded.open_rooms("gateway", sessions=50)
+    assert guarded.work(1000) == 50
 
 
 def test_a_full_backlog_of_questions_refuses_its_largest_user(monkeypatch):

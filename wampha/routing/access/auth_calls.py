@@ -120,7 +120,8 @@ class AuthCall:
     def withdraw(self) -> None:
         """End the call without running `on_result`. The procedure is not canceled. Does nothing if it has ended."""
         self.open = False
-        self._on_result, self.run = _ignore, None  # breaks the reference cycle with the caller
+        self._on_result = _ignore  # breaks the reference cycle with the caller
+        self.run = None
         self.dequeue()
         if self.timer is not None:
             self.timer.cancel()
@@ -293,7 +294,7 @@ class AuthCalls(Part):
     def _calls_of_user(self, window: _Window, call: AuthCall) -> int:
         """Count the calls of this call's user that run, or that a full callee has refused."""
         queue = self._by_procedure.get(_procedure(call))
-        refused = queue.waiting.size_of(call.user) if queue and window.is_all_declared else 0
+        refused = queue.waiting.size_of(call.user) if queue else 0
         return window.users.get(call.user, 0) + refused
 
     def _must_yield(self, window: _Window, call: AuthCall) -> bool:

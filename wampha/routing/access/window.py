@@ -9,7 +9,7 @@ come too late, and the clients' retries keep it so. Further calls must therefore
 * A fast procedure does not keep the unused room of an earlier burst.
 
 Users take turns among the waiting calls. That helps only while the calls wait here, and not at the callee. So one user
-has only a few calls at a procedure that is known to queue the others (`user_limit`).
+has only a few calls at a procedure that declares its `concurrency` (`user_limit`).
 
 Each process has its own limit. Other nodes' calls show in the duration of its own, so nodes exchange nothing.
 """
@@ -26,7 +26,6 @@ MEMORY_S: Final = 30.0  # how long a node remembers an overload, and an unused w
 _GROWTH_MAX: Final = 8  # the factor by which the limit grows within the duration of one call
 _AIM: Final = 0.5  # the part of its spare time that a call may spend in the callee's queue
 _BRIEF_S: Final = 1.0  # a shorter wait or call is no sign of overload
-_QUICK_S: Final = 0.01  # a shorter call shows more of the network and this node's load than of the procedure
 _Call = TypeVar("_Call")
 
 
@@ -47,7 +46,6 @@ class Window(Generic[_Call]):
         self.users: Final[dict[str, int]] = {}  # authid -> the running calls about that user's messages
         self.declared = 0  # the sum of the callees' `concurrency`; this many calls always have room
         self.is_all_declared = False  # each callee has a `concurrency`
-        self._serial_answers = 0  # in a row that showed the procedure to run one call after the other
         self._running = 0
         self._most_running = 0  # since the last `forget_burst`
         self._answers = 0  # so far
@@ -78,8 +76,6 @@ class Window(Generic[_Call]):
     @property
     def user_limit(self) -> float:
         """The number of calls with which one user keeps the procedure busy, or infinity if that is unknown."""
-        if self._serial_answers >= AHEAD:
-            return AHEAD
         return max(AHEAD, 2 * self.declared) if self.is_all_declared else math.inf
 
     @property
@@ -115,7 +111,6 @@ class Window(Generic[_Call]):
         """Take away the slot of a call that ended too late, because the callee may still be running it."""
         self._limit = max(1, min(self._limit, self._limit_max) - 1)
         self._early_limit = 0
-        self._serial_answers = 0
         if start.was_full:  # otherwise the procedure has kept up, so this is an outage or a call that hangs
             self._proven_limit = 0
             self._overloaded_until = now + MEMORY_S
@@ -133,8 +128,6 @@ class Window(Generic[_Call]):
         self._proven_limit = max(self._proven_limit, self._fitting_calls(now, start, answers))
         self._limit = max(self._limit, self._proven_limit)
         self._adapt_early_limit(answers, took_s)
-        if start.running >= AHEAD:
-            self._serial_answers = self._serial_answers + 1 if self._was_serial(start, answers, took_s) else 0
 
     def forget_burst(self) -> None:
         """Take back the room that a fast procedure has not used since the last time. Its answers soon regain it.
@@ -160,12 +153,6 @@ class Window(Generic[_Call]):
         # Earlier calls that still run may hang. Under pressure, they more likely wait at a slower copy.
         calls = answers if is_overloaded or self.waiting else max(answers, start.running)
         return calls * max(growth, least_growth)
-
-    def _was_serial(self, start: Start, answers: int, took_s: float) -> bool:
-        """Return True if a call has waited for exactly the earlier ones, and for about as long as their work takes."""
-        work_s = start.running * self._alone_s
-        is_in_order = answers == start.running
-        return is_in_order and self._alone_s >= _QUICK_S and work_s / 2 <= took_s <= work_s * AHEAD
 
     def _adapt_early_limit(self, answers: int, took_s: float) -> None:
         queued_s = took_s - self._alone_s

@@ -75,7 +75,8 @@ class Authentication:
             raise
 
     def _begin(self, hello: Any, client: Client, listener_auth: ListenerAuth) -> tuple[LoginRequest, Steps]:
-        cookie, realm = client.cookie(), hello.realm or ""
+        cookie = client.cookie()
+        realm = hello.realm or ""
         if listener_auth.needs_realm(hello.authmethods):  # some methods choose the realm themselves
             self._realms.check(realm)
         identity = self._cookies.identity(cookie, realm, listener_auth) if cookie is not None else None

@@ -120,7 +120,8 @@ class Authorization:
             self._realm, self.procedure, len(self._awaited)
         ):
             return False
-        key, is_open = _Key(action, match, uri), uri in OPEN_PROCEDURES and action == "call"
+        key = _Key(action, match, uri)
+        is_open = uri in OPEN_PROCEDURES and action == "call"
         is_known = key in self._awaited or (key in self._verdicts and self._verdicts[key].until >= self._clock.now())
         if not (is_open or is_known) and self._is_undecided(key):
             self._ask(key, options, is_early=True)
@@ -174,7 +175,8 @@ class Authorization:
         call_options = {name: value for name, value in options.items() if name != "match"}
         if key.match != EXACT:
             call_options["match"] = key.match
-        extra, transport = dict(self._grant.authextra), self.client.connection_details()
+        extra = dict(self._grant.authextra)
+        transport = self.client.connection_details()
         subject = {**self._subject(), "authextra": extra, "transport": transport}
         step = CallProcedure(self._realm, self._authorizer.procedure, (subject, key.uri, key.action, call_options))
         answered = partial(self._on_result, key, decision, options if is_early else None)
@@ -207,7 +209,8 @@ class Authorization:
         verdict = REFUSED if not response.allow else _DISCLOSED if response.disclose else PLAIN
         valid_s = self._authorizer.cache_s if response.cache else self._timeout_s
         failure = LASTING if result.is_lasting or result.error is None else RAISED if result.final else None
-        until, once = self._clock.now() + valid_s, not response.cache
+        until = self._clock.now() + valid_s
+        once = not response.cache
         self._verdicts[key] = _CachedVerdict(verdict, until, once, known, failure, early_options if once else None)
 
 

@@ -108,14 +108,16 @@ class KnownCookies:
             name = grant.authid if grant.authprovider == SIGNED else request.authid or grant.authid
             proof = evidence(request.cookie.value, grant.credential_digest, grant.expires_ms)
             identity = Identity(request.realm, name, grant.authmethod, proof)
-            is_new, request.cookie.is_new = request.cookie.is_new, False
+            is_new = request.cookie.is_new
+            request.cookie.is_new = False
             if isinstance(session.permissions.fixed, NamedPermissions):
                 # An authenticator may trust the cookie's name later, so the client must not have chosen it.
                 is_new = is_new and grant.verified and name == grant.authid
             self._on_credentials(session, _cookie_login(request.cookie, identity), listener_auth, is_new)
 
     def _on_credentials(self, session: Session, login: _CookieLogin, listener_auth: ListenerAuth, is_new: bool) -> None:
-        known, identity = self._ledger.tables.cookies.get(login.digest), login.identity
+        known = self._ledger.tables.cookies.get(login.digest)
+        identity = login.identity
         if known is None:
             self._link(session, login)
             if is_new:
@@ -131,7 +133,9 @@ class KnownCookies:
             self._forget(_CookieLogin(login.digest, known.identity, login.periods))
 
     def _remember(self, login: _CookieLogin, authenticator: bytes | None) -> None:
-        ledger, identity, rows_max = self._ledger, login.identity, self._rows_max()
+        ledger = self._ledger
+        identity = login.identity
+        rows_max = self._rows_max()
         cookies = ledger.tables.cookies
         drops_binding = len(cookies) >= rows_max and cookies.oldest().identity.realm.startswith(BINDING)
         if authenticator is not None:  # the binding comes first and expires last
@@ -189,7 +193,8 @@ class KnownCookies:
         """
         if cookie is None or session.id in self._by_session:
             return
-        identity, proved = self._ledger.tables.cookies.identity(digest_of(cookie.value)), session.grant.proved
+        identity = self._ledger.tables.cookies.identity(digest_of(cookie.value))
+        proved = session.grant.proved
         # The session may have joined another realm than the one in its HELLO.
         if identity is not None and (
             identity.realm == session.realm
@@ -270,9 +275,11 @@ class KnownCookies:
             return
         for digest in list(self._retry_logouts):
             self._propose_logout(self._pending_logouts[digest])
-        cookies, now = ledger.tables.cookies, self._clock.now()
+        cookies = ledger.tables.cookies
+        now = self._clock.now()
         if cookies.period != self._period or not len(cookies):
-            self._period, self._period_start = cookies.period, now
+            self._period = cookies.period
+            self._period_start = now
         elif now - self._period_start >= PERIOD_S and ledger.tables.leader in ("", ledger.owner.name):
             self._period_start = now
             ledger.propose(EndPeriod(ledger.owner, cookies.period), _ignore)

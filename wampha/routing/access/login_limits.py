@@ -115,7 +115,8 @@ class LoginLimits:
 
     def repeated_refusal(self, attempt: Attempt, credentials: int) -> LoginFailed | None:
         """Return the last refusal of these credentials, if there is no room to check them again. Call after `admit`."""
-        wrong, now = self._wrong.get(credentials), self._clock.now()
+        wrong = self._wrong.get(credentials)
+        now = self._clock.now()
         if wrong is None or now - wrong.checked_at >= _WRONG_S:
             return None
         spare = (
@@ -163,7 +164,8 @@ class LoginLimits:
     # ---- results, of this worker or another one
 
     def count(self, identity: bytes | None, address: str) -> None:
-        now, pair = self._clock.now(), (address, identity)
+        now = self._clock.now()
+        pair = (address, identity)
         if identity is not None:
             self._names.failed(pair, now)
             self._recent.failed(pair, now)
@@ -184,7 +186,8 @@ class LoginLimits:
     # ---- places
 
     def _wait_s(self, identity: bytes | None, address: str) -> int:
-        now, pair = self._clock.now(), (address, identity)
+        now = self._clock.now()
+        pair = (address, identity)
         known = pair in self._known
         everywhere = 0 if known else min(self._everywhere.wait_s(identity, now), self._recent.wait_s(pair, now))
         return max(everywhere, self._names.wait_s(pair, now), self._addresses.wait_s(address, now, known=known))
@@ -199,8 +202,11 @@ class LoginLimits:
 
         If a limit has no free slot, reserve nothing and return that limit's `Throttle`.
         """
-        identity, address, now = attempt.identity, attempt.address, self._clock.now()
-        pair, at = (address, identity), b"%b %b" % (attempt.authenticator, address.encode())
+        identity = attempt.identity
+        address = attempt.address
+        now = self._clock.now()
+        pair = (address, identity)
+        at = b"%b %b" % (attempt.authenticator, address.encode())
         known = pair in self._known
         if self._occupy(attempt, b"a" + at) > self._addresses.left(address, now, known=known):
             return self._give_back(attempt, self._addresses)
@@ -251,7 +257,8 @@ class LoginLimits:
         self._due.discard(queue)
         ready = []
         for identity, attempts in self._waiting.get(queue, {}).items():
-            full, wait_s = None, self._wait_s(identity, queue[0])
+            full = None
+            wait_s = self._wait_s(identity, queue[0])
             for attempt in attempts:
                 if not wait_s and (full := self._take(attempt)) is not None:
                     break
@@ -266,7 +273,8 @@ class LoginLimits:
     def _dequeue(self, attempt: Attempt) -> None:
         attempt.wake = None
         queue = attempt.address, attempt.authenticator
-        names, early_starts = self._waiting[queue], self._early.get(attempt.address, {})
+        names = self._waiting[queue]
+        early_starts = self._early.get(attempt.address, {})
         del names[attempt.identity][attempt]
         if not names[attempt.identity]:
             del names[attempt.identity]

@@ -329,7 +329,8 @@ class PolicyReload:
 
     def _recall(self, session: Session) -> int:
         """Check a session's queues, and end it if it must. Return how many further sessions that counts for."""
-        unregistered, end = self._recalls.pop(session, False), self._endings.pop(session, None)
+        unregistered = self._recalls.pop(session, False)
+        end = self._endings.pop(session, None)
         if not session.open:
             return 0
         callees = self._realms[session.realm].dealer.callees

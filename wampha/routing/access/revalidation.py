@@ -7,7 +7,7 @@ would work. After a move to another node, the listener or path that resumed the 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -21,6 +21,7 @@ from wampha.state.session_updates import Evidence
 
 NO_SUCH_PRINCIPAL: Final = "wamp.error.no_such_principal"
 GONE: Final = "This session's login is no longer valid, because the configuration has changed. Log in again."
+_FIRST_VERSION: Final = 1  # of a `ListenerAuth` that no reload has changed
 _NOT_HERE: Final = (
     "This session cannot be resumed here: this listener or path does not accept its login or certificate. "
     "Resume it where it logged in, or open a new session."
@@ -28,65 +29,84 @@ _NOT_HERE: Final = (
 
 
 class Revalidation:
-    """Checks open sessions' logins after a reload, and tracks which listeners' authentication settings changed."""
+    """The check of open sessions' logins after a reload. It knows which listeners' authentication has changed."""
 
     def __init__(self, listener_auths: Sequence[ListenerAuth]) -> None:
-        """`listener_auths` has one entry for each listener or path, and may grow."""
+        """Watch `listener_auths`, which has one entry for each listener or path, and may grow."""
         self._listener_auths: Final = listener_auths
-        self._checked: dict[ListenerAuth, int] = {}  # the version of each at the last call of `changed`
+        self._checked_versions: dict[ListenerAuth, int] = {}  # listener or path -> its version at the last `changed`
 
     def changed(self) -> Collection[ListenerAuth]:
         """Return the listeners and paths whose authentication settings have changed since the last call."""
-        versions = {listener_auth: listener_auth.version for listener_auth in self._listener_auths}
-        changed = {auth for auth, version in versions.items() if self._checked.get(auth, 1) != version}
-        self._checked = versions
+        versions = {auth: auth.version for auth in self._listener_auths}
+        changed = {auth for auth in versions if auth.version != self._checked_versions.get(auth, _FIRST_VERSION)}
+        self._checked_versions = versions
         return changed
 
     @staticmethod
     def is_valid(session: Session) -> bool:
         """Return False if the configuration no longer accepts the session's login. Never calls an authenticator."""
-        return session.listener_auth is None or is_grant_valid(session.grant, session.realm, session.listener_auth)
+        if session.listener_auth is None:
+            return True
+        return is_grant_valid(session.grant, session.realm, session.listener_auth)
+
+
+class Readmission(NamedTuple):
+    """The accepted login of a session that comes from another node."""
+
+    grant: Grant
+    listener_auth: ListenerAuth | None  # checks the login after later reloads; None if it is never checked again
 
 
 def check_resume(session: Session, connection: Connection) -> None:
     """Raise SessionRefused if the client resumes a local session at a listener or path that would reject its login."""
-    proved, listener_auth = session.grant.proved, connection.listener_auth
-    if proved is not None and listener_auth.lacks_certificate(proved, connection.client.certificate()):
-        raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
-    if proved is None or session.listener_auth in (None, listener_auth):
+    proved = session.grant.proved
+    if proved is None:
         return
-    same_authenticator = authenticator_digest(session) == listener_auth.authenticators.get(proved.method, b"")
-    if not same_authenticator or not is_grant_valid(session.grant, session.realm, listener_auth):
+    _require_certificate(proved, connection)
+    listener_auth = connection.listener_auth
+    if session.listener_auth is None or session.listener_auth is listener_auth:
+        return
+    has_same_authenticator = authenticator_digest(session) == listener_auth.authenticators.get(proved.method, b"")
+    if not has_same_authenticator or not is_grant_valid(session.grant, session.realm, listener_auth):
+        raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
+
+
+def _require_certificate(proved: Proved, connection: Connection) -> None:
+    """Raise SessionRefused if the login was by certificate, and this connection has no valid one of the same user."""
+    if connection.listener_auth.lacks_certificate(proved, connection.client.certificate()):
         raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
 
 
 def readmit(
     portable: PortableGrant, realm: str, token: str, sent: Evidence | None, connection: Connection
-) -> tuple[Grant, ListenerAuth | None]:
-    """Check that this listener would accept the login of a session that comes from another node.
-
-    Return the session's grant, and the listener settings for later checks. Raise SessionRefused otherwise.
+) -> Readmission:
+    """Accept the login of a session that comes from another node. Raise SessionRefused if this listener would not.
 
     `sent` ties the resume token to the original login. It is None for a login that is never checked again, or if the
     other node runs an older release. Nothing is checked then.
     """
     grant = Grant(**msgspec.structs.asdict(portable), verified=has_verified_name(token))
     if sent is None:
-        return grant, None
-    proved, listener_auth = Proved(sent.method, sent.name, b"", expiry_of(sent.proof)), connection.listener_auth
-    if listener_auth.lacks_certificate(proved, connection.client.certificate()):
-        raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
+        return Readmission(grant, listener_auth=None)
+    proved = Proved(sent.method, sent.name, credential_digest=b"", expires_ms=expiry_of(sent.proof))
+    _require_certificate(proved, connection)
+    listener_auth = connection.listener_auth
     digest = listener_auth.matching_digest(proved, realm, matches_evidence(token, sent.proof))
-    if digest is None or authenticator_of(token) not in (b"", listener_auth.authenticators.get(sent.method)):
+    admitted_by = authenticator_of(token)
+    has_other_authenticator = bool(admitted_by) and admitted_by != listener_auth.authenticators.get(sent.method)
+    if digest is None or has_other_authenticator:
         raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
     proved = msgspec.structs.replace(proved, credential_digest=digest)
-    return msgspec.structs.replace(grant, proved=proved), listener_auth
+    return Readmission(msgspec.structs.replace(grant, proved=proved), listener_auth)
 
 
 def authenticator_digest(session: Session) -> bytes:
     """Return the hash of the procedure and realm of the authenticator that admitted the session, or b""."""
-    proved, listener_auth = session.grant.proved, session.listener_auth
-    return b"" if proved is None or listener_auth is None else listener_auth.authenticators.get(proved.method, b"")
+    proved = session.grant.proved
+    if proved is None or session.listener_auth is None:
+        return b""
+    return session.listener_auth.authenticators.get(proved.method, b"")
 
 
 def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> bool:
@@ -96,10 +116,10 @@ def is_grant_valid(grant: Grant, realm: str, listener_auth: ListenerAuth) -> boo
     authenticator. This never calls the authenticator.
     """
     proved = grant.proved
-    return (
-        proved is None
-        or listener_auth.matching_digest(proved, realm, matches_digest(proved.credential_digest)) is not None
-    )
+    if proved is None:
+        return True
+    current_digest = listener_auth.matching_digest(proved, realm, matches_digest(proved.credential_digest))
+    return current_digest is not None
 
 
 def evidence_of(grant: Grant, token: str) -> Evidence | None:

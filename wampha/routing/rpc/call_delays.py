@@ -162,7 +162,8 @@ class CallDelays(Part):
                     delay.procedures |= found
                     delay.callees.add(pending.target.session)
                     self._wait_of(delay).awaited[owner] = self._ledger.applied
-        outer, self._replacing = self._replacing, True
+        outer = self._replacing
+        self._replacing = True
         try:
             yield
         finally:
@@ -177,7 +178,8 @@ class CallDelays(Part):
 
         Those are delayed here, or may come back undelivered.
         """
-        delay, procedure = self.by_caller.get(pending.caller), pending.call.procedure
+        delay = self.by_caller.get(pending.caller)
+        procedure = pending.call.procedure
         if self._replacing and registration is not None:
             return True
         if delay is None or (self._releasing and delay.wait is None and not (delay.tried and delay.vacant == math.inf)):
@@ -207,7 +209,8 @@ class CallDelays(Part):
     @property
     def is_full(self) -> bool:
         """True if no further call may wait for a failover. The last one that was admitted may exceed the size limit."""
-        totals, limits = self.totals, self._limits
+        totals = self.totals
+        limits = self._limits
         return len(totals.calls) >= limits.calls_waiting_max or totals.bytes >= limits.calls_waiting_bytes_max
 
     def make_room(self, pending: PendingCall, router: DelayedCallRouter, part: Payload | None = None) -> bool:
@@ -251,7 +254,8 @@ class CallDelays(Part):
         The table still lists a callee whose node has answered that it lacks the registration.
         """
         self.add(pending, registration, router)
-        wait, owner = self._wait_of(self.by_caller[pending.caller]), self._ledger.owner
+        wait = self._wait_of(self.by_caller[pending.caller])
+        owner = self._ledger.owner
         wait.until_tick = True
         if len(pending.caller.calls) > 1:  # the other calls may be on their way back too
             wait.awaited = {each.owner: 0 for each in registration.callees if each.owner != owner} | wait.awaited
@@ -259,12 +263,16 @@ class CallDelays(Part):
 
     def strand(self, pending: PendingCall, router: DelayedCallRouter) -> None:
         """Set a call aside until its procedure has a further callee, or its wait is over."""
-        delay, procedure = self._delay_of(pending.caller), pending.call.procedure
-        tried, returned = router.available(procedure), pending.failed_attempts().returned
+        delay = self._delay_of(pending.caller)
+        procedure = pending.call.procedure
+        tried = router.available(procedure)
+        returned = pending.failed_attempts().returned
         if returned is not None and procedure not in delay.tried:
-            delay.newest, delay.vacant = returned.safe, math.inf
+            delay.newest = returned.safe
+            delay.vacant = math.inf
         delay.tried[procedure] = tried & delay.tried.get(procedure, tried)
-        delay.router, pending.target = router, None
+        delay.router = router
+        pending.target = None
         delay.stranded.enqueue(pending)
 
     def _revive(self, delay: _Delay) -> None:
@@ -331,7 +339,8 @@ class CallDelays(Part):
             if any(map(self._may_lose_calls, wait.awaited)):
                 wait.deadline = now + _RETURN_S
             elif now >= wait.deadline:
-                wait.awaited, wait.index = {}, 0
+                wait.awaited = {}
+                wait.index = 0
         self.release()
         self._ask()
         self._notify_drains()
@@ -404,12 +413,15 @@ class CallDelays(Part):
             self._timer = self._clock.call_later(max(0.0, self._rested_at - self._clock.now()), self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer, self._rested_at = None, 0.0
+        self._timer = None
+        self._rested_at = 0.0
         self.release()
 
     def _release_portion(self) -> tuple[float, bool]:
         """Route calls up to the limits of one portion. Return the pause that must follow, and True if none is left."""
-        calls_left, bytes_left, checked = _RELEASED_MAX, _RELEASED_BYTES_MAX, 0
+        calls_left = _RELEASED_MAX
+        bytes_left = _RELEASED_BYTES_MAX
+        checked = 0
         waits: dict[tuple[str, str], bool] = {}  # (realm, URI) -> its calls keep waiting
         for caller, delay in list(self.by_caller.items()):
             if delay.wait is not None and not delay.wait.is_over(self._ledger.applied):
@@ -437,7 +449,9 @@ class CallDelays(Part):
         A backend registers its procedures one after another. So a call also waits behind earlier calls that still lack
         a callee, until none of their procedures has returned for `order_wait_s` (protocol rule 124).
         """
-        now, ready, vacant = self._clock.now(), list[str](), list[str]()
+        now = self._clock.now()
+        ready = list[str]()
+        vacant = list[str]()
         for procedure in delay.calls.by_procedure:
             assert delay.router is not None, "a delayed call has a router"
             key = (caller.realm, procedure)
@@ -448,7 +462,8 @@ class CallDelays(Part):
             return
         lacking = [*map(delay.calls.of, vacant), *map(delay.stranded.of, delay.stranded.by_procedure)]
         if len(lacking) < delay.vacant:
-            delay.vacant, delay.passing_at = len(lacking), now + self._limits.order_wait_s
+            delay.vacant = len(lacking)
+            delay.passing_at = now + self._limits.order_wait_s
         blocking = lacking if now < delay.passing_at else ()
         first = min((next(iter(calls)).order for calls in blocking), default=math.inf)
         for pending in heapq.merge(*map(delay.calls.of, ready), key=_order):
@@ -460,7 +475,8 @@ class CallDelays(Part):
         for pending in portion:
             delay.calls.dequeue(pending)
         if not delay.calls.by_procedure:
-            delay.procedures, delay.callees = set(), set()
+            delay.procedures = set()
+            delay.callees = set()
             if not delay.tried:
                 del self.by_caller[caller]
         for pending in portion:

@@ -116,7 +116,8 @@ class CallQueues(Part):
         self, pending: PendingCall, row: Registration, router: QueuedCallRouter, awaited: Iterable[Incarnation]
     ) -> None:
         """Queue a call. No call leaves the queue until the `awaited` nodes have returned those that they refuse."""
-        now, attempts = self._clock.now(), pending.failed_attempts()
+        now = self._clock.now()
+        attempts = pending.failed_attempts()
         queue = self.by_registration.get(row.id)
         if queue is None:
             queue = self.by_registration[row.id] = ProcedureQueue(pending.caller.realm, row, router, now + _REPEAT_S)
@@ -125,7 +126,9 @@ class CallQueues(Part):
             self._counters.add("calls_queued")
         if pending.target is not None:
             queue.returned[pending] = pending.target
-        pending.target, pending.queued_in, pending.attempts = None, queue, 1
+        pending.target = None
+        pending.queued_in = queue
+        pending.attempts = 1
         pending.caller.last_calls = pending.caller.last_calls or {}
         queue.calls.add(pending, pending.owner, order=pending.order)
         queue.bytes += len(pending.call.payload.data)
@@ -208,7 +211,8 @@ class CallQueues(Part):
         offers = {offer[0]: offer for offer in queue.offers if offer[0].owner not in queue.awaited}
         if not offers:
             return False
-        callee, choice = next(iter(offers)), queue.router.choice
+        callee = next(iter(offers))
+        choice = queue.router.choice
         if queue.calls:
             callee = choice.choose(queue.calls.first(), queue.row, sorted(offers, key=attrgetter("index")))
         queue.offers.remove(offers[callee])
@@ -253,13 +257,15 @@ class CallQueues(Part):
         return self._ledger.tables.registered(queue.realm, queue.row.id) is not queue.row
 
     def _check(self, queue: ProcedureQueue) -> None:
-        row, now = self._ledger.tables.registered(queue.realm, queue.row.id), self._clock.now()
+        row = self._ledger.tables.registered(queue.realm, queue.row.id)
+        now = self._clock.now()
         if row is None or not queue.router.has_one_queue(row):
             self._dissolve(queue)
             return
         is_wanted_again = queue.declined and not queue.declined.issubset(queue.unwanted())
         if row is not queue.row or now >= queue.repeat_at or is_wanted_again:
-            queue.row, queue.repeat_at = row, now + _REPEAT_S
+            queue.row = row
+            queue.repeat_at = now + _REPEAT_S
             queue.informed.clear()
             queue.declined.clear()
         self._advance(queue)

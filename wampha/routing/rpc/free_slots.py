@@ -185,7 +185,8 @@ class FreeSlots(Part):
 
     def ticked(self) -> None:
         """Forget the queues that have ended, and offer the slots of callees that have become available."""
-        tables, now = self._ledger.tables, self._clock.now()
+        tables = self._ledger.tables
+        now = self._clock.now()
         if now < self._tick_at:
             return
         self._tick_at = now + REST_S * len(self.demands)

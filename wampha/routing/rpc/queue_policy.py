@@ -89,7 +89,8 @@ class QueuePolicy:
 
     def _has_room(self, pending: PendingCall, row: Registration) -> bool:
         """Return True if the queue takes the call. The calls that free slots may be about to take do not count."""
-        queue, limits = self._rpc.queues.by_registration.get(row.id), self._limits
+        queue = self._rpc.queues.by_registration.get(row.id)
+        limits = self._limits
         if queue is None or pending.failed_attempts().queued_at is not None:
             return True
         surplus = len(queue.calls) - self._callees.queue_max * len(row.callees)

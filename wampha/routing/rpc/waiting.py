@@ -120,7 +120,8 @@ class WaitPolicy:
             self._counters.add("calls_waited")
         index = self._ledger.applied
         if not pending.attempts:  # no later call exists yet, so it also waits for the callees that don't count yet
-            outages, callees = self._failovers.outages, registration.callees if registration else ()
+            outages = self._failovers.outages
+            callees = registration.callees if registration else ()
             index = min([self._ledger.safe, *(outages[each.owner].index for each in callees if each.owner in outages)])
         attempts.start_waiting(index)
         pending.attempts = min(pending.attempts, 1)
@@ -151,7 +152,9 @@ class WaitPolicy:
 
     def refusal(self, pending: PendingCall, registration: Registration | None) -> WampError | None:
         """Return the ERROR for a delayed call whose caller has lost its permission, or that has waited in vain."""
-        procedure, permissions, attempts = pending.call.procedure, pending.caller.permissions.fixed, pending.refusals
+        procedure = pending.call.procedure
+        permissions = pending.caller.permissions.fixed
+        attempts = pending.refusals
         try:
             if permissions is not None:  # an authorizer is asked once for each call
                 permissions.require("call", procedure, pending.call.options)
@@ -170,7 +173,8 @@ class WaitPolicy:
 
     def error(self, pending: PendingCall, *, has_waited: bool = False) -> WampError:
         """Build the ERROR for a call that no callee took, and count it if it has waited in vain."""
-        procedure, attempts = pending.call.procedure, pending.failed_attempts()
+        procedure = pending.call.procedure
+        attempts = pending.failed_attempts()
         if not (has_waited or (attempts.has_waited and attempts.is_stranded)):
             return attempts.error(procedure)
         self._counters.add("calls_waited_in_vain")

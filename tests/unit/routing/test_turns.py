@@ -24,7 +24,7 @@ from wampha.routing.rpc.call_queues import CallQueues
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.runtime.turns import Turns
+from wampha.routing.runtime.fair_queue import FairQueue
 
 FULL = "crossbar.error.max_concurrency_reached"
 BOTH_QUEUES = pytest.mark.parametrize("invoke", ["single", "roundrobin"])
@@ -47,7 +47,7 @@ def drain(turns):
 
 
 def test_users_take_turns_and_so_do_the_sessions_of_each():
-    turns = Turns()
+    turns = FairQueue()
     for item in ("a1x", "a1y", "a1z", "a2x", "b1x", "b1y"):
         turns.add(item, (item[0], item[1]))
     assert list(drain(turns)) == ["a1x", "b1x", "a2x", "b1y", "a1y", "a1z"]
@@ -55,7 +55,7 @@ def test_users_take_turns_and_so_do_the_sessions_of_each():
 
 
 def test_a_returned_item_regains_its_place_among_those_of_its_owner():
-    turns = Turns()
+    turns = FairQueue()
     for order in (5, 7, 3, 6):
         turns.add(order, ("a",), order=order)
     turns.remove(6)
@@ -63,7 +63,7 @@ def test_a_returned_item_regains_its_place_among_those_of_its_owner():
 
 
 def test_the_largest_owner_is_known_after_any_changes():
-    chance, turns, sizes = random.Random(1), Turns(), Counter()
+    chance, turns, sizes = random.Random(1), FairQueue(), Counter()
     for number in range(3000):
         item = (chance.randrange(9), chance.randint(1, 5), number)
         if len(turns) > chance.randrange(60):

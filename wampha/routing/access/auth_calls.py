@@ -43,8 +43,8 @@ from wampha.routing.access.local_procedures import LocalProcedure
 from wampha.routing.access.window import AHEAD, MEMORY_S, Start, Window
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import NO_SUCH_REALM
+from wampha.routing.runtime.fair_queue import FairQueue, Path
 from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.turns import Path, Turns
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.tables import Callee
 
@@ -98,7 +98,7 @@ class AuthCall:
     losses: int = attrs.field(init=False, default=0)  # callees that were lost during this call
     seen: int = attrs.field(init=False, default=0)  # the log index of the newest callee at the last attempt
     timer: StallTolerantTimer | None = attrs.field(init=False, default=None)  # starts when the call is first queued
-    queues: Sequence[Turns[AuthCall]] = attrs.field(init=False, default=())  # the queues that the call is in
+    queues: Sequence[FairQueue[AuthCall]] = attrs.field(init=False, default=())  # the queues that the call is in
 
     @property
     def is_login(self) -> bool:
@@ -153,7 +153,7 @@ class _Queue:
 
     def __init__(self, tried: int) -> None:
         self.tried = tried  # the log index of the newest callee that was already tried
-        self.waiting: Final[Turns[AuthCall]] = Turns()
+        self.waiting: Final[FairQueue[AuthCall]] = FairQueue()
 
 
 class AuthCalls(Part):
@@ -170,7 +170,7 @@ class AuthCalls(Part):
         self._internal_sessions: Final = internal_sessions
         self._by_procedure: Final[dict[_Procedure, _Queue]] = {}
         self._windows: Final[dict[_Procedure, _Window]] = {}  # of the procedures in use
-        self._logins: Final[Turns[AuthCall]] = Turns()  # the queued logins of all procedures, by their realm
+        self._logins: Final[FairQueue[AuthCall]] = FairQueue()  # the queued logins of all procedures, by their realm
         self._resetting = False  # during `reset`, failed calls are not retried
         self._retry_at = 0.0  # when `ticked` retries next
         self._forget_at = 0.0  # when `ticked` next looks for unused windows

@@ -28,7 +28,7 @@ from wampha.routing.decision import Decision
 from wampha.routing.ports import Clock
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rules.permissions import Permissions, Rights
-from wampha.routing.runtime.turns import Turns
+from wampha.routing.runtime.fair_queue import FairQueue
 from wampha.routing.runtime.work import NEW_RULES, Steps, Task, Work, in_steps
 from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.routing.sessions.entitlement import Entitlement
@@ -68,10 +68,10 @@ class PolicyReload:
     _work: Work
     _clock: Clock
     _asked_again: dict[tuple[str, str | None], float] = attrs.Factory(dict)  # realm, authid -> time; oldest first
-    _static_scans: Turns[_Scan] = attrs.Factory(Turns)  # by realm; they check only static permissions
-    _asking_scans: Turns[_Scan] = attrs.Factory(Turns)  # by realm; they ask authorizers too
+    _static_scans: FairQueue[_Scan] = attrs.Factory(FairQueue)  # by realm; they check only static permissions
+    _asking_scans: FairQueue[_Scan] = attrs.Factory(FairQueue)  # by realm; they ask authorizers too
     _to_recheck: deque[Entitlement] = attrs.Factory(deque)  # their authorizer has answered
-    _undecided: Turns[Entitlement] = attrs.Factory(Turns)  # by realm; they wait for an authorizer, or in `_to_recheck`
+    _undecided: FairQueue[Entitlement] = attrs.Factory(FairQueue)  # by realm; asked, or in `_to_recheck`
     _waiters: list[_Waiter] = attrs.Factory(list)
     _silent_since: dict[str, float] = attrs.Factory(dict)  # realm in `_undecided` -> its last answer or first question
     _recalls: dict[Session, bool] = attrs.Factory(dict)  # sessions with unchecked queues -> lost a registration
@@ -341,7 +341,7 @@ class PolicyReload:
         return weight
 
 
-def _advance(scans: Turns[_Scan], scan: _Scan) -> Entitlement | None:
+def _advance(scans: FairQueue[_Scan], scan: _Scan) -> Entitlement | None:
     """Use a realm's turn for the next entitlement of its scan. Remove the scan at its end."""
     scans.end_turn(scan)
     try:

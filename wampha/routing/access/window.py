@@ -19,7 +19,7 @@ from __future__ import annotations
 import math
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from wampha.routing.runtime.turns import Turns
+from wampha.routing.runtime.fair_queue import FairQueue
 
 AHEAD: Final = 4  # early questions may make answers this many times slower, so a blocking authorizer has four at once
 MEMORY_S: Final = 30.0  # how long a node remembers an overload, and an unused window
@@ -42,7 +42,7 @@ class Window(Generic[_Call]):
     """The limit on one process's running calls of one procedure, and the calls that wait for room."""
 
     def __init__(self, limit: float, timeout_s: float, limit_max: float = math.inf) -> None:
-        self.waiting: Final[Turns[_Call]] = Turns()
+        self.waiting: Final[FairQueue[_Call]] = FairQueue()
         self.users: Final[dict[str, int]] = {}  # authid -> the running calls about that user's messages
         self.declared = 0  # the sum of the callees' `concurrency`; this many calls always have room
         self.is_all_declared = False  # each callee has a `concurrency`

@@ -14,7 +14,7 @@ import msgspec
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.runtime.turns import Share, Turns
+from wampha.routing.runtime.fair_queue import FairQueue, Share
 from wampha.routing.runtime.work import Steps, in_steps
 
 _COUNTED_MAX: Final = 500  # procedures in a result, and so the series of a metric; clients choose the URIs
@@ -119,7 +119,7 @@ class CallCounts:
         return CallCount(key, 0, len(calls), oldest_s, largest_user=largest.key, largest_user_calls=largest.size)
 
 
-def _largest(calls: Turns[Any]) -> Share:
+def _largest(calls: FairQueue[Any]) -> Share:
     return calls.largest() if calls else Share("", 0)
 
 

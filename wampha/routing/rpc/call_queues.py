@@ -19,8 +19,8 @@ from wampha.routing.ports import Ports
 from wampha.routing.rpc.callee_choice import CalleeChoice
 from wampha.routing.rpc.calls import is_overtaken
 from wampha.routing.rpc.free_slots import REST_S, CallsQueued, SlotFree, Waiting
+from wampha.routing.runtime.fair_queue import FairQueue
 from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.turns import Turns
 from wampha.routing.sessions.session import IncomingCall, PendingCall
 from wampha.state.commands import FREE_SLOTS_SINCE, Incarnation
 from wampha.state.tables import Callee, Registration
@@ -56,7 +56,7 @@ class ProcedureQueue:
     row: Registration
     router: QueuedCallRouter
     repeat_at: float
-    calls: Turns[PendingCall] = attrs.Factory(Turns)
+    calls: FairQueue[PendingCall] = attrs.Factory(FairQueue)
     bytes: int = 0  # of their payloads
     returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call that has just come back -> its full callee
     offers: list[tuple[Callee, SlotFree, Callable[[Waiting], None]]] = attrs.Factory(list)  # with the answer

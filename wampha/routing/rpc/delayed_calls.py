@@ -10,7 +10,7 @@ import msgspec
 
 from wampha.limits import Limits
 from wampha.messages.payload import Payload
-from wampha.routing.runtime.turns import Path, Turns
+from wampha.routing.runtime.fair_queue import FairQueue, Path
 from wampha.routing.sessions.session import IncomingCall, PendingCall
 
 _PART_BYTES: Final = 200  # approximate memory of a later part without its payload
@@ -20,7 +20,7 @@ class DelayedTotals:
     """All delayed calls of this node, and the shares that realms, users and sessions have of its limits."""
 
     def __init__(self, limits: Limits) -> None:
-        self.calls: Final[Turns[PendingCall]] = Turns()
+        self.calls: Final[FairQueue[PendingCall]] = FairQueue()
         self.bytes = 0
         self._limits: Final = limits
 

@@ -15,8 +15,8 @@ import msgspec
 
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
+from wampha.routing.runtime.fair_queue import FairQueue
 from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.turns import Turns
 from wampha.routing.sessions.session import ConcurrencySlots
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration
@@ -73,7 +73,7 @@ class _Demand:
 
     source: Incarnation
     realm: str
-    line: Turns[_Turn]  # all demands of the registration share it
+    line: FairQueue[_Turn]  # all demands of the registration share it
     users: list[str] = attrs.Factory(list)  # those that it has in the line
     since: list[float] = attrs.Factory(list)  # when its oldest calls were queued, by this node's clock
     unwanted: list[int] = attrs.Factory(list)
@@ -92,7 +92,7 @@ class _Demand:
     def leave_line(self) -> None:
         """Take the users out of the shared line, so that even a late answer does not bring them back."""
         self._line_up([])
-        self.line = Turns()
+        self.line = FairQueue()
 
     def _line_up(self, users: list[str]) -> None:
         before = set(self.users)
@@ -124,7 +124,7 @@ class FreeSlots(Part):
             self.refusing.discard((queued.realm, queued.registration, queued.source))
         demands = self.demands.setdefault(queued.registration, {})
         if queued.source not in demands:
-            line = next(iter(demands.values())).line if demands else Turns()
+            line = next(iter(demands.values())).line if demands else FairQueue()
             demands[queued.source] = _Demand(queued.source, queued.realm, line)
         demands[queued.source].update(queued.waiting, self._clock.now())
         self.offer(queued.registration)

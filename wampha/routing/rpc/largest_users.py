@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.turns import Turns
+from wampha.routing.runtime.fair_queue import FairQueue
 
 _PERIOD_S: Final = 10.0  # a queue gets one log line in this time
 
@@ -20,12 +20,12 @@ class LargestUsers:
         self._clock: Final = ports.clock
         self._audit: Final = ports.audit
 
-    def report_queue(self, realm: str, procedure: str, calls: Turns[Any]) -> None:
+    def report_queue(self, realm: str, procedure: str, calls: FairQueue[Any]) -> None:
         """Name the user with the most calls in a procedure's full queue."""
         if calls and self._is_due(realm, procedure):
             self._log("call_queue_full", {"realm": realm, "procedure": procedure}, calls, None)
 
-    def report_budget(self, calls: Turns[Any]) -> None:
+    def report_budget(self, calls: FairQueue[Any]) -> None:
         """Name the largest user of the largest realm among the calls that wait for a failover."""
         if calls and self._is_due(realm := calls.largest().key, ""):
             self._log("calls_waiting_full", {"realm": realm}, calls, realm)
@@ -38,7 +38,7 @@ class LargestUsers:
         self._logged.add((realm, procedure))
         return is_due
 
-    def _log(self, kind: str, fields: Mapping[str, str], calls: Turns[Any], realm: str | None) -> None:
+    def _log(self, kind: str, fields: Mapping[str, str], calls: FairQueue[Any], realm: str | None) -> None:
         user = calls.largest(realm)
         percent = round(100 * user.size / calls.size_of())
         self._audit.record(kind, {**fields, "calls": len(calls), "caller": user.key, "caller_percent": percent})

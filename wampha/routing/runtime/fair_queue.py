@@ -81,7 +81,7 @@ class _Group(Generic[_Item]):
         return self.members[self.largest().key].last_of_largest() if self.members else self.items[-1]
 
 
-class Turns(Generic[_Item]):
+class FairQueue(Generic[_Item]):
     """A queue whose owners take turns. Iteration gives the items in their order of arrival."""
 
     __slots__ = ("_added", "_all", "_places")
@@ -92,7 +92,7 @@ class Turns(Generic[_Item]):
         self._added = 0
 
     def __repr__(self) -> str:
-        return f"<Turns {len(self)} items of {len(self.owners)} owners>"
+        return f"<FairQueue {len(self)} items of {len(self.owners)} owners>"
 
     def __len__(self) -> int:
         return len(self._places)

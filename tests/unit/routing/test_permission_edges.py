@@ -157,6 +157,31 @@ def test_a_full_cache_of_verdicts_by_name_starts_again(monkeypatch: pytest.Monke
     assert sizes == [1, 2, 1, 2]
 
 
+@pytest.mark.parametrize(("uri", "allowed"), [("ann.to.ann", True), ("ann.to.bob", False), ("bob.to.ann", False)])
+def test_a_repeated_placeholder_stands_for_one_name(uri: str, allowed: bool) -> None:
+    assert may_subscribe(role("{authid}.to.{authid}").for_name("ann"), EXACT, uri) is allowed
+
+
+def test_a_protocol_can_spell_a_name_its_own_way() -> None:
+    permissions = role("u.{authid}").for_name("ann", str.upper)
+    assert may_subscribe(permissions, EXACT, "u.ANN")
+    assert not may_subscribe(permissions, EXACT, "u.ann")
+
+
+@pytest.mark.parametrize("prefix", ["u.", "u.an", "u.ann."])
+def test_an_unverified_session_gets_no_prefix_that_includes_a_denial_by_name(prefix: str) -> None:
+    permissions = role("* !u.{authid}.secret")
+    assert not may_subscribe(permissions, PREFIX, prefix)
+
+
+def test_an_unverified_session_gets_no_prefix_that_a_longer_name_may_not_read() -> None:
+    assert not may_subscribe(role("* !u.{authid}.secret u.an.secret"), PREFIX, "u.an")
+
+
+def test_an_unverified_session_gets_a_pattern_that_every_name_may_read() -> None:
+    assert may_subscribe(role("* u.b.{authid}"), PREFIX, "a")
+
+
 # ---- costs
 
 

@@ -316,6 +316,7 @@ def test_the_estimated_cost_of_a_request_follows_the_messages_that_it_frees() ->
         return cost_of(kept, request) / FREEING_COST
 
     assert freed(Close("realm1", "unknown", 1, 5, None)) == 0
+    assert freed(Close("no inboxes", "x", 1, 5, None)) == 0
     assert freed(Save(*own, 30, b"", ())) == 20
     assert freed(Listen(*own, (), (), 0)) == len(inbox.filters)
     assert freed(Close(*own, 5, None)) == freed(Trim(*own, 700)) == inbox.count + len(inbox.filters)
@@ -336,6 +337,7 @@ def test_an_event_costs_more_if_it_pushes_others_out_of_several_queues() -> None
     assert cost(10_000, 0, 0) == cost(10, 0, 0) == cost(10, 0) + 1
     assert cost(10_000, full) == cost(10_000, 0)
     assert cost(10_000, 0, full) > cost(10, 0, full) > cost(10, 0, 0)
+    assert cost(10_000, 0, full) < 10_000 * FREEING_COST, "it pushes out fewer events than it has bytes"
 
 
 def test_the_epoch_of_inboxes_fits_a_signed_64_bit_number() -> None:

@@ -183,6 +183,22 @@ def test_the_problem_ends_soon_after_the_disks_have_caught_up(disks: Disks) -> N
     assert disks.problem() == ""
 
 
+def test_turning_the_setting_off_ends_the_waits(disks: Disks) -> None:
+    publisher = disks.publish(5)
+    disks.waits._ports.limits = Limits(acknowledge_on_disk=False)
+    disks.run(1.2)
+    assert publisher.ends == [5]
+
+
+def test_a_voter_of_an_old_release_differs_from_a_silent_one(disks: Disks) -> None:
+    disks.publish(5)
+    disks.run(3.5)
+    disks.questions.pop("a").done(QueryResult({}, ("a",), unable=(disks.owners["a"],)))
+    disks.questions.pop("b").done(QueryResult({}, ("b",)))
+    disks.run(1.2)
+    assert "a: its release is too old; b: it does not answer" in disks.problem()
+
+
 def test_each_acknowledgement_counts_as_work(disks: Disks) -> None:
     busy = disks.publish(5)
     disks.publish(5, busy)
@@ -238,6 +254,11 @@ def test_a_journal_of_replaced_tables_proves_nothing(disks: Disks, failure: str,
     assert answers == []
     disks.clock.advance(0.3)
     assert answers == [cause]
+
+
+def test_a_voter_without_a_journal_says_so_at_once(disks: Disks) -> None:
+    disks.ledger.journal = None
+    assert disks.be_asked(5) == ["it has no node.data_dir"]
 
 
 def test_a_stopped_voter_leaves_no_timer(disks: Disks) -> None:

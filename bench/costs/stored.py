@@ -1,5 +1,6 @@
 """The cases `--stored` of `pair.py`: stored events on three distant nodes, and a voter's restart with a full store."""
 
+import os
 import shutil
 import statistics
 import time
@@ -150,31 +151,38 @@ def _wait_until_ready(node: Server) -> None:
     eventually(lambda: _is_ready(node), READY_TIMEOUT_S, "readiness", node.log, poll_s=0.2)
 
 
-def _restarts_cpu_s(checkout: Path | None, data: Path, histories: list[dict[str, Any]], count: int) -> list[float]:
-    """Start three voters with this data. Return a follower's CPU time from each new start until it is ready."""
+def _start_with_data(stack: ExitStack, checkout: Path | None, data: Path, histories: list[dict[str, Any]]) -> Server:
+    """Start three voters, each with a copy of this data. Return a follower."""
     nodes = _cluster(checkout, history=histories)
     for node in nodes:
         node.configure(node={"data_dir": str(shutil.copytree(data, node.directory / "data"))})
-    found = []
-    with ExitStack() as stack:
-        for node in start(stack, nodes):
-            _wait_until_ready(node)
-        follower = leader_last(nodes)[0]
-        for _ in range(count):
-            follower.stop()
-            follower.launch()
-            _wait_until_ready(follower)
-            found.append(follower.cpu_s())
-    return found
+    for node in start(stack, nodes):
+        _wait_until_ready(node)
+    return leader_last(nodes)[0]
+
+
+def _restart_cpu_s(node: Server) -> float:
+    """Restart a voter. Return its CPU time until it is ready, including that of threads that have ended."""
+    node.stop()
+    node.launch()
+    _wait_until_ready(node)
+    fields = Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()
+    return sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
 
 
 def compare_restarts(checkout: Path, pairs: int, scale: float, report: Report) -> None:
-    """Measure a voter's restart with `scale` million events of 100 bytes. The versions run in turn, to save memory."""
+    """Measure a follower's restart with `scale` million events of 100 bytes. The versions take turns."""
     data = new_directory() / "data"
     histories = write_histories(data, REALM, max(1, round(_MEGABYTES_PER_MILLION * scale)), 100)
     events = sum(each["limit"] for each in histories)
-    ours = _restarts_cpu_s(None, data, histories, pairs)
-    theirs = _restarts_cpu_s(checkout, data, histories, pairs)
+    ours = []
+    theirs = []
+    with ExitStack() as stack:
+        our_follower = _start_with_data(stack, None, data, histories)
+        their_follower = _start_with_data(stack, checkout, data, histories)
+        for _ in range(pairs):
+            ours.append(_restart_cpu_s(our_follower))
+            theirs.append(_restart_cpu_s(their_follower))
     report.add(f"a voter restarts with {events:,} events: CPU, s", ours, checkout.resolve().name, theirs, goal=0.7)
 
 

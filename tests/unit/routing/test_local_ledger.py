@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -30,6 +30,7 @@ from wampha.names.uri import Ids
 from wampha.node.cluster import LedgerEventDispatcher
 from wampha.node.lifecycle import Lifecycle
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.late_publications import LatePublications
 from wampha.routing.router import Router
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
@@ -260,3 +261,15 @@ def test_a_large_event_displaces_only_large_ones_from_a_history() -> None:
     assert kept_after(60_000, "de") == "bcCDde"
     assert kept_after(240_000, "E") == "bcdeE"
     assert kept_after(60_000, "fghijk") == "hijk"
+
+
+def test_a_plain_event_beside_a_history_is_not_queued() -> None:
+    node = Alone(Ring("exact", "stored", 100, 250_000))
+    publisher = Peer(node)
+    subscriber = Peer(node)
+    subscriber.subscribed("plain")
+    with patch.object(LatePublications, "queue") as queue:
+        publisher.publish("plain", Payload.of([1]))
+        publisher.publish("stored")
+    assert subscriber.one().payload == Payload.of([1])
+    assert [call.args[1].topic for call in queue.call_args_list] == ["stored"]

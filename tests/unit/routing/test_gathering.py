@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import Peer
-from tests.unit.routing.test_local_ledger import Alone
+from tests.unit.routing.standalone import Alone
 from wampha.messages.model import Event, Published
 from wampha.messages.payload import Payload
 from wampha.state.commands import HistorySpec

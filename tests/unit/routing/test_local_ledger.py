@@ -2,78 +2,23 @@
 
 from __future__ import annotations
 
-import random
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import pytest
 
 from tests.support.core import (
-    ALL,
-    AtOnce,
-    FakeClock,
-    FakeLocalNode,
     Peer,
     Reconnect,
     RecorderClient,
-    RecorderOutbox,
     auth_for,
     hello,
 )
-from wampha.auth.steps import RandomSource
-from wampha.ledger.local import LocalLedger
-from wampha.limits import Limits
+from tests.unit.routing.standalone import Alone
 from wampha.messages.model import Welcome
 from wampha.messages.payload import Payload
-from wampha.metrics import Counters
-from wampha.names.uri import Ids
-from wampha.node.cluster import LedgerEventDispatcher
-from wampha.node.lifecycle import Lifecycle
-from wampha.routing.ports import Ports
 from wampha.routing.pubsub.late_publications import LatePublications
-from wampha.routing.router import Router
-from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.runtime.work import Work
-from wampha.routing.stores import Stores
-from wampha.state.commands import HistorySpec, Incarnation
-from wampha.state.machine import Machine
-
-
-class Alone:
-    """A node without peers."""
-
-    def __init__(self, *histories: HistorySpec, **limits: int) -> None:
-        self.counters, self.clock = Counters(), FakeClock()
-        self.lifecycle, self.is_reading = Mock(Lifecycle), False
-        ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
-        self.ledger = LocalLedger(
-            machine=Machine(self.counters),
-            owner=Incarnation("a", 1),
-            clock=self.clock,
-            events=ledger_event_dispatcher,
-            flush_follows=lambda: self.is_reading,
-        )
-        self.router = Router(
-            Ports(
-                ledger=self.ledger,
-                outbox=RecorderOutbox(),
-                clock=self.clock,
-                work=Work(self.clock, self.ledger),
-                ids=Ids(random.Random(1)),
-                limits=Limits(**limits),
-                counters=self.counters,
-                node=FakeLocalNode(),
-                stores=Stores(),
-                standalone=True,
-            ),
-            realms=[RealmRules("realm1", {"user": Permissions([ALL])}, histories=histories)],
-            workers=AtOnce(),
-            random_source=RandomSource(random.Random(1).randbytes, lambda: ""),
-            listener_auths=(),
-            agent="wampha-test",
-        )
-        self.ledger.start()
+from wampha.state.commands import HistorySpec
 
 
 def test_everything_is_answered_within_the_request() -> None:
@@ -264,7 +209,7 @@ def test_a_large_event_displaces_only_large_ones_from_a_history() -> None:
 
 
 def test_a_plain_event_beside_a_history_is_not_queued() -> None:
-    node = Alone(Ring("exact", "stored", 100, 250_000))
+    node = Alone(HistorySpec("exact", "stored", 100, 250_000))
     publisher = Peer(node)
     subscriber = Peer(node)
     subscriber.subscribed("plain")

@@ -1,0 +1,65 @@
+"""A router on the ledger of a standalone node."""
+
+from __future__ import annotations
+
+import random
+from unittest.mock import Mock
+
+from tests.support.core import (
+    ALL,
+    AtOnce,
+    FakeClock,
+    FakeLocalNode,
+    RecorderOutbox,
+)
+from wampha.auth.steps import RandomSource
+from wampha.ledger.local import LocalLedger
+from wampha.limits import Limits
+from wampha.metrics import Counters
+from wampha.names.uri import Ids
+from wampha.node.cluster import LedgerEventDispatcher
+from wampha.node.lifecycle import Lifecycle
+from wampha.routing.ports import Ports
+from wampha.routing.router import Router
+from wampha.routing.rules.permissions import Permissions
+from wampha.routing.rules.realm_rules import RealmRules
+from wampha.routing.runtime.work import Work
+from wampha.routing.stores import Stores
+from wampha.state.commands import HistorySpec, Incarnation
+from wampha.state.machine import Machine
+
+
+class Alone:
+    """A node without peers."""
+
+    def __init__(self, *histories: HistorySpec, **limits: int) -> None:
+        self.counters, self.clock = Counters(), FakeClock()
+        self.lifecycle, self.is_reading = Mock(Lifecycle), False
+        ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
+        self.ledger = LocalLedger(
+            machine=Machine(self.counters),
+            owner=Incarnation("a", 1),
+            clock=self.clock,
+            events=ledger_event_dispatcher,
+            flush_follows=lambda: self.is_reading,
+        )
+        self.router = Router(
+            Ports(
+                ledger=self.ledger,
+                outbox=RecorderOutbox(),
+                clock=self.clock,
+                work=Work(self.clock, self.ledger),
+                ids=Ids(random.Random(1)),
+                limits=Limits(**limits),
+                counters=self.counters,
+                node=FakeLocalNode(),
+                stores=Stores(),
+                standalone=True,
+            ),
+            realms=[RealmRules("realm1", {"user": Permissions([ALL])}, histories=histories)],
+            workers=AtOnce(),
+            random_source=RandomSource(random.Random(1).randbytes, lambda: ""),
+            listener_auths=(),
+            agent="wampha-test",
+        )
+        self.ledger.start()

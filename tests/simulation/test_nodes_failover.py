@@ -141,3 +141,28 @@ def test_a_broken_failover_is_noticed(
     monkeypatch.setattr(owner, name, wrong)
     monkeypatch.setattr(WaitPolicy, "is_restarting", _nothing)  # rule 129 would make the calls wait all the same
     assert any(line.startswith(noticed) for line in fail_over(1, kind))
+
+
+def test_a_running_backend_gets_a_waiting_call_after_later_calls_of_its_other_procedure() -> None:
+    """Show the order of G10d without a fault: the call waits because its callee has left (rules 124 and 129)."""
+    restarting, other = PROCEDURES
+    with World(1) as world:
+        world.start_all()
+        world.until_serving()
+        caller, former, backend = (world.client(node=world.names[0], reconnects=False, answers=serve) for _ in range(3))
+        for client in (caller, former, backend):
+            client.connect(client.nodes[0])
+        world.run(1.0)
+        steps = (
+            partial(former.register, restarting),
+            former.drop,
+            partial(caller.call, restarting),
+            partial(backend.register, other),
+            partial(caller.call, other),
+            partial(backend.register, restarting),
+        )
+        for step in steps:
+            step()
+            world.run(0.3)
+    assert [each.procedure for each in world.history.invocations] == [other, restarting]
+    assert [*check(world.history)] == []

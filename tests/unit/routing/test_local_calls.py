@@ -77,18 +77,38 @@ def test_a_short_pause_does_not_scatter_quick_calls():
     assert burst(shop, "a", 100) == [104, 0, 0]
 
 
-def test_a_backlog_of_quick_calls_spills_over_although_few_are_recorded():
+def test_no_copy_idles_beside_a_backlog_of_quick_calls():
     shop = Shop(**LOCAL)
-    for _ in range(4):  # a call needs about 0.5 ms
-        for _ in range(200):
+    shop.shares(10, "a")
+    queues = [deque() for _ in shop.copies]
+    done = []
+    for _ in range(60):  # 100 calls are open, and a copy answers three in 2 ms
+        for _ in range(100 - sum(map(len, queues))):
             shop.send()
-        shop.run(0.05)
-        assert sum(len(shop.work(copy)) for copy in shop.copies) == 200
-    assert burst(shop, "a", 100) == [100, 0, 0]
-    for _ in range(1000):
+        shop.cluster.settle()
+        for node in shop.cluster.nodes.values():
+            node.tick(0.002)
+        done.append(0)
+        for copy, queue in zip(shop.copies, queues, strict=True):
+            queue.extend(each.request for each in copy.take() if isinstance(each, Invocation))
+            for _ in range(min(3, len(queue))):
+                copy.result(queue.popleft())
+                done[-1] += 1
+        shop.cluster.settle()
+    assert done[-20:] == [9] * 20
+
+
+def test_an_error_counts_wherever_it_is_in_a_burst():
+    shop = Shop(**LOCAL)
+    shop.shares(10, "a")
+    for _ in range(6):
         shop.send()
-    shop.run(0.05)
-    assert burst(shop, "a", 10)[0] == 1000
+    shop.cluster.settle()
+    first, *others = shop.copies[0].take()
+    shop.copies[0].result(first.request)
+    for each in others:
+        shop.copies[0].error(each.request, "wamp.error.runtime_error")
+    assert shop.shares(10, "a") == [0, 5, 5]
 
 
 def test_a_first_burst_is_spread_because_its_calls_may_be_long():

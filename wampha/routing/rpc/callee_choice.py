@@ -203,16 +203,12 @@ class CalleeChoice:
         return callee
 
     def _take_local(self, pending: PendingCall, row: Registration, local: Callee) -> Callee | None:
-        record = self._records[local.session]
-        if record.runs or not self._away.is_usable_here(local):
+        if self._records[local.session].runs or not self._away.is_usable_here(local):
             return None
         now = self._clock.now()
-        pace = record.paces[row.id]
-        if self._preference.follows(pace, now):
-            return local
         quicker = self._preference.quicker(row, local, row.callees, now)
         if not quicker:
-            self._preference.let_lead(pace, self._begin(pending, row, local, now, True))
+            self._begin(pending, row, local, now, True)
             return local
         if self._has_errors(row) or not self._away.are_all_usable():
             return None
@@ -291,9 +287,7 @@ class CalleeChoice:
         if row.policy != SINGLE:
             self._begin(pending, row, callee, self._clock.now(), self._prefers_local(pending))
 
-    def _begin(
-        self, pending: PendingCall, row: Registration, callee: Callee, now: float, is_timed: bool
-    ) -> RunningCall:
+    def _begin(self, pending: PendingCall, row: Registration, callee: Callee, now: float, is_timed: bool) -> None:
         record = self._records[callee.session]
         record.begin(row.id, now)
         running = pending.running = RunningCall(record, row.id, self._norms[row.id], now)
@@ -302,7 +296,6 @@ class CalleeChoice:
         if now >= self._prune_at:
             self._prune_at = now + MEMORY_S
             self._prune()
-        return running
 
     def _prune(self) -> None:
         """Forget the registrations and callees that have ended."""

@@ -11,15 +11,14 @@ from collections.abc import Container, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.sessions.callee_record import DOUBT_S, CalleeRecord, Pace, ProcedureNorm, RunningCall
+from wampha.routing.sessions.callee_record import DOUBT_S, CalleeRecord, ProcedureNorm
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
 # A local callee keeps up while a call takes at most this multiple of its time at the quickest callee, plus the margin.
 _FACTOR: Final = 1.5
 _MARGIN_S: Final = 0.01  # shorter differences come from bursts and the scheduling of processes
-_QUICK_S: Final = 0.001  # for each call; with such calls, the nodes limit the rate rather than the callees
-_PAUSE_S: Final = 0.25  # a shorter silence, or a shorter backlog of quick calls, may come from a busy node
+_PAUSE_S: Final = 0.25  # a shorter silence may come from a busy node
 _VALID_S: Final = 0.1  # for a comparison in favor of the local callee, so that a call need not look at all callees
 
 
@@ -44,30 +43,10 @@ class LocalPreference:
         self._norms: Final = norms
         self._away: Final = away
 
-    @staticmethod
-    def let_lead(pace: Pace, call: RunningCall) -> None:
-        """Let the next calls follow this one to a callee that keeps up, if that is known to be quick."""
-        if pace.call_s < _QUICK_S and call.sent_at < pace.ended_at + DOUBT_S:
-            pace.lead = call
-
-    @staticmethod
-    def follows(pace: Pace, now: float) -> bool:
-        """Return True if a call goes where the previous one has just gone. It then counts as part of that one.
-
-        A record and a comparison for each call would cost a busy node a third of its capacity.
-        """
-        lead = pace.lead
-        if lead is None or now > lead.sent_at + _QUICK_S:
-            return False
-        lead.followers += 1
-        pace.followers += 1
-        return True
-
     def quicker(self, row: Registration, local: Callee, callees: Sequence[Callee], now: float) -> Sequence[Callee]:
         """Return the quickest of `callees` if a call would take clearly longer at `local`. Otherwise return none."""
-        record = self._records[local.session]
-        local_s = self._expected_s(row, local, record, now)
-        if local_s <= (_PAUSE_S if record.paces[row.id].call_s < _QUICK_S else _MARGIN_S):
+        local_s = self._expected_s(row, local, self._records[local.session], now)
+        if local_s <= _MARGIN_S:
             return ()
         allowance = self._allowances.get(row.id, _EXPIRED)
         if local_s <= allowance.seconds and now < allowance.valid_until:
@@ -102,7 +81,7 @@ class LocalPreference:
     def _expected_s(self, row: Registration, callee: Callee, record: CalleeRecord, now: float) -> float:
         """Estimate the duration of a further call. An idle callee without recent calls gets 0, so that it is tried."""
         pace = record.paces[row.id]
-        load = record.load(row.id, now) + pace.followers
+        load = record.load(row.id, now)
         if now < pace.ended_at + DOUBT_S:
             expected_s = (load + 1) * pace.call_s
         else:

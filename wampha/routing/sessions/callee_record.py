@@ -68,31 +68,24 @@ class Pace:
     awaited_since: float = 0.0  # no call has ended since then, although one was running
     first_s: float = 0.0  # the duration of the last call that was sent while none was running
     lag_s: float = 0.0  # the duration of its last call, if others have been running ever since
-    lead: RunningCall | None = None  # the latest running call, if the next ones may follow it without a record
-    followers: int = 0  # the calls that have followed a lead that still runs
     _took_s: float = 0.0  # the fading sum of the calls' durations
     _places: float = 0.0  # and of their places among the running calls
 
     def begin(self, call: RunningCall, running: int) -> None:
-        """Let a new call count. `running` is the number of recorded calls, including this one."""
+        """Let a new call count. `running` is the number of running calls, including this one."""
         if running == 1:
             self.awaited_since = call.sent_at
             self.lag_s = 0.0
-            self.followers = 0
-        call.place = running + self.followers
-        self.lead = None
+        call.place = running
 
     def end(self, call: RunningCall, now: float) -> None:
         took_s = now - call.sent_at
-        self.followers -= call.followers
-        if call is self.lead:
-            self.lead = None
         weight = _FADING ** (now - self.ended_at)
-        calls = 1 + call.followers
-        self._took_s = weight * self._took_s + calls * took_s
-        self._places = weight * self._places + calls * (call.place + call.followers / 2)
+        self._took_s = weight * self._took_s + took_s
+        self._places = weight * self._places + call.place
         self.call_s = self._took_s / self._places
-        self.ended_at = self.awaited_since = now
+        self.ended_at = now
+        self.awaited_since = now
         self.lag_s = took_s
         if call.place == 1:
             self.first_s = took_s
@@ -198,4 +191,3 @@ class RunningCall(msgspec.Struct):
     norm: ProcedureNorm
     sent_at: float
     place: int = 0  # among the running calls of its registration, from 1; 0 if it does not count in a pace
-    followers: int = 0

@@ -43,7 +43,7 @@ MAY_DIFFER = {
     "it depends on the machine's size": """
         limits.clients_queue_bytes_max limits.detached_sessions_max limits.detached_bytes_max limits.connections_max
         limits.descriptors_reserved limits.memory_reserved_percent limits.link_queue_bytes_max
-        limits.link_ring_bytes_max limits.link_handshakes_max listeners.paths.threads""",
+        limits.link_ring_bytes_max limits.link_handshakes_max limits.calls_bytes_max listeners.paths.threads""",
     "it has no effect in a cluster": "limits.standalone_event_bytes_max",
 }
 Build = Callable[[Any], Any]  # returns whole settings that have the given value in one place

@@ -47,7 +47,7 @@ from wampha.routing.sessions.call_timeouts import MILLISECOND_S
 from wampha.routing.sessions.details import call_details
 from wampha.routing.sessions.entitlement import may_serve
 from wampha.routing.sessions.realm_scope import RealmScope
-from wampha.routing.sessions.session import PendingCall, Session
+from wampha.routing.sessions.session import Departure, PendingCall, Session
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
@@ -117,11 +117,12 @@ class Dealer:
 
     def call(self, caller: Session, call: Call) -> None:
         """Handle CALL: authorize it and route it to a callee on any node, or to one of the router's own procedures."""
-        request, calls = call.request, caller.calls
-        if request in calls or request in caller.unfinished:
+        if call.request in caller.calls or call.request in caller.unfinished:
             self._continue(caller, call)
             return
-        procedure, options, details = call.procedure, call.options, NO_OPTIONS
+        procedure = call.procedure
+        options = call.options
+        details = NO_OPTIONS
         self._uris.check(procedure)
         if self._delaying and self.delays.is_full and self._has_room_soon(caller, procedure):
             raise self.delays.pause()
@@ -135,14 +136,13 @@ class Dealer:
                 payload = self._payload_checks.checked(
                     call, caller, verdict, (procedure, "call", options), call.payload
                 )
-                call = Call(request, options, procedure, payload)
-        if len(calls) >= caller.bounds.calls:
+                call = Call(call.request, options, procedure, payload)
+        if len(caller.calls) >= caller.bounds.calls:
             self._counters.add("session_bounds_reached")
             raise Unavailable(
                 f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later."
             )
-        departure = caller.departure
-        if departure is not None and departure.refuses_calls and not (caller.invocations or is_reserved(procedure)):
+        if caller.departure is not None and _is_too_late(caller, caller.departure, procedure):
             raise Unavailable(
                 "This node is being stopped or drained; the call was not delivered. Repeat it after reconnecting."
             )
@@ -787,6 +787,11 @@ class Dealer:
 
     def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None:
         self._calls.error(pending, payload_options(details), error, _readable(pending, details, payload))
+
+
+def _is_too_late(caller: Session, departure: Departure, procedure: str) -> bool:
+    """Return True if a departing session may no longer make this call."""
+    return departure.refuses_calls and not (caller.invocations or is_reserved(procedure))
 
 
 def _may_wait(pending: PendingCall) -> bool:

@@ -94,9 +94,10 @@ class LinkOrder(Part):
 
     def applied(self, entries: Sequence[EventsStored]) -> None:
         """Make later messages follow these entries' events: this node's on all links, and another's on its link."""
-        own, up = self._ledger.owner, self._ledger.tables.up
-        if len(up) == 1:
+        if len(self._ledger.tables.up) == 1:
             return
+        own = self._ledger.owner
+        up = self._ledger.tables.up
         for entry in entries:
             if entry.owner in up:
                 self._mark(up if entry.owner == own else (entry.owner,), entry.index)

@@ -406,10 +406,11 @@ class EventStoreWriter(LogWriter[Write]):
             self._counters.add("events_repeated")
             if (watcher := self._ports.failures.watcher) and isinstance(request := batch[place].request, StoreEvent):
                 watcher.repeated(request, first)
-        deleted, stored = Kept(index, 0, False), Kept(index, 0, True)
+        stored = Kept(index, 0, True)
         if not refused and {*map(type, map(_request_of, batch))} == {StoreEvent}:  # the usual case, without a loop
             return index, deque(zip(count(), map(_callback_of, batch), repeat(stored)))
         ids = {stored.place: stored.event.publication for _, stored in entry.events} | dict(entry.repeated)
+        deleted = Kept(index, 0, False)
         results: deque[_Result] = deque()
         safe = 0
         for place, write in enumerate(batch):

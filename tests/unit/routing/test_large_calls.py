@@ -189,7 +189,7 @@ def test_a_library_that_overlooks_pings_gets_a_message_instead() -> None:
     session.features = dataclasses.replace(session.features, overlooks_pings=True)
     accepted(caller, 2)
     stall(cluster, caller, 3)
-    assert caller.take() == [Interrupt(0, {})] * 2
+    assert caller.take() == [Interrupt(2**53 - 1, {})] * 2
 
 
 @PLACES

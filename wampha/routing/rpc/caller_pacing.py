@@ -25,7 +25,7 @@ from wampha.state.tables import Callee
 STALL_S: Final = 5.0  # without any room
 _STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not reading; a blocked sender reads nothing
 _DEFAULT_BYTES: Final = 128 * MIB  # in place of `calls_bytes_max`, for the calls that would join a queue
-_NO_INVOCATION: Final = Interrupt(0, NO_OPTIONS)  # a message without any effect
+_NO_INVOCATION: Final = Interrupt(2**53 - 1, NO_OPTIONS)  # a valid id that no session reaches, so it has no effect
 _RESERVE: Final = 2  # the multiple of a limit for the calls that other calls may depend on
 _ALLOWANCE_BYTES: Final = 16 * KIB  # each user may add this much to a full connection, so ordinary calls don't wait
 _RENEWAL_S: Final = 2.0  # of the allowances, so that callers with a reserve cannot starve the others

@@ -18,9 +18,20 @@ import pytest
 from tests.integration.dashboard import CONTRAST, HOSTILE, ROWS, activate, choose, fill, go, log_in, press, shows
 from tests.support.browser import HOW, Page, browser, program
 from tests.support.commands import commands
-from tests.support.nodes import Cluster, NodeProcess, client_settings, eventually, free_ports, serves
+from tests.support.nodes import QUEUED_REALM, Cluster, NodeProcess, client_settings, eventually, free_ports, serves
 from tests.support.ports import holder
-from tests.support.wampclient import CALL, ERROR, EVENT, GOODBYE, INVOCATION, PUBLISH, Session
+from tests.support.wampclient import (
+    AUTHENTICATE,
+    CALL,
+    ERROR,
+    EVENT,
+    GOODBYE,
+    HELLO,
+    INVOCATION,
+    PUBLISH,
+    Session,
+    connect,
+)
 from tests.support.watched import Watched
 from tests.support.web import ask
 from wampha.auth.ticket import hashed
@@ -35,7 +46,12 @@ OPERATOR_ROLE = {
     ],
 }
 OPERATORS = {"alice": {"access": "act", "role": "operator", "ticket_hash": hashed("alice's", bytes(16))}, "bob": {}}
-PRINCIPALS = {"principals": {"bob": {"ticket": "bob's", "role": "operator"}}}  # bob is also a WAMP user
+PRINCIPALS = {
+    "principals": {
+        "bob": {"ticket": "bob's", "role": "operator"},  # bob is also a WAMP user
+        HOSTILE: {"ticket": "secret", "role": "anonymous"},
+    }
+}
 
 
 @pytest.fixture(scope="module")
@@ -166,6 +182,23 @@ def test_topics_and_procedures_show_their_clients_rates_and_stored_events(nodes:
         assert bob.value("document.querySelector('#feed li:last-child .badge').innerText") == "history"
 
 
+def test_the_largest_user_of_a_queue_is_shown_as_text(nodes: Watched, bob: Page) -> None:
+    with (
+        nodes.cluster["b"].session(realm=QUEUED_REALM) as backend,
+        connect(nodes.cluster["a"].port) as caller,
+    ):
+        backend.register("shop.report", concurrency=1)
+        caller.send([HELLO, QUEUED_REALM, {"roles": {"caller": {}}, "authmethods": ["ticket"], "authid": HOSTILE}])
+        caller.receive()
+        caller.send([AUTHENTICATE, "secret", {}])
+        caller.receive()
+        for request in (1, 2, 3):
+            caller.send([CALL, request, {}, "shop.report"])
+        go(bob, "procedures?search=shop.report")
+        assert f"largest user {HOSTILE} (100 %)" in shows(bob, "#list", "largest user")
+        assert bob.value("document.querySelectorAll('#list :is(img, script)').length") == 0
+
+
 def test_live_events_publishing_and_calling_follow_the_permissions(nodes: Watched, alice: Page, bob: Page) -> None:
     with nodes.cluster["c"].session() as client:
         client.subscribe("shop.news")
@@ -254,7 +287,7 @@ def test_failed_calls_and_refusals_are_shown_with_their_causes(nodes: Watched, b
 def test_the_settings_of_another_node_are_shown_without_secrets(nodes: Watched, bob: Page) -> None:
     go(bob, "settings?node=c")
     text = shows(bob, "#list-cards", f"tcp:{nodes.cluster['c'].port}")
-    assert "history.*" in text and "1 user" in text and "bob" not in text
+    assert "history.*" in text and "2 users" in text and "bob" not in text
 
 
 def test_a_trace_covers_all_workers_and_shows_names_as_text(nodes: Watched, bob: Page) -> None:

@@ -16,7 +16,7 @@ from tests.unit.routing.backends import UNAVAILABLE, Scene, Shop, invoked
 from tests.unit.routing.policies import AUTHORIZE, REVOCABLE, allowed
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.messages.model import Error, Invocation, Result, Subscribed, SubscriptionRevoked
+from wampha.messages.model import Call, Error, Invocation, Result, Subscribed, SubscriptionRevoked
 from wampha.messages.payload import Payload
 from wampha.routing.access import auth_calls
 from wampha.routing.meta.authorizers import PURGE, Revoked
@@ -147,6 +147,16 @@ def test_a_full_queue_refuses_and_names_its_largest_user(invoke, node):
     assert lines == [{"realm": "realm1", "procedure": "p", "calls": 4, "caller": "careless", "caller_percent": 100}]
 
 
+def test_a_user_keeps_its_turns_after_the_death_of_a_node_with_its_calls():
+    shop = Shop("b", concurrency=1, queue=100)
+    flood(shop, [user(shop, "b", "careless")], 20)
+    shop.call(user(shop, "a", "ann"))
+    shop.cluster.die("a")
+    shop.run(0.5)
+    shop.call(user(shop, "c", "ann"))
+    assert shop.work(shop.copies[0]).index(22) <= 2
+
+
 def test_the_oldest_call_is_first_while_a_node_names_no_users(monkeypatch):
     shop = Shop("b", concurrency=1, queue=100)
     waiting = CallQueues._waiting
@@ -188,6 +198,17 @@ def test_a_large_waiting_call_makes_room_for_another_realm():
     assert invoked_after_deployment(scene) == [1]
     line = {"realm": "realm2", "calls": 1, "caller": "careless", "caller_percent": 100}
     assert ("calls_waiting_full", line) in scene["a"].audit
+
+
+def test_the_later_parts_of_a_waiting_call_count_for_its_user():
+    scene = deploying(calls_waiting_bytes_max=10_000)
+    careless = join(scene["a"], "careless", features={"caller": ("progressive_call_invocations",)})
+    request = careless.call("p", progress=True)
+    careless.receive(Call(request, {"progress": True}, "p", Payload.of(["x" * 11_000])))
+    assert not careless.take()
+    scene.call("p", "y" * 1000)
+    assert careless.one().error == UNAVAILABLE
+    assert invoked_after_deployment(scene) == ["y" * 1000]
 
 
 def test_a_realm_with_many_users_gets_no_more_waiting_calls_than_another():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.core import Node, refusal
+from tests.support.core import Cluster, Node, refusal
 from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Published
 from wampha.messages.payload import Payload
@@ -142,3 +142,17 @@ def test_gaps_in_request_ids_are_tolerated(node: Node) -> None:
     peer._request = 2**53 - 2
     request = peer.subscribe("com.topic")
     assert peer.one().request == request == 2**53 - 1
+
+
+@pytest.mark.parametrize(("exclude_me", "count"), [(True, 0), (False, 1)])
+def test_a_session_that_moves_here_gets_its_earlier_event_only_if_it_asked(exclude_me: bool, count: int) -> None:
+    cluster = Cluster("a", "b")
+    moved = cluster.subscribed("b", "com.topic")
+    other = cluster.subscribed("b", "com.topic")
+    publisher = cluster["a"].join()
+    realm = cluster["b"].router._realms["realm1"]
+    realm.broker.arriving[publisher.session] = next(each for each in realm.sessions if each.id == moved.session)
+    publisher.publish("com.topic", exclude_me=exclude_me)
+    cluster.settle()
+    assert len(moved.take()) == count
+    assert len(other.take()) == 1

@@ -60,6 +60,17 @@ def pinning() -> tuple[int | None, int | None]:
     return (usable[0], usable[1]) if len(usable) > 1 else (None, None)
 
 
+@contextmanager
+def on_cpu(cpu: int | None) -> Iterator[None]:
+    """Pin this thread for a while, unless `cpu` is None. The processes that it starts meanwhile stay pinned."""
+    usable = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, usable if cpu is None else {cpu})
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, usable)
+
+
 class Server(NodeProcess):
     """A node in a directory of its own. It is never a fork, whose start time and memory would differ from a user's."""
 
@@ -93,10 +104,8 @@ class Server(NodeProcess):
 
     def _spawn(self, arguments: list[str], log: IO[bytes]) -> subprocess.Popen[bytes]:
         self._launched_at = time.monotonic()
-        process = spawn(self._command(arguments), self.directory, log, self.environment)
-        if self.cpu is not None:
-            os.sched_setaffinity(process.pid, {self.cpu})
-        return process
+        with on_cpu(self.cpu):  # pinning it later would miss the threads that a Go program starts at once
+            return spawn(self._command(arguments), self.directory, log, self.environment)
 
     def _accepts_a_session(self) -> bool:
         return is_joined(lambda: self.session("rawsocket"))

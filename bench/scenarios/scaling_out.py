@@ -2,11 +2,11 @@
 
 Clients and work grow with the nodes. A cluster is full when its busiest node is, so its capacity is the messages per
 CPU second of that node. All nodes share one core here, which changes their caches and the size of their batches.
+The figures are for one core per node, although a NATS server can use several.
 """
 
 from __future__ import annotations
 
-import os
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -16,7 +16,7 @@ from bench.costs.starts import RELEASE, release_checkout
 from bench.figures.results import Peer
 from bench.rig.brokers import Nats
 from bench.rig.errors import BenchError
-from bench.rig.process import pinning, start
+from bench.rig.process import on_cpu, pinning, start
 from bench.rig.routers import Wampha
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.scaling_load import Kind, Load, NatsLoad, WampLoad
@@ -101,10 +101,7 @@ def _nats_load(stack: ExitStack, nats: Nats, size: int, plan: Plan) -> Load:
 
 def _take_turns(loads: dict[str, Load], plan: Plan) -> Samples:
     samples: Samples = defaultdict(list)
-    with ExitStack() as stack:
-        if (cpu := pinning()[1]) is not None:
-            stack.callback(os.sched_setaffinity, 0, os.sched_getaffinity(0))
-            os.sched_setaffinity(0, {cpu})
+    with on_cpu(pinning()[1]):
         for kind in NAMES:
             names = [name for name in loads if kind is not Kind.LOCAL or name in (_OURS, _STANDALONE)]
             for turn in range(1 + plan.turns):

@@ -199,7 +199,8 @@ class DataCarrier:
 
     def _take_extra(self) -> bytes:
         """Return the frames outside the stream, and as many bytes of the stream, so that neither starves the other."""
-        parts, share = [bytes(self._extra), self._ack() if self._stream.ack_due else b""], len(self._extra)
+        parts = [bytes(self._extra), self._ack() if self._stream.ack_due else b""]
+        share = len(self._extra)
         self._extra.clear()
         while share > _FAIR_FROM_BYTES and (piece := self._stream.take(share)):
             parts.append(piece)

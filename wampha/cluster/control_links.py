@@ -62,7 +62,8 @@ class ControlLinks:
         """Deliver the peer's buffered frames, and all later ones. Call this when its control and data links are up."""
         peer = self._peers[name]
         peer.carrier.receiver = self._receiver
-        early, peer.early = peer.early, []
+        early = peer.early
+        peer.early = []
         for data in early:
             self._receiver.on_control(name, data)
 

@@ -82,7 +82,8 @@ class Detours:
 
     def tick(self) -> None:
         """Look for a detour to each peer whose link is silent or missing. Call this every 0.5 s."""
-        earlier, self._searches = self._searches, {}
+        earlier = self._searches
+        self._searches = {}
         for key in [(name, channel) for name in self._contacts.peers() for channel in Channel]:
             link = self._current.get(key)
             is_well = link is not None and not link.via and not self._is_suspect(key)
@@ -191,8 +192,10 @@ class Detours:
             self._counters.add("link_detours")
             search = self._searches.setdefault(key, _Search())
             link.pinned_ticks = HOLD_TICKS if search.recent_ticks and search.ends == link.ends else 0
-            search.recent_ticks, search.missing_ticks = _REPEAT_TICKS, 0
-            search.last_via, search.ends = link.via, link.ends
+            search.recent_ticks = _REPEAT_TICKS
+            search.missing_ticks = 0
+            search.last_via = link.via
+            search.ends = link.ends
 
     def on_closed(self, link: Link) -> None:
         """End the tunnels that ran over a closed link."""
@@ -204,8 +207,11 @@ class Detours:
 
     def received(self, link: Link, frame: Detoured) -> None:
         """Pass on a frame that the link's peer sends to a third node, or handle one that it has passed on."""
-        own, sender, channel = self._membership.name, link.peer.name, link.channel
-        is_for_others, is_from_others = frame.target != own, frame.source != sender
+        own = self._membership.name
+        sender = link.peer.name
+        channel = link.channel
+        is_for_others = frame.target != own
+        is_from_others = frame.source != sender
         is_circular = frame.source in (own, frame.target) or bool(link.via)
         if is_circular or is_for_others == is_from_others or frame.is_data != (channel is Channel.DATA):
             self._counters.add("link_frames_refused")

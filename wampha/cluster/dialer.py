@@ -219,7 +219,8 @@ class Contacts:
                 dialer.start()
 
     def _must_dial(self, name: str, channel: Channel) -> bool:
-        own, control = self._membership, self._current.get((name, Channel.CONTROL))
+        own = self._membership
+        control = self._current.get((name, Channel.CONTROL))
         if not self._active or name not in self._addresses or name == own.name:
             return False
         if (link := self._current.get((name, channel))) and link.is_pinned:
@@ -271,7 +272,8 @@ class Contacts:
 
         A removed voter is an observer from now on, and is forgotten unless it is a member.
         """
-        removed, self._voters = self._voters.keys() - voters.keys(), voters
+        removed = self._voters.keys() - voters.keys()
+        self._voters = voters
         for name in sorted(removed):
             self.set_address(name, self._announced.get(name))
         for name, address in voters.items():

@@ -80,11 +80,17 @@ class Encryption:
 
     def prepare(self, tls: LinkTls, admission: Admission) -> Callable[[], None]:
         """Reload the TLS files, and return a function that activates them for new links. Raises CertificateError."""
-        fresh, end, content = link_context(tls, self._name), expires(tls), digests(tls)
+        fresh = link_context(tls, self._name)
+        end = expires(tls)
+        content = digests(tls)
         error = handshake_error(fresh)
 
         def use() -> None:
-            self._tls, self._context, self.admission, self.expires, self.digests = tls, fresh, admission, end, content
+            self._tls = tls
+            self._context = fresh
+            self.admission = admission
+            self.expires = end
+            self.digests = content
             self.problem = error if self._has_worked else ""
             self._has_worked |= not error
 
@@ -119,7 +125,9 @@ def link_context(tls: LinkTls, name: str) -> SSL.Context:
 
 def handshake_error(tls_context: SSL.Context) -> str:
     """Connect a node's context to itself, in memory. Return a message if the handshake fails, or else ""."""
-    client, server, notes = SSL.Connection(tls_context), SSL.Connection(tls_context), SimpleNamespace()
+    client = SSL.Connection(tls_context)
+    server = SSL.Connection(tls_context)
+    notes = SimpleNamespace()
     client.set_connect_state()
     server.set_accept_state()
     try:
@@ -189,7 +197,8 @@ class EncryptedTransport(TlsTransport):
 
     def _on_plaintext(self, data: bytes) -> None:
         factory = cast(_EncryptedFactory, self.factory)
-        transport, link = cast(Any, self.transport), cast(Any, self.wrappedProtocol)
+        transport = cast(Any, self.transport)
+        link = cast(Any, self.wrappedProtocol)
         if factory.dials or factory.encryption.is_required:
             transport.write(cast(Encrypted, link).refuse_plaintext())
             transport.loseConnection()

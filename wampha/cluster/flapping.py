@@ -36,7 +36,8 @@ class Flapping:
         series = self._series.setdefault((link.peer.name, link.channel), _Series())
         series.cause = link.reset_reason or "the connection was closed"
         series.largest_write_bytes = max(series.largest_write_bytes, link.largest_write_bytes)
-        series.ends, series.calm_ticks = link.ends, 0
+        series.ends = link.ends
+        series.calm_ticks = 0
 
     def on_open(self, link: Link) -> None:
         series = self._series.get((link.peer.name, link.channel))

@@ -183,7 +183,8 @@ class FrameReader:
                 return
             chunk = bytes(self._pending)
             self._pending.clear()
-        start, end = 0, len(chunk)
+        start = 0
+        end = len(chunk)
         needed = LENGTH_BYTES
         while (body := start + LENGTH_BYTES) <= end:
             (length,) = _length_at(chunk, start)

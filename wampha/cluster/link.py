@@ -302,7 +302,8 @@ class Link(Protocol):
             self.abort()
 
     def _resume(self) -> None:
-        contents, self._postponed = self._postponed, None
+        contents = self._postponed
+        self._postponed = None
         if contents is None:
             return
         self._handle(contents)
@@ -328,14 +329,16 @@ class Link(Protocol):
         self._reader.bytes_max = self._limits.link_frame_bytes_max
         hello = self.handshake.peer
         assert hello is not None, "the handshake is done"
-        self.peer, self.life = Incarnation(hello.name, hello.incarnation), hello.life
+        self.peer = Incarnation(hello.name, hello.incarnation)
+        self.life = hello.life
         self._events.on_open(self)
 
     def carry(self, carrier: Carrier) -> None:
         """Attach the object that supplies this open link's outgoing bytes and handles its frames. Call this once."""
         self._carrier = carrier
         self._outgoing = PacedWriter(self, carrier, self._events)
-        self._receive, self._read = carrier.receive, carrier.read
+        self._receive = carrier.receive
+        self._read = carrier.read
         self._outgoing.flush()
 
     def on_detoured(self, frame: Detoured) -> None:
@@ -430,7 +433,8 @@ class Link(Protocol):
 
     def _mark_closed(self) -> None:
         self.state = State.CLOSED
-        self._receive, self._read = _ignore, iter
+        self._receive = _ignore
+        self._read = iter
         self._postponed_bytes.clear()
         if self._postponed is not None:
             self._postponed = None
@@ -442,7 +446,8 @@ def _ignore(body: bytes) -> None:
 
 
 def _describe(address: object) -> str:
-    host, port = getattr(address, "host", None), getattr(address, "port", None)
+    host = getattr(address, "host", None)
+    port = getattr(address, "port", None)
     if host is None:
         return "a Unix socket" if isinstance(address, UNIXAddress) else str(address)
     return f"{host}:{port}"

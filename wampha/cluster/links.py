@@ -286,7 +286,8 @@ class Links:
         """
         queued = self._streams.queued_bytes()
         behind = {owner.name for owner in self.behind}
-        faults, detours = self._streams.faults(), self._detours.intermediaries()
+        faults = self._streams.faults()
+        detours = self._detours.intermediaries()
         names = (self._contacts.peers() | self._up.keys()) - {self._membership.name}
         return {
             name: {
@@ -344,7 +345,8 @@ class Links:
         """
         hello = link.handshake.peer
         assert hello is not None, "the handshake is complete"
-        peer, is_dead = Incarnation(hello.name, hello.incarnation), self._node.is_dead
+        peer = Incarnation(hello.name, hello.incarnation)
+        is_dead = self._node.is_dead
         for key in self._links_of_namesakes(peer, hello.life):
             older = self._current[key]
             if is_dead(peer):
@@ -357,7 +359,8 @@ class Links:
 
         It may not if it was declared dead, or if it reported another cluster's id and is not a member of this cluster.
         """
-        hello, own = link.handshake.peer, self._node.serving_cluster()
+        hello = link.handshake.peer
+        own = self._node.serving_cluster()
         is_other = hello is not None and own is not None and hello.cluster_id not in (None, own)
         return self._node.is_member(link.peer) if is_other else not self._node.is_dead(link.peer)
 
@@ -444,13 +447,15 @@ class Links:
 
     def on_refused(self, link: Link, error: LinkRefused) -> None:
         """Count and log a failed handshake. If the peer connected only to ask to be dialled, dial it instead."""
-        own, dialled = self._membership, link.handshake.expects
+        own = self._membership
+        dialled = link.handshake.expects
         if link.via and not _is_mismatch(error):
             return  # the search for a detour goes on, and the direct link's error is the one to repair
         if isinstance(error, DialRequested):
             self._contacts.on_dial_request(error.name, link.host)
             return
-        ours, name = isinstance(error, HandshakeRefused), link.handshake.peer_name
+        ours = isinstance(error, HandshakeRefused)
+        name = link.handshake.peer_name
         if dialled:
             self._refusals.record_answer(dialled, str(error))
         if dialled and not own.dials(own.name, dialled) and not _is_mismatch(error):

@@ -39,7 +39,8 @@ class Progress:
         self._now_s += TICK_S
         acked = self._stream.acked if self._stream.oldest_bytes() else None
         if acked != self._acked:
-            self._acked, self._acked_at = acked, self._now_s
+            self._acked = acked
+            self._acked_at = self._now_s
 
     def on_resumed(self) -> float:
         """Return for how many seconds repeated reconnects have delivered almost nothing.
@@ -50,7 +51,8 @@ class Progress:
         backlog = self._stream.queued_bytes
         done = self._stream.total_bytes - backlog
         futile = done - self._done_bytes < min(self._backlog_bytes, _USEFUL_BYTES) and backlog >= self._backlog_bytes
-        self._backlog_bytes, self._done_bytes = backlog, done
+        self._backlog_bytes = backlog
+        self._done_bytes = done
         if not futile:
             self._useful_at = self._now_s
             return 0.0

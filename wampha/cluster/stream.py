@@ -153,7 +153,8 @@ class Stream:
             data = encode_batch(self._target, self.sent + 1, messages)
         except ENCODE_ERRORS:
             data = b""
-        size, count = len(data), len(messages)
+        size = len(data)
+        count = len(messages)
         if count > 1 and not 0 < size <= _BATCH_BYTES_MAX:
             return self._enqueue(messages[: count // 2]) + self._enqueue(messages[count // 2 :])
         if not 0 < size <= self.frame_bytes_max + LENGTH_BYTES:
@@ -259,7 +260,9 @@ class Stream:
         self.state = State.CONNECTING
         self._announced = self._discarded + 1
         self._written = max(self._written, self._discarded)  # the peer continues counting from this number
-        self._last_ack, self._unacked_bytes, self.ack_due = self.received, 0, False
+        self._last_ack = self.received
+        self._unacked_bytes = 0
+        self.ack_due = False
         numbers = self._id, self._peer_id, self.received, self._announced, self._origin
         return Resume(*numbers, self._own_frame_bytes_max, self.is_peer_dead)
 
@@ -281,13 +284,15 @@ class Stream:
         """
         if self.state is not State.CONNECTING:
             raise FrameError("the peer sent a second Resume frame")
-        outgoing, incoming = self._resume_sending(resume), self._resume_receiving(resume)
+        outgoing = self._resume_sending(resume)
+        incoming = self._resume_receiving(resume)
         self.state = State.FLOWING
         self.frame_bytes_max = min(self._own_frame_bytes_max, resume.frame_bytes_max or self._own_frame_bytes_max)
         return outgoing, Loss(0) if incoming and resume.dead else incoming
 
     def _resume_sending(self, resume: Resume) -> Loss | None:
-        lost, self.refused = self.refused, 0
+        lost = self.refused
+        self.refused = 0
         forgot = self._peer_origin not in (0, resume.origin)
         self._peer_origin = resume.origin
         if forgot:  # the peer may have delivered the written messages, so never resend them (P4)
@@ -316,7 +321,8 @@ class Stream:
     # ---- receiving
 
     def _resume_receiving(self, resume: Resume) -> Loss | None:
-        known, self._peer_id = self._peer_id, resume.stream
+        known = self._peer_id
+        self._peer_id = resume.stream
         missing = resume.first - 1 - self.received
         if known == resume.stream and missing <= 0:
             return None
@@ -348,7 +354,8 @@ class Stream:
 
     def ack(self) -> Ack | None:
         """Return the acknowledgement to send, or None if there is nothing new to acknowledge."""
-        self._unacked_bytes, self.ack_due = 0, False  # also if only the frames of detours have arrived
+        self._unacked_bytes = 0
+        self.ack_due = False  # also if only the frames of detours have arrived
         if self.state is not State.FLOWING or self._last_ack == self.received:
             return None
         self._last_ack = self.received

@@ -275,7 +275,8 @@ class Streams:
     def _report_oversize(self, stream: Stream) -> None:
         """Report each event that exceeded the link's frame limit as lost, then send the messages queued after it."""
         while stream.oversize and self._streams.get(stream.peer) is stream:
-            name, waiting = stream.peer.name, stream.gathered[:]
+            name = stream.peer.name
+            waiting = stream.gathered[:]
             reason = (
                 f"an event of {stream.oversize} bytes exceeds the link's frame limit of {stream.frame_bytes_max}; "
                 "raise limits.link_frame_bytes_max to the same value on all nodes"
@@ -385,7 +386,9 @@ class Streams:
         The peer learns of the loss when it reconnects. Small messages are discarded too, because TCP would combine them
         into large packets, which may be what breaks the link.
         """
-        size, queued, name = entry.stream.oldest_bytes(), entry.stream.queued_bytes, entry.stream.peer.name
+        size = entry.stream.oldest_bytes()
+        queued = entry.stream.queued_bytes
+        name = entry.stream.peer.name
         reason = (
             f"the link breaks each time a frame of {size} bytes is sent, with {queued} bytes queued; check the MTU of "
             f"the network path, any firewall on it, and limits.link_frame_bytes_max on {name}"

@@ -58,7 +58,8 @@ class TenureTracker:
         now = self._clock.now()
         if cluster_id is not None:
             if cluster_id != self._cluster_id:
-                self._cluster_id, self._first_at = cluster_id, now
+                self._cluster_id = cluster_id
+                self._first_at = now
             self._last_at = now
         if self._cluster_id is None or now - self._last_at > _FORGET_S:
             return None

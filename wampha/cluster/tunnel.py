@@ -94,9 +94,11 @@ class Tunnel:
             read = self._received - len(self._unread)
             if not size and read - self._reported < self._window_bytes // 4:
                 break
-            data, offset = bytes(self._unsent[:size]), self._sent
+            data = bytes(self._unsent[:size])
+            offset = self._sent
             del self._unsent[:size]
-            self._sent, self._reported = offset + size, read
+            self._sent = offset + size
+            self._reported = read
             self._send(Step.PIECE, offset, read, data)
         if self.disconnecting and not self._unsent:
             self.abortConnection()
@@ -109,7 +111,8 @@ class Tunnel:
         self.first_hop.send_detoured(Detoured(to.source, to.target, to.is_data, step, to.number, offset, read, data))
 
     def _report_lost(self) -> None:
-        protocol, self.protocol = self.protocol, None  # breaks the reference cycle
+        protocol = self.protocol
+        self.protocol = None  # breaks the reference cycle
         if protocol is not None:
             protocol.connectionLost(Failure(ConnectionLost()))  # type: ignore[no-untyped-call]  # of Twisted
 

@@ -100,7 +100,8 @@ def _values(family: Family, parts: Parts, depth_max: int) -> list[Any]:
 
 def _is_malformed(family: Family, parts: Parts, error: Exception) -> bool:
     """Return True if decoding failed because the bytes are invalid, rather than because of an unsupported value."""
-    data, at = parts.payload, 0
+    data = parts.payload
+    at = 0
     if family is JSON:
         return isinstance(error, json.JSONDecodeError | msgspec.DecodeError | UnicodeDecodeError)
     try:

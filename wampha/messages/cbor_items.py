@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-UNSIGNED, BYTES, TEXT, LIST, MAP, TAG = 0, 2, 3, 4, 5, 6  # major types
+# The major types:
+UNSIGNED = 0
+BYTES = 2
+TEXT = 3
+LIST = 4
+MAP = 5
+TAG = 6
+
 ONE_BYTE_FOLLOWS: Final = 24  # smaller arguments are part of the first byte
 _INDEFINITE: Final = 31
 BREAK: Final = 0xFF  # ends an item of indefinite length
@@ -40,7 +47,8 @@ def skip(data: bytes, at: int, stop: int) -> int:
     """
     pending = 1
     while pending and at <= stop:
-        major, pending = data[at] >> 5, pending - 1
+        major = data[at] >> 5
+        pending = pending - 1
         if data[at] & 31 == _INDEFINITE and BYTES <= major <= MAP:
             at += 1
             while at <= stop and data[at] != BREAK:
@@ -65,7 +73,8 @@ def split(data: bytes) -> list[bytes]:
     at += 1 + WIDTHS.get(data[at] & 31, 0)
     items = []
     while at < len(data) and data[at] != BREAK:
-        start, at = at, skip(data, at, len(data))
+        start = at
+        at = skip(data, at, len(data))
         items.append(data[start:at])
     return items
 
@@ -77,7 +86,8 @@ def has_misplaced_set(data: bytes) -> bool:
         major = data[at] >> 5
         count, at = (0, at + 1) if data[at] & 31 == _INDEFINITE else argument(data, at, major)
         if major != TAG:
-            at, outer = at + (count if major in (BYTES, TEXT) else 0), 0
+            at = at + (count if major in (BYTES, TEXT) else 0)
+            outer = 0
         elif count == _SET and outer in _TAGS_OF_LISTS:
             return True
         elif count != int.from_bytes(SELF_DESCRIBED[1:]):
@@ -88,10 +98,14 @@ def has_misplaced_set(data: bytes) -> bool:
 def with_pairs(data: bytes) -> bytes:
     """Rewrite every CBOR map as a tagged list of alternating keys and values, so that decoding hashes no keys."""
     pieces: list[bytes] = []
-    copied, at, end = 0, 0, len(data)
+    copied = 0
+    at = 0
+    end = len(data)
     while at < end:
-        major, low = data[at] >> 5, data[at] & 31
-        count, after = low, at + 1  # malformed input stays malformed, and the decoder rejects it
+        major = data[at] >> 5
+        low = data[at] & 31
+        count = low  # malformed input stays malformed, and the decoder rejects it
+        after = at + 1
         if low >= ONE_BYTE_FOLLOWS:
             after += WIDTHS.get(low, 0)
             count = int.from_bytes(data[at + 1 : after], "big")

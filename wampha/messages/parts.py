@@ -74,7 +74,9 @@ def _skip_space(text: str, at: int) -> int:
 def _split_msgpack(data: bytes, _: int) -> Parts | None:
     unpacker = msgpack.Unpacker(max_buffer_size=len(data))
     unpacker.feed(data)
-    count, begin, code = unpacker.read_array_header(), unpacker.tell(), unpacker.unpack()
+    count = unpacker.read_array_header()
+    begin = unpacker.tell()
+    code = unpacker.unpack()
     length = _HEADERS.get(code, 0) if type(code) is int else 0
     if not length or count <= length:
         return None

@@ -104,7 +104,8 @@ def _state(text: str) -> str:
 
 
 def _baggage(text: str) -> str:
-    kept, size = [], -1
+    kept = []
+    size = -1
     for given in _members(text, _BAGGAGE_MEMBERS_MAX):
         member = given.replace("\t", " ")  # MQTT's strings allow no tabs
         if size + 1 + len(member) <= _BAGGAGE_MAX and _BAGGAGE_MEMBER.fullmatch(member):

@@ -155,7 +155,8 @@ def bare_header(message: Any) -> list[Any]:
     """
     with suppress(WrongArgument):  # the ids come first, so `check` has seen them
         check(message)
-    form, header = FORMS.get(message[0]), [message[0]]
+    form = FORMS.get(message[0])
+    header = [message[0]]
     if form is None:
         raise ProtocolViolation(f"{SESSION_FORMS[message[0]]} cannot be read")
     for element, value in zip(form.elements, message[1:], strict=False):
@@ -345,7 +346,9 @@ class _Heads:
 
     def exceed(self, data: bytes, elements_max: int) -> bool:
         """Return True if `data` has more than `elements_max` elements."""
-        sizes, end, at = self._sizes, len(data), 0
+        sizes = self._sizes
+        end = len(data)
+        at = 0
         for _ in range(elements_max):
             if at >= end:
                 return False
@@ -365,7 +368,8 @@ def _msgpack_size(head: int) -> int:
 
 
 def _cbor_size(head: int) -> int:
-    major, low = head >> 5, head & 31
+    major = head >> 5
+    low = head & 31
     if major in (2, 3) and low < 24:  # short binary and strings
         return 1 + low
     return 1 + _WIDTHS[low - 24] if 24 <= low < 28 else 1

@@ -147,7 +147,8 @@ class Relay(Part):
     def suspended(self) -> None:
         """Decline the delayed calls that another callee can take. Called when this node has lost its lease."""
         for source, delayed in self._delayed.items():
-            messages, delayed.bytes = tuple(delayed.messages), 0
+            messages = tuple(delayed.messages)
+            delayed.bytes = 0
             delayed.messages.clear()
             for relayed in messages:
                 self._delay(source, relayed)
@@ -209,7 +210,8 @@ class Relay(Part):
         if query.number:
             self._cluster_queries.asked(source, query)
             return
-        log_delivery, position = self._log_delivery, marked_position(query)
+        log_delivery = self._log_delivery
+        position = marked_position(query)
         log_delivery.turns.on_marker(source, position)
         if log_delivery.turns.waiting:
             log_delivery.advance()

@@ -79,17 +79,22 @@ class Posting(Part):
 
     def posted(self, publication: Publication) -> tuple[StoreEvent | Clear, ...]:
         """Return a publication's requests, changed so that they also append its event to the inboxes."""
-        requests, publisher, publish = publication.requests, publication.publisher, publication.publish
+        requests = publication.requests
+        publisher = publication.publisher
+        publish = publication.publish
         inbox, receipt = (publisher.receipts or {}).pop(publish.request, ("", 0))
-        table, changes = self._ledger.tables.kept.inboxes[publisher.realm], InboxChanges()
-        targets, forbidden = table.targets(publish.topic, changes), set[str]()
+        table = self._ledger.tables.kept.inboxes[publisher.realm]
+        changes = InboxChanges()
+        targets = table.targets(publish.topic, changes)
+        forbidden = set[str]()
         if self.forbidden is not None and self.may_extend:
             forbidden.update(self.forbidden(table.realm, publish.topic, targets.values()))
         permitted = (each for each in targets.values() if each.name not in forbidden)
         if requests and isinstance(last := requests[-1], StoreEvent):
             if weight(last.event) > table.limits.queue_bytes_max:
                 table.skip(permitted, changes)  # the log's entry counts them
-            specs, key = tuple(map(ExtendedHistorySpec.of, last.specs)), getattr(last, "key", b"")
+            specs = tuple(map(ExtendedHistorySpec.of, last.specs))
+            key = getattr(last, "key", b"")
             fields = (specs, key, inbox, receipt, *_withheld(targets, forbidden))
             requests = (*requests[:-1], Posted(last.realm, last.event, last.retain, *fields))
         elif publication.outcome is UNSTORED:
@@ -107,7 +112,8 @@ class Posting(Part):
 
     def report(self, changes: InboxChanges) -> None:
         """Count the dropped events, and log them soon."""
-        totals, unlogged = Counter[str](), self._unlogged
+        totals = Counter[str]()
+        unlogged = self._unlogged
         for realm, name, count, cause in changes.dropped:
             if (realm, cause) not in unlogged:
                 unlogged[realm, cause] = Counter()

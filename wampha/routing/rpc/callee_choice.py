@@ -315,5 +315,6 @@ class CalleeChoice:
 
     def _position(self) -> tuple[int, int]:
         """Return this node's index in the list of nodes that are up, and the length of that list."""
-        up, owner = self._ledger.tables.up, self._ledger.owner
+        up = self._ledger.tables.up
+        owner = self._ledger.owner
         return (list(up).index(owner), len(up)) if owner in up else (0, 1)

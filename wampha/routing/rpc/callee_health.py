@@ -70,7 +70,8 @@ class _Watch:
 
     def derive(self) -> int:
         """Read the settings of the callee's registrations again, and return their number."""
-        registrations, self.is_derived = self.realm.registrations_of(self.session), True
+        registrations = self.realm.registrations_of(self.session)
+        self.is_derived = True
         self.is_shared = any(local.terms.policy in SPREADING for local in registrations)
         self.limit_s = min(map(self.realm.silence_s, registrations), default=math.inf)
         self.counted = frozenset(local.id for local in registrations if self.realm.counts_calls(local))
@@ -133,11 +134,15 @@ class CalleeHealth(Part):
         if watch.is_asked and watch.trip_s is None and watch.silent_s > (normal_s := self._normal_s(session)):
             # One freeze must not hide the next, so the value grows in steps.
             self._normal[session] = (min(watch.silent_s, _MARGIN * max(normal_s, _ANSWER_S)), self._clock.now())
-        watch.is_heard, watch.is_asked, watch.silent_s, watch.owing_s = True, False, 0.0, 0.0
+        watch.is_heard = True
+        watch.is_asked = False
+        watch.silent_s = 0.0
+        watch.owing_s = 0.0
         self._trust(watch)
 
     def _trust(self, watch: _Watch) -> None:
-        watch.since_s, watch.answered = None, watch.session.invoked
+        watch.since_s = None
+        watch.answered = watch.session.invoked
         self._away.set_unresponsive(watch.session, False)
 
     def _normal_s(self, session: Session) -> float:
@@ -170,7 +175,8 @@ class CalleeHealth(Part):
         if not session.invocations and (not session.registrations or (watch.is_heard and watch.limit_s == math.inf)):
             self._unwatch(session)
         elif watch.is_heard:
-            watch.is_heard, watch.answered = False, session.invoked
+            watch.is_heard = False
+            watch.answered = session.invoked
         elif not is_unwatchable or watch.since_s is not None:
             watch.silent_s += _CHECK_S
             watch.owing_s += _CHECK_S if session.invocations else 0.0
@@ -179,10 +185,12 @@ class CalleeHealth(Part):
 
     def _judge(self, watch: _Watch) -> None:
         """Ping a silent callee, avoid it or end its session, as its silence grows."""
-        session, ping_s = watch.session, _PING_S if watch.is_shared else min(_LATE_PING_S, watch.limit_s / 4)
+        session = watch.session
+        ping_s = _PING_S if watch.is_shared else min(_LATE_PING_S, watch.limit_s / 4)
         if not watch.is_asked:
             if watch.silent_s >= ping_s:
-                watch.is_asked, watch.trip_s = True, 0.0  # the answer may come at once
+                watch.is_asked = True
+                watch.trip_s = 0.0  # the answer may come at once
                 watch.trip_s = session.client.ping()
             return
         late_s = watch.owing_s if watch.trip_s is None else watch.silent_s - ping_s - watch.trip_s
@@ -209,7 +217,8 @@ class CalleeHealth(Part):
 
     def _count_long_calls(self, watch: _Watch) -> None:
         """Report the calls that were already running at the last check, where other nodes need their number."""
-        session, counted = watch.session, watch.counted
+        session = watch.session
+        counted = watch.counted
         old = takewhile(lambda work: work.invocation <= watch.checked, session.invocations.values()) if counted else ()
         self._away.set_long_calls(session, Counter(work.registration for work in old if work.registration in counted))
         watch.checked = session.invoked

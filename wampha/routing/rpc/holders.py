@@ -69,7 +69,8 @@ class Holders(Part):
         if len(registration.callees) > _CALLEES_MAX:
             on_result(True)
             return
-        unknown, any_kept = len(registration.callees), False
+        unknown = len(registration.callees)
+        any_kept = False
 
         def found(kept: bool) -> None:
             nonlocal unknown, any_kept
@@ -89,7 +90,8 @@ class Holders(Part):
 
     def _ask(self) -> None:
         self._batch_scheduled = False
-        batch, self._batch = self._batch, {}
+        batch = self._batch
+        self._batch = {}
         for node, callees in batch.items():
             pairs = list(callees)
             for at in range(0, len(pairs), _ASKED_CALLEES_MAX):

@@ -7,7 +7,7 @@ from difflib import unified_diff
 
 import pytest
 
-from tests.unit.wire import FILE, breaks, numbers, read, shapes, written
+from tests.unit.wire import FILE, breaks, last_release, numbers, read, shapes, written
 
 FIELDS = {"frame": ["tag 1", "name: str", "count: int"]}
 
@@ -71,6 +71,19 @@ def test_renaming_structures_and_fields_is_compatible(group: str) -> None:
 def test_a_change_in_a_renamed_structure_is_noticed(group: str) -> None:
     broken = breaks(group, WITH_PART, {**RENAMED, "routing.new.Part": ["no tag", "length: str"]})
     assert "cluster.frame" in broken
+
+
+def test_renaming_a_field_that_is_encoded_by_name_is_noticed() -> None:
+    _, before = last_release()
+    links = shapes()["links"]
+    grant = "auth.steps.PortableGrant"
+    assert grant not in breaks("links", before["links"], links)
+    links[grant] = [field.replace("authrole:", "role:") for field in links[grant]]
+    assert grant in breaks("links", before["links"], links)
+
+
+def test_a_change_from_positions_to_names_is_noticed() -> None:
+    assert breaks("links", FIELDS, {"frame": ["tag 1, by name", *FIELDS["frame"][1:]]}) == ["frame"]
 
 
 def test_optional_fields_may_be_appended_only_on_links() -> None:

@@ -49,6 +49,14 @@ _STATE: Final = "state."
 _QUESTION: Final = "question"
 _PART: Final = "no tag"
 _OPTIONAL: Final = ", optional"
+_BY_NAME: Final = ", by name"  # after the tag of a structure that is encoded as a map, with the names of its fields
+_UNMARKED: Final = (  # the structures that lack `_BY_NAME` in the file of release 0.10.0
+    "auth.steps.PortableGrant",
+    "auth.steps.PortableProved",
+    "auth.steps.Proved",
+    "ledger.disk.lineage.Lineage",
+    "messages.payload.Payload",
+)
 Shapes = dict[str, dict[str, list[str]]]  # group -> structure -> fields in order
 
 
@@ -109,10 +117,11 @@ def _name(kind: type) -> str:
 
 
 def _fields(structure: inspect.StructType) -> Iterator[str]:
+    layout = "" if structure.array_like else _BY_NAME
     if structure.tag is None:
-        yield _PART
+        yield _PART + layout
     else:
-        yield f"{_QUESTION if issubclass(structure.cls, Question) else 'tag'} {structure.tag!r}"
+        yield f"{_QUESTION if issubclass(structure.cls, Question) else 'tag'} {structure.tag!r}{layout}"
     for field in structure.fields:
         yield f"{field.encode_name}: {_text(field.type)}{'' if field.required else _OPTIONAL}"
 
@@ -158,7 +167,9 @@ def read(text: str) -> tuple[dict[str, int], Shapes]:
 
 
 def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[str]]) -> list[str]:
-    """Return the structures that an older node would misread or fail to read. Names are not sent, so renaming is safe.
+    """Return the structures that an older node would misread or fail to read.
+
+    A structure may be renamed. So may its fields, unless it is encoded by name.
 
     On links, optional fields may be appended, because older nodes skip them. New questions are safe, because a node
     answers an unknown one with "none". New untagged structures are safe too: they are part of answers, or of a
@@ -175,8 +186,8 @@ def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[s
             ]
             for name, fields in now.items()
         }
-    old = {name: _nameless(name, before) for name in before}
-    new = {name: _nameless(name, now) for name in now}
+    old = {name: _as_sent(name, before) for name in before}
+    new = {name: _as_sent(name, now) for name in now}
     renamed = [new[name] for name in new if name not in old]
     found = []
     for name, fields in old.items():
@@ -193,19 +204,35 @@ def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[s
     return sorted(found)
 
 
-def _nameless(name: str, structures: Mapping[str, list[str]]) -> list[str]:
-    """Return a structure's tag and its fully expanded field types, without names."""
+def _as_sent(name: str, structures: Mapping[str, list[str]]) -> list[str]:
+    """Return a structure's tag and its fully expanded field types, with only the names that are encoded."""
     tag, *fields = structures[name]
-    return [tag, *(_expanded(field.partition(": ")[2], structures) for field in fields)]
+    sent = [tag]
+    for field in fields:
+        field_name, _, kind = field.partition(": ")
+        expanded = _expanded(kind, structures)
+        sent.append(f"{field_name}: {expanded}" if tag.endswith(_BY_NAME) else expanded)
+    return sent
 
 
 def _expanded(field: str, structures: Mapping[str, list[str]]) -> str:
     def content(found: re.Match[str]) -> str:
-        return f"({'; '.join(_nameless(found[0], structures))})" if found[0] in structures else ""
+        return f"({'; '.join(_as_sent(found[0], structures))})" if found[0] in structures else ""
 
     text, optional = field.removesuffix(_OPTIONAL), field.endswith(_OPTIONAL)
     text = " | ".join(sorted(re.sub(r"\w+(\.\w+)+", content, part) for part in text.split(" | ")))
     return text + _OPTIONAL * optional
+
+
+def last_release() -> tuple[dict[str, int], Shapes]:
+    """Return the version numbers and structures of the last release, or those of the file if git lacks it."""
+    released = file_at(record.parse(record.FILE.read_text())[-1].commit, "tests/unit/wire.txt")
+    grown, before = read(released.decode() if released else FILE.read_text())
+    links = before["links"]
+    links.pop(_NEVER_SENT, None)
+    for name in links.keys() & _UNMARKED:
+        links[name][0] = _PART + _BY_NAME
+    return grown, before
 
 
 def main() -> int:
@@ -213,9 +240,7 @@ def main() -> int:
     if sys.argv[1:] != ["--rewrite"]:
         print(__doc__)
         return 2
-    released = file_at(record.parse(record.FILE.read_text())[-1].commit, "tests/unit/wire.txt")
-    grown, before = read(released.decode() if released else FILE.read_text())
-    before["links"].pop(_NEVER_SENT, None)
+    grown, before = last_release()
     now = shapes()
     for group, structures in before.items():
         if numbers()[group] <= grown[group] and (broken := breaks(group, structures, now[group])):

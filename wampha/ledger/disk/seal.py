@@ -12,6 +12,7 @@ import msgspec
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE
 from wampha.state.commands import SINCE, DeclareOrdered
+from wampha.state.event_table import EventTable
 from wampha.state.losses import Loss, Losses
 from wampha.state.stored_event import position_at
 from wampha.state.tables import Tables
@@ -24,37 +25,69 @@ class LogEnd(NamedTuple):
     """The end of a voter's log at its clean stop."""
 
     digest: bytes  # of the epoch, the complete histories and the voters
-    needed: int  # no later entry affects a history
-    last: int
+    needed: int  # a log index; no later entry affects a history
+    last: int  # the index of the log's last entry
+
+
+class _Totals(NamedTuple):
+    """The fields of a history's `Losses` that concern all its topics."""
+
+    bytes_max: int
+    floor: int
+    newest: int
+
+
+class _HistoryLosses(NamedTuple):
+    """The record of the events that an ordered history has lost."""
+
+    realm: str
+    pattern: tuple[str, str]  # match policy, topic
+    totals: _Totals
+    records: list[Loss]
+
+    def restore(self, kept: EventTable) -> None:
+        losses = Losses(self.totals.bytes_max, self.totals.floor, self.totals.newest)
+        for loss in self.records:
+            losses.restore(loss)
+        kept.in_realm(self.realm).history(*self.pattern).losses = losses
 
 
 class Seal(msgspec.Struct, frozen=True):
-    """A proof of a clean stop, with the tables of ordered histories that a journal omits."""
+    """A proof of a clean stop, with the tables of ordered histories that a journal omits.
+
+    The file has the names of these fields, so they must not change.
+    """
 
     end: LogEnd
-    voters: int
+    voters: int  # their number
     stored: int  # the journal's log index
-    epochs: list[str]
-    since: dict[bytes, int]
-    floor: int
-    losses: list[tuple[str, tuple[str, str], tuple[int, int, int], list[Loss]]]  # realm, history, totals, records
+    epochs: list[str]  # in which a client's position is valid; the current one is first
+    since: dict[bytes, int]  # as in `Ordering`
+    floor: int  # as in `Ordering`
+    losses: list[_HistoryLosses]
 
     def continue_in(self, tables: Tables, ends: Iterable[LogEnd | None], unique: int) -> int:
         """Give the journal's `tables` an epoch that continues the sealed one, if the voters' `ends` rule out a loss.
 
         Return the log index that the new log must follow, or 0. `unique` has 64 bits.
         """
-        proofs = [end for end in ends if end and end.digest == self.end.digest and end.needed <= self.stored]
-        if 2 * len(proofs) <= self.voters:
+        covered_ends = [end for end in ends if end is not None and self._covers(end)]
+        has_majority = 2 * len(covered_ends) > self.voters
+        if not has_majority:
             return 0
-        kept, tables.newest = tables.kept, max(tables.newest, SINCE[DeclareOrdered])
-        kept.begin_epoch(f"{self.epochs[0].partition('-')[0]}-{unique:016x}", self.epochs)
-        kept.ordering.since, kept.ordering.floor = self.since, self.floor
-        for realm, pattern, totals, records in self.losses:
-            losses = kept.in_realm(realm).history(*pattern).losses = Losses(*totals)
-            for loss in records:
-                losses.restore(loss)
-        return max(end.last for end in proofs)
+        tables.newest = max(tables.newest, SINCE[DeclareOrdered])
+        kept = tables.kept
+        first_epoch, _, _ = self.epochs[0].partition("-")
+        kept.begin_epoch(f"{first_epoch}-{unique:016x}", self.epochs)
+        kept.ordering.since = self.since
+        kept.ordering.floor = self.floor
+        for history_losses in self.losses:
+            history_losses.restore(kept)
+        return max(end.last for end in covered_ends)
+
+    def _covers(self, end: LogEnd) -> bool:
+        """Return True if the sealed journal has all changes of ordered histories from the log with this end."""
+        return end.digest == self.end.digest and end.needed <= self.stored
 
     def write(self, directory: DataDirectory) -> None:
         """Store the seal beside the closed journal. If that fails, clients get `missed`, as after a crash."""
@@ -68,29 +101,64 @@ def take_seal(directory: DataDirectory) -> Seal | None:
     """Remove the seal from the disk. Return it if it is whole, and its journal is unchanged. Raises OSError."""
     if not (directory.exists(_FILE) and directory.exists(FILE)):
         return None
-    with directory.open(_FILE, "rb") as file:
-        checksum, data = (file.readline(), file.read()) if file.read(len(_HEAD)) == _HEAD else (b"", b"")
+    checksum = b""
+    data = b""
+    with directory.open(_FILE, "rb") as file:  # this can also be an unfinished rewrite of the journal
+        if file.read(len(_HEAD)) == _HEAD:
+            checksum = file.readline()
+            data = file.read()
     directory.remove(_FILE)
     directory.sync_names()
-    return msgspec.msgpack.decode(data, type=Seal) if checksum == _checksum(directory, data) else None
+    if checksum != _checksum(directory, data):
+        return None
+    return msgspec.msgpack.decode(data, type=Seal)
 
 
 def seal_of(tables: Tables, voters: Sequence[str], *, stored: int, last: int, needed: int = 0) -> Seal | None:
-    """Return the seal for a stopping node, or None without ordered histories. It names no erased realm or topic."""
-    kept, ordering = tables.kept, tables.kept.ordering
-    rows, floor, erased = [], ordering.floor, position_at(kept.erased)
-    for realm, archive in kept.archives.items():
-        for pattern, history in archive.histories.items():
-            if (losses := history.losses) and (history.events or losses.newest > erased):
-                records = [loss for loss in losses.by_topic.values() if loss.position > erased]
-                totals = (losses.bytes_max, max(losses.floor, min(losses.newest, erased)), losses.newest)
-                rows.append((realm, pattern, totals, records))
-            elif losses:
-                floor = max(floor, losses.newest)
+    """Return the seal for a stopping node, or None without ordered histories.
+
+    `stored` is the journal's log index. `last` and `needed` are as in `LogEnd`.
+    """
+    kept = tables.kept
+    ordering = kept.ordering
+    if not ordering.since:
+        return None
     digest = hashlib.sha256(msgspec.msgpack.encode((ordering.epoch, ordering.since, sorted(voters)))).digest()
     end = LogEnd(digest, max(stored, needed), last)
-    return Seal(end, len(voters), stored, kept.epochs(), ordering.since, floor, rows) if ordering.since else None
+    losses, floor = _losses_without_erased_names(kept)
+    return Seal(end, len(voters), stored, kept.epochs(), ordering.since, floor, losses)
+
+
+def _losses_without_erased_names(kept: EventTable) -> tuple[list[_HistoryLosses], int]:
+    """Return the losses of each history, and the floor for all histories that this list omits.
+
+    A loss from before the last erasure could name an erased realm or topic. So it only raises a floor.
+    """
+    erased_position = position_at(kept.erased)
+    common_floor = kept.ordering.floor
+    found = []
+    for realm, archive in kept.archives.items():
+        for pattern, history in archive.histories.items():
+            losses = history.losses
+            if losses is None:
+                continue
+            may_be_erased = not history.events and losses.newest <= erased_position
+            if may_be_erased:
+                common_floor = max(common_floor, losses.newest)
+            else:
+                found.append(_losses_after(erased_position, realm, pattern, losses))
+    return found, common_floor
+
+
+def _losses_after(position: int, realm: str, pattern: tuple[str, str], losses: Losses) -> _HistoryLosses:
+    """Return a history's losses, with those up to `position` merged into its floor."""
+    records = [loss for loss in losses.by_topic.values() if loss.position > position]
+    newest_merged = min(losses.newest, position)
+    totals = _Totals(losses.bytes_max, max(losses.floor, newest_merged), losses.newest)
+    return _HistoryLosses(realm, pattern, totals, records)
 
 
 def _checksum(directory: DataDirectory, data: bytes) -> bytes:
-    return hashlib.sha256(b"%d %d " % directory.size_and_time(FILE) + data).hexdigest().encode() + b"\n"
+    """Return a line with the hash of the seal's `data`, and of the journal's size and time."""
+    journal_stamp = b"%d %d " % directory.size_and_time(FILE)
+    return hashlib.sha256(journal_stamp + data).hexdigest().encode() + b"\n"
